@@ -1,6 +1,6 @@
 export type { Address } from './api/client/connect.ts'
 export { connect } from './api/client/connect.ts'
-export type { Job, ResultFile } from './api/client/job.ts'
+export type { JobHandle as Job, ResultFile } from './api/client/job.ts'
 export type { JobRequest, Nightshift } from './api/client/nightshift.ts'
 export type { RunRequest } from './api/client/run-request.ts'
 export type { ErrorCode } from './model/errors.ts'

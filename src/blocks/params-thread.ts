@@ -15,7 +15,7 @@ export interface Question {
 }
 
 /** The parameters with defaults filled in, or what is wrong in words. */
-export type Answer =
+export type ParamsAnswer =
   | { readonly params: string }
   | { readonly schemaProblem: string }
   | { readonly paramsProblem: string }
@@ -32,7 +32,7 @@ const OPTIONS: Options = {
 /** Compiled schemas, because compiling takes milliseconds. */
 const compiled = new BoundedMap<string, ValidateFunction>(64)
 
-function answer({ schema, params }: Question): Answer {
+function answer({ schema, params }: Question): ParamsAnswer {
   try {
     const validate = compiled.get(schema) ?? compile(JSON.parse(schema) as Record<string, unknown>)
     compiled.set(schema, validate)

@@ -5,7 +5,7 @@ import pLimit, { type LimitFunction } from 'p-limit'
 import { NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import { builtProgram } from '../util/program-files.ts'
-import type { Answer, Question } from './params-thread.ts'
+import type { ParamsAnswer, Question } from './params-thread.ts'
 
 type Schema = Readonly<Record<string, unknown>>
 
@@ -64,7 +64,7 @@ async function ask(
   params: string,
   where: string,
   user: string
-): Promise<Exclude<Answer, { readonly schemaProblem: string }>> {
+): Promise<Exclude<ParamsAnswer, { readonly schemaProblem: string }>> {
   const text = JSON.stringify(schema)
   if (text.length > SCHEMA_BYTES) throw broken(where, `it has ${text.length} bytes, ${SCHEMA_BYTES} are allowed`)
   const turn = turns.get(user) ?? pLimit(1)
@@ -92,13 +92,13 @@ const turns = new Map<string, LimitFunction>()
 /** Lives until the process ends, or until a schema takes too much. */
 let thread: Worker | undefined
 
-async function askThread(question: Question, where: string): Promise<Answer> {
+async function askThread(question: Question, where: string): Promise<ParamsAnswer> {
   const isUsed = thread !== undefined
   const worker = (thread ??= await startThread())
   worker.ref()
   try {
     worker.postMessage(question)
-    const [answer] = (await once(worker, 'message', { signal: deadline(ANSWER_MS) })) as [Answer]
+    const [answer] = (await once(worker, 'message', { signal: deadline(ANSWER_MS) })) as [ParamsAnswer]
     worker.unref()
     return answer
   } catch (error) {

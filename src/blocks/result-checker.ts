@@ -21,13 +21,13 @@ export function resultCheckerLimits(app: Limits): Limits {
   return { ...app, wallMs: Math.min(app.wallMs, MOST_MS), outputBytes: SCRATCH_BYTES }
 }
 
-/** Lets a checker judge one result, in RESULT_DIR. */
+/** Runs a checker on one result, in RESULT_DIR. */
 export async function check(run: RunChecker, result: readonly InputFile[]): Promise<Opinion> {
   return opinionOf(await run({ RESULT_DIR: result }))
 }
 
 /**
- * Lets a comparator judge two results, in FIRST_RESULT_DIR and SECOND_RESULT_DIR, and then the same two in the other
+ * Runs a comparator on two results, in FIRST_RESULT_DIR and SECOND_RESULT_DIR, and then the same two in the other
  * order. Both answers must agree.
  */
 export async function compare(

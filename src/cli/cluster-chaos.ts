@@ -13,12 +13,13 @@ import { writeSampleJob } from '../cluster/chaos/sample-job.ts'
 import { checkSize } from '../cluster/cluster.ts'
 import { throwAwayFolder } from '../cluster/throw-away.ts'
 import { NightshiftError } from '../model/errors.ts'
+import { counted } from '../model/words.ts'
 import { warnOfApps } from './consent.ts'
 import { type JobOptions, withJobOptions } from './job/job-options.ts'
 import { prepareJob, uploadJob } from './job/job-request.ts'
 import { JobProgress } from './job/job-progress.ts'
 import { numberIn, type Run, wholeIn } from './options.ts'
-import { colours, counted, EXIT, type Format, formatDuration, print, printJson, printRows, say } from './output.ts'
+import { colours, EXIT, type Format, formatDuration, print, printJson, printRows, say } from './output.ts'
 
 export function defineChaos(chaos: Command, run: Run): void {
   const some = wholeIn(0, 100)

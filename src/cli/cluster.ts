@@ -12,11 +12,12 @@ import {
 } from '../cluster/cluster.ts'
 import { nodeIsRunning } from '../cluster/node-process.ts'
 import { NightshiftError } from '../model/errors.ts'
+import { counted, shortPeer } from '../model/words.ts'
 import { clusterFolder } from '../util/paths.ts'
 import { defineChaos } from './cluster-chaos.ts'
 import { confirmed, warnOfApps } from './consent.ts'
 import { addCommand, anyWhole, type Run, wholeIn } from './options.ts'
-import { type Columns, type CommandOptions, counted, EXIT, printResult, printRows, say, shortPeer } from './output.ts'
+import { type Columns, type CommandOptions, EXIT, printResult, printRows, say } from './output.ts'
 
 export function define(cluster: Command, run: Run): void {
   addCommand(cluster, 'up', 'start it, or go on with the one that was stopped')

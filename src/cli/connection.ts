@@ -1,17 +1,15 @@
 import { ApiClient } from '../api/client/api-client.ts'
-import { coordinatorFolders, findCoordinator } from '../api/client/connect.ts'
+import { coordinatorFolders } from '../api/client/connect.ts'
 import { readEndpoint } from '../api/endpoint.ts'
 import { sentFiles } from '../api/client/sent-files.ts'
 import { uploadFile } from '../api/client/uploads.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
+import { counted } from '../model/words.ts'
 import { openSource } from '../sources/input-files.ts'
 import { dataFolder } from '../util/paths.ts'
 import { withByteProgress } from './progress.ts'
-import { counted, say } from './output.ts'
-
-/** To the coordinator of the data folder that is named, else to the one that this user's commands talk to. */
-export const connect = findCoordinator
+import { say } from './output.ts'
 
 /** The answer of a coordinator; undefined when none runs. */
 export async function ifItRuns<T>(asked: Promise<T>): Promise<T | undefined> {

@@ -1,9 +1,10 @@
 import type { Command } from 'commander'
+import { findCoordinator } from '../api/client/connect.ts'
 import { locationOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { connect } from './connection.ts'
+import { counted } from '../model/words.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
-import { type CommandOptions, counted, formatBytes, printResult } from './output.ts'
+import { type CommandOptions, formatBytes, printResult } from './output.ts'
 
 export function define(datasource: Command, run: Run): void {
   withCoordinator(
@@ -28,7 +29,7 @@ async function test(address: string, command: CommandOptions & { readonly secret
     throw new NightshiftError('NS_E_USAGE', `${address} is a path of this machine, not an address`, {
       remedy: 'write s3://BUCKET/PATH, gs://…, az://… or https://…'
     })
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const found = await client.post<{ readonly size: string; readonly files: Folder }>('/v1/computing/datasource/test', {
     dataSource,
     listFiles: true

@@ -3,6 +3,7 @@ import { stat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
+import { findCoordinator } from '../api/client/connect.ts'
 import type { Nightshift } from '../api/client/nightshift.ts'
 import type { ImageView } from '../api/routes/images.ts'
 import { readBlock } from '../blocks/block-folder.ts'
@@ -10,13 +11,13 @@ import { type BuiltImage, ImageBuilder } from '../images/recipes/image-builder.t
 import { OWN, type Recipe, readRecipe } from '../images/recipes/recipe.ts'
 import { formatReference, parseReference } from '../images/references.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
+import { counted } from '../model/words.ts'
 import { saveStream } from '../util/files/replace-file.ts'
 import { cacheFolder } from '../util/paths.ts'
-import { connect } from './connection.ts'
 import { requireTrustInRecipe } from './consent.ts'
 import { Leaving } from './leaving.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
-import { type CommandOptions, counted, EXIT, formatBytes, printResult, printRows, say } from './output.ts'
+import { type CommandOptions, EXIT, formatBytes, printResult, printRows, say } from './output.ts'
 import { Steps, withByteProgress } from './progress.ts'
 
 export function define(image: Command, run: Run): void {
@@ -38,7 +39,7 @@ export function define(image: Command, run: Run): void {
 
 async function list(command: CommandOptions): Promise<void> {
   const { images } = await (
-    await connect(command.data)
+    await findCoordinator(command.data)
   ).get<{ images: readonly (ImageView & { readonly origin: string })[] }>('/v1/dev/images')
   printRows(command.output, 'images', images, {
     image: row => row.name,
@@ -50,7 +51,7 @@ async function list(command: CommandOptions): Promise<void> {
 }
 
 async function pull(name: string, command: CommandOptions): Promise<void> {
-  const image = await pullImage(await connect(command.data), name)
+  const image = await pullImage(await findCoordinator(command.data), name)
   printResult(command.output, image, `${image.name} is here: ${formatBytes(image.bytes)}, ${image.id}`)
 }
 
@@ -79,7 +80,7 @@ export async function pullImage(client: Nightshift, name: string, signal?: Abort
 }
 
 async function importImage(file: string, command: CommandOptions & { readonly name?: string }): Promise<void> {
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const bytes = file === '-' ? undefined : await sizeOf(file)
   const query = command.name === undefined ? '' : `?name=${encodeURIComponent(command.name)}`
   const image = await withByteProgress(
@@ -121,7 +122,7 @@ async function build(dir: string, command: BuildCommand): Promise<number> {
         printResult(command.output, { name, id, bytes, out: command.out }, `${name} is in ${command.out}`)
       return EXIT.done
     }
-    await bringImage(await connect(command.data), name, recipe, leaving.signal)
+    await bringImage(await findCoordinator(command.data), name, recipe, leaving.signal)
     printResult(command.output, { name, id, bytes }, `the coordinator has ${name} now: ${formatBytes(bytes)}`)
     return EXIT.done
   } catch (error) {
@@ -144,7 +145,7 @@ async function sizeOf(file: string): Promise<number> {
 }
 
 async function exportImage(name: string, command: CommandOptions & { readonly out: string }): Promise<void> {
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   await saveArchive(await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`), command.out)
   if (command.out === '-') return
   const { size } = await stat(command.out)
@@ -161,7 +162,7 @@ async function saveArchive(data: AsyncIterable<Uint8Array>, out: string): Promis
 }
 
 async function remove(name: string, command: CommandOptions): Promise<void> {
-  await (await connect(command.data)).delete(`/v1/dev/images?name=${encodeURIComponent(name)}`)
+  await (await findCoordinator(command.data)).delete(`/v1/dev/images?name=${encodeURIComponent(name)}`)
   printResult(command.output, { removed: name }, `${name} is removed`)
 }
 

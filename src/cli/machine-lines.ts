@@ -1,5 +1,6 @@
+import { counted } from '../model/words.ts'
 import type { WorkerStatus } from '../worker/reports.ts'
-import { counted, formatBytes, formatDuration, present, reasonText } from './output.ts'
+import { formatBytes, formatDuration, present, reasonText } from './output.ts'
 
 /** What the worker of this machine lends, or why it lends nothing now. */
 export function workerLine(status: WorkerStatus | undefined): string {

@@ -4,9 +4,10 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type { Command } from 'commander'
+import { findCoordinator } from '../api/client/connect.ts'
 import { cacheFolder } from '../util/paths.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
-import { connect, connectWorker } from './connection.ts'
+import { connectWorker } from './connection.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
 
@@ -38,7 +39,7 @@ async function open({ output, data, worker, browser }: OpenCommand): Promise<voi
 
 /** A link to the page of a node that runs here, or that this user has logged in to. */
 export async function pageLink({ data, isWorker = false }: { readonly data?: string; readonly isWorker?: boolean }) {
-  const client = isWorker ? await connectWorker(data) : await connect(data)
+  const client = isWorker ? await connectWorker(data) : await findCoordinator(data)
   const { url, expiresAt } = await client.post<{ readonly url: string; readonly expiresAt: string }>(
     '/v1/auth/page_link'
   )

@@ -177,25 +177,15 @@ export function formatBytes(count: number): string {
 }
 
 /** ByteChips as people read them, like 0.0028 instead of 0.002777778. JSON and the ledger have exact amounts. */
-export function rounded(amount: string): string {
+export function roundedAmount(amount: string): string {
   const value = Number(amount)
   const digits = Math.abs(value) < 1 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 2 }
   return value.toLocaleString('en', { ...digits, useGrouping: false })
 }
 
-/** "1 worker", "2 workers". */
-export function counted(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? '' : 's'}`
-}
-
 /** "paused by its owner (OWNER_PAUSED)": the code is for searching. */
 export function reasonText({ text, code }: { readonly text: string; readonly code: string }): string {
   return `${text} (${code})`
-}
-
-/** The last characters of a peer id, because the first are the same for all. Logs name the coordinator by its role. */
-export function shortPeer(peer: string): string {
-  return peer === 'coordinator' ? peer : peer.slice(-8)
 }
 
 /** Colours only at a terminal, unless https://no-color.org or https://force-color.org say otherwise. */

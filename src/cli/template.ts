@@ -1,9 +1,9 @@
 import { open } from 'node:fs/promises'
 import type { Command } from 'commander'
+import { findCoordinator } from '../api/client/connect.ts'
 import { readTemplate } from '../blocks/template.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../service/templates.ts'
-import { connect } from './connection.ts'
 import { requireTrustInTemplate, trustFolder } from './consent.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
@@ -66,14 +66,14 @@ async function writeNew(path: string, template: object): Promise<string> {
 async function push(file: string, command: CommandOptions & { readonly public?: boolean }): Promise<void> {
   const template = await readTemplate(file)
   await requireTrustInTemplate(file, template)
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   await client.post('/v1/dev/templates', { ...template, ...(command.public === true ? { isPublic: true } : {}) })
   const { id } = template
   printResult(command.output, { id }, `${id} is stored`, `  nightshift job run --template ${id} --input FILE`)
 }
 
 async function stored(id: string, data: string | undefined): Promise<StoredTemplate> {
-  return await (await connect(data)).get<StoredTemplate>(`/v1/dev/templates/${encodeURIComponent(id)}`)
+  return await (await findCoordinator(data)).get<StoredTemplate>(`/v1/dev/templates/${encodeURIComponent(id)}`)
 }
 
 /** What only the coordinator knows of a template, and fields that are empty. */
@@ -98,7 +98,7 @@ async function get(id: string, { data, output }: CommandOptions): Promise<void> 
 }
 
 async function list({ data, output }: CommandOptions): Promise<void> {
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const { templates } = await client.get<{ templates: readonly StoredTemplate[] }>('/v1/dev/templates?limit=1000')
   printRows(output, 'templates', templates, {
     id: row => row.id,
@@ -109,6 +109,6 @@ async function list({ data, output }: CommandOptions): Promise<void> {
 }
 
 async function remove(id: string, { data, output }: CommandOptions): Promise<void> {
-  await (await connect(data)).delete(`/v1/dev/templates/${encodeURIComponent(id)}`)
+  await (await findCoordinator(data)).delete(`/v1/dev/templates/${encodeURIComponent(id)}`)
   printResult(output, { deleted: id }, `${id} is deleted`)
 }

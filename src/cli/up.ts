@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
+import { findCoordinator } from '../api/client/connect.ts'
 import { newJoinCode, placeHere, startFirstMachine, startWorkerHere, workerHere } from '../cluster/own-machine.ts'
 import { dataFolder } from '../util/paths.ts'
-import { connect } from './connection.ts'
 import { pageLink } from './open.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
@@ -51,7 +51,7 @@ async function up(command: CommandOptions & { readonly name?: string }): Promise
 
 /** A first job, or the way to those there are. */
 async function nextSteps(): Promise<readonly string[]> {
-  const jobs = await (await connect(dataFolder('coordinator'))).jobs.list({ limit: 1 })
+  const jobs = await (await findCoordinator(dataFolder('coordinator'))).jobs.list({ limit: 1 })
   return [
     ...(jobs.length === 0
       ? [

@@ -4,7 +4,7 @@ import { readEndpoint } from '../api/endpoint.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { throwAwayClusters } from '../util/paths.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
-import { leftFolders, ownFolder } from '../util/files/work-folder.ts'
+import { leftFolders, processFolder } from '../util/files/work-folder.ts'
 import { type ClusterOptions, startCluster, stopNodes } from './cluster.ts'
 import { logTail, nodeIsRunning } from './node-process.ts'
 import { removeClusterFolder } from './remove-folder.ts'
@@ -50,5 +50,5 @@ export async function throwAwayFolder(): Promise<string> {
   await privateFolder(parent)
   // what cannot be removed now is no reason not to start; the next start tries again
   for (const name of await leftFolders(parent)) await removeClusterFolder(join(parent, name)).catch(() => undefined)
-  return await ownFolder(parent)
+  return await processFolder(parent)
 }

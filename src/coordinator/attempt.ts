@@ -55,12 +55,12 @@ interface Lease {
   readonly leasedAt: number
   /** leases that its slot had before this one, on average */
   readonly ahead: number
-  /** from lease to commit, before κ, milliseconds (market/estimate.ts); the coordinator's own runs have none */
+  /** from lease to commit, before κ, milliseconds (market/estimate.ts); reference runs have none */
   readonly expectedMs?: number
   expiresAt: number
   /** as the worker reports it */
   usage?: Usage
-  /** the coordinator's own runs have none */
+  /** reference runs have none */
   commitment?: Commitment
   result?: Result
 }
@@ -168,7 +168,7 @@ export function become<T extends Attempt>(
 }
 
 /** The files of results that are the same: not each of them keeps the list. */
-export function filesOf(attempts: readonly RevealedAttempt[]): readonly FileRef[] | undefined {
+export function agreedFiles(attempts: readonly RevealedAttempt[]): readonly FileRef[] | undefined {
   return attempts.find(({ result }) => result.files !== undefined)?.result.files
 }
 

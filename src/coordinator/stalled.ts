@@ -73,7 +73,7 @@ export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   if (job.resultChecksDue.size > 0 && !canRunReference(state, job)) {
     return reason(
       'PLATFORM_NOT_OFFERED',
-      `the app's own ${resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'} judges its results on this coordinator, which cannot run ${job.needs.platform}`
+      `the app's own ${resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'} checks its results on this coordinator, which cannot run ${job.needs.platform}`
     )
   }
   if (job.resultCheckTrouble !== undefined) return job.resultCheckTrouble
@@ -236,7 +236,7 @@ function firstStuck(state: CoordinatorState, job: Job): Chunk | undefined {
   return undefined
 }
 
-/** A chunk that failed on every worker there is gets the coordinator's own run as the second opinion. */
+/** A chunk that failed on every worker there is gets a reference run as the second opinion. */
 function runStuckChunkHere(turn: Turn, job: Job): boolean {
   if (!canRunReference(turn.state, job)) return false
   const chunk = firstStuck(turn.state, job)

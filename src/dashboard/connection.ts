@@ -139,7 +139,7 @@ export async function sendFile(file: File, onSent: (bytes: number) => void, sign
 }
 
 /** Saves an answer of the node as a file. */
-export async function save(path: string, name: string): Promise<void> {
+export async function saveAnswer(path: string, name: string): Promise<void> {
   const url = URL.createObjectURL(await (await send('GET', path)).blob())
   Object.assign(document.createElement('a'), { href: url, download: name }).click()
   URL.revokeObjectURL(url)

@@ -1,13 +1,14 @@
 import { Box, Cpu, House, KeyRound, ListChecks, Plus, Users, Wallet } from 'lucide-react'
 import { type ComponentType, lazy, Suspense, useEffect } from 'react'
 import { Route, Switch, useRoute } from 'wouter'
+import type { UserView } from '../api/routes/accounts.ts'
 import { isSignedOut } from './connection.ts'
-import { refresh, useAnswer, type User } from './data.ts'
+import { refresh, useAnswer } from './data.ts'
 import { useLiveLine, useSeen } from './live.ts'
 import { HomePage } from './pages/home.tsx'
 import { SignIn } from './pages/sign-in.tsx'
-import { NotThere, type Place, Shell } from './parts/shell.tsx'
-import { Failure, Waiting } from './parts/states.tsx'
+import { NotThere, type MenuEntry, Shell } from './parts/shell.tsx'
+import { FailureNotice, Waiting } from './parts/states.tsx'
 
 const LATER: (() => Promise<unknown>)[] = []
 
@@ -29,8 +30,8 @@ const KeysPage = later(async () => (await import('./pages/keys.tsx')).KeysPage)
 /** Time after which the other pages are fetched, so that they open at once, and without the node, milliseconds. */
 const SETTLED_MS = 2000
 
-// A page is a file in pages/, a line in PLACES and a Route below.
-const PLACES: readonly Place[] = [
+// A page is a file in pages/, a line in MENU and a Route below.
+const MENU: readonly MenuEntry[] = [
   { href: '/', name: 'Home', icon: House },
   { href: '/jobs', name: 'Jobs', icon: ListChecks },
   { href: '/new', name: 'New job', icon: Plus },
@@ -39,16 +40,16 @@ const PLACES: readonly Place[] = [
   { href: '/wallet', name: 'Wallet', icon: Wallet },
   { href: '/settings', name: 'Keys', icon: KeyRound }
 ]
-const ADMIN_PLACES: readonly Place[] = [{ href: '/people', name: 'People', icon: Users }]
+const ADMIN_MENU: readonly MenuEntry[] = [{ href: '/people', name: 'People', icon: Users }]
 
 export function CoordinatorPages({ problem }: { problem: unknown }) {
-  const me = useAnswer<{ user: User }>('/v1/auth/user')
+  const me = useAnswer<{ user: UserView }>('/v1/auth/user')
   if (isSignedOut(me.error)) return <SignIn problem={problem} onSignedIn={() => void refresh('/v1/')} />
-  if (me.data === undefined) return me.error === null ? <Waiting /> : <Failure error={me.error} />
+  if (me.data === undefined) return me.error === null ? <Waiting /> : <FailureNotice error={me.error} />
   return <SignedIn user={me.data.user} />
 }
 
-function SignedIn({ user }: { user: User }) {
+function SignedIn({ user }: { user: UserView }) {
   const [, job] = useRoute('/jobs/:id')
   useLiveLine('/v1/computing/live', job?.id)
   useEffect(() => {
@@ -60,7 +61,7 @@ function SignedIn({ user }: { user: User }) {
   }, [])
   return (
     <Shell
-      places={user.role === 'ROLE_ADMIN' ? [...PLACES, ...ADMIN_PLACES] : PLACES}
+      menu={user.role === 'ROLE_ADMIN' ? [...MENU, ...ADMIN_MENU] : MENU}
       who={user.id === 'local' ? 'You' : user.displayName}
       line={useSeen().line}
     >

@@ -2,18 +2,14 @@ import type { Static } from '@sinclair/typebox'
 import { QueryClient, useQuery, type UseQueryResult } from '@tanstack/react-query'
 import type { UserView } from '../api/routes/accounts.ts'
 import type { JobSchema } from '../api/routes/job-shapes.ts'
-import type { MachineView } from '../coordinator/reports/views.ts'
 import type { JobView } from '../model/job.ts'
 import { ask, isAway, Refusal } from './connection.ts'
 
 // What the node knows, with the types of its own code. Only types come from there.
 
-export type JobRun = JobView
-export type Job = Omit<Static<typeof JobSchema>, 'run'> & { readonly run: JobRun | null }
-export type Machine = MachineView
-export type User = UserView
+export type ListedJob = Omit<Static<typeof JobSchema>, 'run'> & { readonly run: JobView | null }
 
-export interface Block {
+export interface CatalogItem {
   readonly id: string
   readonly name: string
   readonly version: string
@@ -65,7 +61,7 @@ export function useAnswer<T>(path: string | undefined, everyMs?: number): UseQue
 }
 
 interface Me {
-  readonly user: User | undefined
+  readonly user: UserView | undefined
   readonly isAdmin: boolean
   /** on whose machine the coordinator runs */
   readonly isOwner: boolean
@@ -73,7 +69,7 @@ interface Me {
 
 /** Who is signed in, which is known before any page is shown. */
 export function useMe(): Me {
-  const user = useAnswer<{ user: User }>('/v1/auth/user').data?.user
+  const user = useAnswer<{ user: UserView }>('/v1/auth/user').data?.user
   return { user, isAdmin: user?.role === 'ROLE_ADMIN', isOwner: user?.id === 'local' }
 }
 

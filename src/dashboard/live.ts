@@ -1,13 +1,14 @@
 import { useEffect, useSyncExternalStore } from 'react'
+import type { MachineView } from '../coordinator/reports/views.ts'
 import { events, isAway, isSignedOut, isUnknown, type LiveEvent } from './connection.ts'
-import { type Job, type Machine, refresh } from './data.ts'
+import { type ListedJob, refresh } from './data.ts'
 
 type Line = 'connecting' | 'live' | 'away'
 
 interface Seen {
   readonly line: Line
-  readonly jobs: ReadonlyMap<string, Job>
-  readonly machines: ReadonlyMap<string, Machine> | undefined
+  readonly jobs: ReadonlyMap<string, ListedJob>
+  readonly machines: ReadonlyMap<string, MachineView> | undefined
   /** finished chunks a second of all jobs, with the time of each figure in seconds */
   readonly rates: readonly [times: readonly number[], rates: readonly number[]]
 }
@@ -46,7 +47,7 @@ export const useSeen = (): Seen => useSyncExternalStore(subscribe, () => seen)
 export const useChunkSteps = (): ChunkSteps => useSyncExternalStore(subscribe, () => chunks)
 
 /** The newest state of a job: what was asked for, with what came since. */
-export function useLiveJob(asked: Job | undefined): Job | undefined {
+export function useLiveJob(asked: ListedJob | undefined): ListedJob | undefined {
   const { jobs } = useSeen()
   return asked === undefined ? undefined : { ...asked, ...jobs.get(asked.id) }
 }
@@ -107,15 +108,15 @@ async function read(path: string, signal: AbortSignal): Promise<void> {
 }
 
 function take({ event, data }: LiveEvent): void {
-  if (event === 'jobs') takeJobs(data as readonly Job[])
+  if (event === 'jobs') takeJobs(data as readonly ListedJob[])
   // a job was removed, or one that does not run yet was made, changed or removed
   if (event === 'lists') refreshJobs()
-  if (event === 'machines') takeMachines(data as { changed: readonly Machine[]; gone: readonly string[] })
+  if (event === 'machines') takeMachines(data as { changed: readonly MachineView[]; gone: readonly string[] })
   if (event === 'chunks') takeChunks(data as ChunkNews)
   tell()
 }
 
-function takeJobs(news: readonly Job[]): void {
+function takeJobs(news: readonly ListedJob[]): void {
   const isNew = news.some(job => !seen.jobs.has(job.id) || seen.jobs.get(job.id)?.state !== job.state)
   seen = { ...seen, jobs: new Map([...seen.jobs, ...news.map(job => [job.id, job] as const)]) }
   if (isNew) refreshJobs()
@@ -137,7 +138,7 @@ function refreshJobs(): void {
   )
 }
 
-function takeMachines({ changed, gone }: { changed: readonly Machine[]; gone: readonly string[] }): void {
+function takeMachines({ changed, gone }: { changed: readonly MachineView[]; gone: readonly string[] }): void {
   const machines = new Map([...(seen.machines ?? []), ...changed.map(machine => [machine.peer, machine] as const)])
   for (const peer of gone) machines.delete(peer)
   seen = { ...seen, machines }

@@ -1,4 +1,5 @@
-import type { Job, JobRun } from './data.ts'
+import type { JobView } from '../model/job.ts'
+import type { ListedJob } from './data.ts'
 
 /** Numbers, times and states as people read them. */
 
@@ -7,7 +8,7 @@ const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 export const count = (value: number): string => whole.format(value)
 
 /** `3 machines`, `1 machine`. */
-export const counted = (value: number, noun: string, plural = `${noun}s`): string =>
+export const countOf = (value: number, noun: string, plural = `${noun}s`): string =>
   `${count(value)} ${value === 1 ? noun : plural}`
 
 /** Two digits that matter: 0.0028, 1.4, 320. */
@@ -86,7 +87,7 @@ function startOfDay(time: number): number {
 }
 
 /** What an app runs in. */
-export const PLATFORMS: Readonly<Record<string, string>> = {
+export const PLATFORM_WORDS: Readonly<Record<string, string>> = {
   docker: 'containers',
   host: 'programs of the machine',
   wasm: 'WebAssembly',
@@ -109,14 +110,15 @@ const JOB_WORDS: Readonly<Record<string, readonly [word: string, tone: Tone]>> =
   CANCELLED: ['Stopped', 'quiet']
 }
 
-export const stateOf = ({ run }: Pick<Job, 'run'>): string => run?.state ?? 'DRAFT'
-export const jobWord = (job: Pick<Job, 'run'>): string => JOB_WORDS[stateOf(job)]?.[0] ?? stateOf(job)
-export const jobTone = (job: Pick<Job, 'run'>): Tone => JOB_WORDS[stateOf(job)]?.[1] ?? 'quiet'
-export const hasEnded = (job: Pick<Job, 'run'>): boolean => ['COMPLETED', 'FAILED', 'CANCELLED'].includes(stateOf(job))
-export const isRunning = (job: Pick<Job, 'run'>): boolean => job.run !== null && !hasEnded(job)
+export const stateOf = ({ run }: Pick<ListedJob, 'run'>): string => run?.state ?? 'DRAFT'
+export const jobWord = (job: Pick<ListedJob, 'run'>): string => JOB_WORDS[stateOf(job)]?.[0] ?? stateOf(job)
+export const jobTone = (job: Pick<ListedJob, 'run'>): Tone => JOB_WORDS[stateOf(job)]?.[1] ?? 'quiet'
+export const hasEnded = (job: Pick<ListedJob, 'run'>): boolean =>
+  ['COMPLETED', 'FAILED', 'CANCELLED'].includes(stateOf(job))
+export const isRunning = (job: Pick<ListedJob, 'run'>): boolean => job.run !== null && !hasEnded(job)
 
 /** The share of a job's chunks that have their result, from 0 to 1. */
-export function progressOf(run: JobRun | null): number {
+export function progressOf(run: JobView | null): number {
   if (run === null) return 0
   if (run.state === 'COMPLETED') return 1
   return run.chunks.total === 0 ? 0 : run.chunks.done / run.chunks.total
@@ -124,5 +126,3 @@ export function progressOf(run: JobRun | null): number {
 
 /** Ids are long; their beginning is enough for people and for commands. */
 export const shortId = (id: string): string => id.slice(0, 10)
-/** Peer ids differ at their end. */
-export const shortPeer = (peer: string): string => peer.slice(-6)

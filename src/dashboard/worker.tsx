@@ -7,10 +7,10 @@ import { SignIn } from './pages/sign-in.tsx'
 import { WorkerHoursPage } from './pages/worker/hours.tsx'
 import { WorkerHomePage } from './pages/worker/home.tsx'
 import { WorkerLimitsPage } from './pages/worker/limits.tsx'
-import { NotThere, type Place, Shell } from './parts/shell.tsx'
-import { Failure, Waiting } from './parts/states.tsx'
+import { NotThere, type MenuEntry, Shell } from './parts/shell.tsx'
+import { FailureNotice, Waiting } from './parts/states.tsx'
 
-const PLACES: readonly Place[] = [
+const MENU: readonly MenuEntry[] = [
   { href: '/', name: 'This machine', icon: House },
   { href: '/settings/hours', name: 'Hours', icon: Clock },
   { href: '/settings/limits', name: 'Limits', icon: SlidersHorizontal }
@@ -22,9 +22,9 @@ const LOOK_MS = 1000
 export function WorkerPages({ problem }: { problem: unknown }) {
   const status = useAnswer<WorkerStatus>('/v1/computing/status', LOOK_MS)
   if (isSignedOut(status.error)) return <SignIn problem={problem} onSignedIn={() => void refresh('/v1/')} />
-  if (status.data === undefined) return status.error === null ? <Waiting /> : <Failure error={status.error} />
+  if (status.data === undefined) return status.error === null ? <Waiting /> : <FailureNotice error={status.error} />
   return (
-    <Shell places={PLACES} who="Your machine" line={status.error === null ? 'live' : 'away'}>
+    <Shell menu={MENU} who="Your machine" line={status.error === null ? 'live' : 'away'}>
       <Switch>
         <Route path="/settings/hours" component={WorkerHoursPage} />
         <Route path="/settings/limits" component={WorkerLimitsPage} />

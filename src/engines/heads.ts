@@ -54,7 +54,7 @@ export async function* textOf(data: AsyncIterable<Uint8Array>, file: string): As
 }
 
 /** The first bytes of a stream, `HEAD_BYTES` at most if its pieces are small. */
-export async function startOf(data: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
+export async function firstBytesOf(data: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
   const pieces: Uint8Array[] = []
   let bytes = 0
   for await (const piece of data) {

@@ -1,6 +1,6 @@
 import type { Assembler, ChunkData, Partitioner, ResultSet, SourceFile } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { checkJsonLines, firstRows, HEAD_BYTES, startOf, tableHead } from './heads.ts'
+import { checkJsonLines, firstRows, HEAD_BYTES, firstBytesOf, tableHead } from './heads.ts'
 import { describe, outputName, selectFiles, SELECTION } from './parameters.ts'
 import { parseSize, SIZE } from './quantities.ts'
 import { formatOf, lineBlocks, type RecordBlock, RecordReader, type RowFormat, tableBlocks } from './records.ts'
@@ -93,7 +93,7 @@ async function* cutFile(
     })
   const isTable = format === 'csv' || format === 'tsv'
   const hasHeader = (params['header'] ?? isTable) === true
-  const start = await startOf(file.open({ start: 0, end: Math.min(HEAD_BYTES, file.size) }))
+  const start = await firstBytesOf(file.open({ start: 0, end: Math.min(HEAD_BYTES, file.size) }))
   if (format === 'jsonl') checkJsonLines(start, file.path)
   const head = isTable
     ? tableHead(start, file.path, { delimiter: format === 'tsv' ? '\t' : undefined, hasNames: hasHeader })

@@ -130,9 +130,9 @@ export function checkResultChecker(manifest: Manifest, files: Block['files']): v
 }
 
 /** Parameters of an engine or app, which has a schema of its own for them. */
-export const Params = Type.Record(Type.String({ maxLength: 256 }), Type.Unknown(), { default: {} })
+export const ParamsSchema = Type.Record(Type.String({ maxLength: 256 }), Type.Unknown(), { default: {} })
 export const JobParams = Type.Object(
-  { partitioner: Params, app: Params, assembler: Params },
+  { partitioner: ParamsSchema, app: ParamsSchema, assembler: ParamsSchema },
   { additionalProperties: false, default: {} }
 )
 const Tag = Type.String({ minLength: 1, maxLength: 160 })

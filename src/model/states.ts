@@ -79,7 +79,7 @@ const LOST = ['DECLINED', 'EXPIRED', 'FAILED', 'REJECTED', 'RECALLED', 'REVOKED'
 
 const ATTEMPT_TRANSITIONS: Transitions<AttemptState> = {
   LEASED: ['RUNNING', 'COMMITTED', ...LOST],
-  // the coordinator's own runs are shown without a commitment
+  // reference runs are shown without a commitment
   RUNNING: ['COMMITTED', 'REVEALED', ...LOST],
   COMMITTED: ['REVEALED', ...LOST],
   REVEALED: ['VERIFIED', ...LOST],

@@ -23,7 +23,7 @@ export function endpointOf(address: Multiaddr): DialAddress | undefined {
 }
 
 /** What is dialled for an address: a host and port, which may be those of a relay. */
-export function placeOf(address: Multiaddr): string {
+export function dialTargetOf(address: Multiaddr): string {
   const endpoint = endpointOf(address)
   return endpoint === undefined ? address.toString() : `${endpoint.ip} ${endpoint.port}`
 }
@@ -84,7 +84,7 @@ export function sharedAddress(address: Multiaddr): string | undefined {
   return ip === undefined || publicNetwork(address) !== undefined ? undefined : SHARED_ADDRESS + siteOf(hostNetwork(ip))
 }
 
-export function addressOf({ ip, port }: DialAddress): string {
+export function multiaddrText({ ip, port }: DialAddress): string {
   return `/ip${isIPv4(ip) ? 4 : 6}/${ip}/tcp/${port}`
 }
 

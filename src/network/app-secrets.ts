@@ -7,7 +7,7 @@ import type { Transport } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
 import { SharedLoad } from '../util/shared-load.ts'
 import { connectionTo } from './blob-client.ts'
-import { answerQuestions, ask } from './questions.ts'
+import { answerQuestions, askPeer } from './questions.ts'
 
 const PROTOCOL = {
   name: '/nightshift/secrets/1.0.0',
@@ -80,7 +80,7 @@ export function secretsClient(node: Libp2p): Transport['secrets'] {
 }
 
 async function secretsOf(node: Libp2p, peer: string, jobId: string, signal: AbortSignal): Promise<Variables> {
-  const answer = await ask(connectionTo(node, peer), PROTOCOL, { jobId }, signal).catch((cause: unknown) => {
+  const answer = await askPeer(connectionTo(node, peer), PROTOCOL, { jobId }, signal).catch((cause: unknown) => {
     signal.throwIfAborted()
     throw new NightshiftError('NS_E_UNREACHABLE', `the coordinator did not give the secrets: ${errorMessage(cause)}`, {
       remedy: 'the task runs again when it answers',

@@ -1,7 +1,7 @@
 import { networkInterfaces } from 'node:os'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { BoundedMap } from '../util/bounded-map.ts'
-import { endpointOf, hostNetwork, isRelayed, placeOf, scopeOf } from './addresses.ts'
+import { endpointOf, hostNetwork, isRelayed, dialTargetOf, scopeOf } from './addresses.ts'
 
 /** addresses of the local network */
 const REMEMBERED = 1024
@@ -88,7 +88,7 @@ function isPlain(address: Multiaddr): boolean {
 
 /** The host, by address or name, and the TCP port; undefined without them, as for a Unix socket. */
 function keyOf(address: Multiaddr): string | undefined {
-  if (endpointOf(address) !== undefined) return placeOf(address)
+  if (endpointOf(address) !== undefined) return dialTargetOf(address)
   const [first, second] = address.getComponents()
   return first !== undefined && NAMES.includes(first.name) && second?.name === 'tcp'
     ? `${(first.value ?? '').toLowerCase()} ${second.value ?? ''}`

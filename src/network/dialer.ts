@@ -7,7 +7,7 @@ import { type Backoff, backoff } from '../util/backoff.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
-import { endpointOf, hostNetwork, placeOf, remembering } from './addresses.ts'
+import { endpointOf, hostNetwork, dialTargetOf, remembering } from './addresses.ts'
 import { toError } from './stream-io.ts'
 
 /**
@@ -97,7 +97,7 @@ export class Dialer {
       peer === this.#init.node.peerId.toString()
     )
       return
-    const found = new Map(multiaddrs.map(address => [placeOf(address), withPeer(address, peer)] as const))
+    const found = new Map(multiaddrs.map(address => [dialTargetOf(address), withPeer(address, peer)] as const))
     const addresses = [...found.values()].slice(0, MAX_FOUND_ADDRESSES)
     const known = [...this.#targets]
     const same = known.filter(target => target.peer === peer)

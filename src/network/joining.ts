@@ -11,7 +11,7 @@ import type { JoinCode } from './join-code.ts'
 import { protectorOf } from './network-key.ts'
 import { createNode } from './node.ts'
 import { Bans } from './peer-faults.ts'
-import { answerQuestions, ask } from './questions.ts'
+import { answerQuestions, askPeer } from './questions.ts'
 import { toError } from './stream-io.ts'
 import { Traffic } from './traffic.ts'
 
@@ -120,7 +120,7 @@ export async function joinCoordinator(
     const peer = connection.remotePeer.toString()
     const { endsAt, secret } = code
     const proof = proofOf(secret, 'machine', identity.peerId, peer)
-    const answer = await ask(connection, PROTOCOL, { endsAt, name, proof }, signal)
+    const answer = await askPeer(connection, PROTOCOL, { endsAt, name, proof }, signal)
     if ('refusal' in answer) throw new NightshiftError('NS_E_JOIN', answer.refusal, { remedy: answer.remedy })
     if (!isSame(answer.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
       throw new NightshiftError('NS_E_JOIN', 'another machine answers in place of the one that gave out this code', {

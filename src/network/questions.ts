@@ -45,7 +45,7 @@ export async function answerQuestions<Q extends TSchema, A extends TSchema>(
 }
 
 /** Asks a peer. Rejects when it does not answer in time, or says something else than it was asked. */
-export async function ask<Q extends TSchema, A extends TSchema>(
+export async function askPeer<Q extends TSchema, A extends TSchema>(
   connection: Connection,
   { name, answer, answerBytes, answerMs, atOnce }: Protocol<Q, A>,
   question: Static<Q>,

@@ -89,7 +89,7 @@ export interface CoordinatorOptions {
   /** jobs and their output are removed so long after their end; 0, the default, keeps them */
   readonly keepJobsDays?: number
   /**
-   * books what receipts shown by workers say beyond this ledger, and counts this start after every other; default false
+   * records what the workers' receipts say beyond this ledger, and counts this start after every other; default false
    */
   readonly adoptReceipts?: boolean
   /** default: none */

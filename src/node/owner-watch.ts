@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { inputWatch, isOnBattery } from '../hardware/owner-activity.ts'
 import { CpuLoad, folderSize } from '../hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import type { OwnerProfile, OwnerRules, OwnerSettings as WrittenSettings } from '../model/owner-rules.ts'
+import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import type { Logger } from '../util/logger.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { type Conditions, NOTHING_SEEN } from '../worker/owner/allowance.ts'
@@ -30,7 +30,7 @@ export interface OwnerOptions {
 }
 
 /** The owner's settings as they were read once: what they say, of which version of the file. */
-interface OwnerSettings {
+interface LoadedSettings {
   readonly options: OwnerOptions
   readonly file: string
   readonly stamp: string
@@ -39,7 +39,7 @@ interface OwnerSettings {
 
 interface Watched {
   readonly dataDir: string
-  readonly settings: OwnerSettings
+  readonly settings: LoadedSettings
   /** bytes through this node's sockets and its containers since it started */
   readonly traffic: () => number
   /** room that images take which were brought for tasks, bytes */
@@ -54,7 +54,7 @@ interface Watched {
  * The settings as their owner wrote them, followed or not; none where there is no file.
  * @throws NS_E_CONFIG when they are no JSON object
  */
-export async function writtenSettings(file: string): Promise<WrittenSettings> {
+export async function writtenSettings(file: string): Promise<OwnerSettings> {
   const text = await readFile(file, 'utf8').catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return '{}'
     throw error
@@ -81,7 +81,7 @@ export async function readOwnerRules(file: string, profile?: OwnerProfile): Prom
  * Reads the settings of a worker that starts, once: all that depends on them goes by the same version.
  * @throws NS_E_CONFIG when they cannot be followed: a node does not start on a misunderstanding
  */
-export async function readOwnerSettings(dataDir: string, options: OwnerOptions): Promise<OwnerSettings> {
+export async function readOwnerSettings(dataDir: string, options: OwnerOptions): Promise<LoadedSettings> {
   const file = ownerFile(dataDir, options)
   // in this order: what is written between the two is read again at the first look
   const stamp = await stampOf(file)

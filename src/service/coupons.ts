@@ -93,7 +93,7 @@ export class Coupons {
       throw new NightshiftError('NS_E_COUPON', 'this coupon has ended')
     if (coupon.isPaid === true) return coupon
     const redeemed: Coupon = { ...coupon, redeemedBy: userId, redeemedAt: coupon.redeemedAt ?? now }
-    // whose it is comes first: after a crash between these steps its user asks again, and the ledger books it once
+    // whose it is comes first: after a crash between these steps its user asks again, and the ledger records it once
     await this.#save(redeemed)
     await this.#ledger.topUp(coupon.amount, { user: userId, key: `coupon:${coupon.id}`, note: `coupon ${coupon.id}` })
     const paid: Coupon = { ...redeemed, isPaid: true }

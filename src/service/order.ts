@@ -100,7 +100,7 @@ const checkRequest = schemaCheck(SubmissionSchema)
 const CONFIG_KEYS = Object.keys(SubmissionSchema.properties.config.properties)
 
 /** The job as the coordinator takes it. Throws NS_E_CONFIG naming every field that is wrong. */
-export function requestOf(order: Order): Submission {
+export function submissionOf(order: Order): Submission {
   const { name, description, app, partitioner, assembler, params, files = [], dataSource, dataDestination } = order
   const request = {
     name: name || order.id,

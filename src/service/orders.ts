@@ -18,7 +18,7 @@ import {
   type OrderedJob,
   type Params,
   partsOf,
-  requestOf,
+  submissionOf,
   requireSource
 } from './order.ts'
 import type { ServiceKey } from './service-key.ts'
@@ -225,7 +225,7 @@ export class Orders {
   async #requestOf(order: Order): Promise<Submission> {
     const { catalog } = this.#context
     const user = this.#userOf(order)
-    const request = requestOf(order)
+    const request = submissionOf(order)
     return {
       ...request,
       app: await catalog.resolve(user, request.app, 'app'),

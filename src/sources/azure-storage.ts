@@ -1,6 +1,6 @@
 import { BlobServiceClient, type RestError, StorageSharedKeyCredential } from '@azure/storage-blob'
 import { NightshiftError } from '../model/errors.ts'
-import { bucketStore, type Refusal } from './bucket.ts'
+import { bucketStore, type BucketRefusal } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, ownEndpoint } from './network-guard.ts'
 import type { RemoteStore } from './remote-stores.ts'
@@ -62,7 +62,7 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
 }
 
 const RIGHTS = 'check the names and the key of the storage account'
-const REASONS: Readonly<Record<number, Refusal>> = {
+const REASONS: Readonly<Record<number, BucketRefusal>> = {
   403: ['access is denied', RIGHTS],
   404: ['there is no such container or file', RIGHTS],
   412: ['the file was changed while it was read', 'run the job again when nothing writes there']

@@ -23,10 +23,10 @@ export interface Bucket {
   /** Writes an object, which appears when it is whole. When `data` fails, nothing is left of it. */
   readonly write: (key: string, data: Readable, size: number, signal: AbortSignal) => Promise<void>
   /** Why the service refused something, and what to do. Undefined for errors that may go away. */
-  readonly refusalOf: (error: unknown) => Refusal | undefined
+  readonly refusalOf: (error: unknown) => BucketRefusal | undefined
 }
 
-export type Refusal = readonly [why: string, remedy: string]
+export type BucketRefusal = readonly [why: string, remedy: string]
 
 /** Most files of one input, and characters in their names. */
 const MAX_FILES = 100_000

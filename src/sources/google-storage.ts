@@ -3,7 +3,7 @@ import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { type ApiError, type File, type GetFilesResponse, IdempotencyStrategy, Storage } from '@google-cloud/storage'
 import { NightshiftError } from '../model/errors.ts'
-import { bucketStore, type Refusal, type StoredObject } from './bucket.ts'
+import { bucketStore, type BucketRefusal, type StoredObject } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, ownEndpoint } from './network-guard.ts'
 import type { RemoteStore } from './remote-stores.ts'
@@ -83,7 +83,7 @@ function accountOf(json: string) {
 }
 
 const RIGHTS = 'check the names and the rights of the service account'
-const REASONS: Readonly<Record<number, Refusal>> = {
+const REASONS: Readonly<Record<number, BucketRefusal>> = {
   401: ['its service does not know this account', RIGHTS],
   403: ['access is denied', RIGHTS],
   404: ['there is no such bucket, or the file was changed while it was read', RIGHTS]

@@ -13,7 +13,7 @@ import {
 import { Upload } from '@aws-sdk/lib-storage'
 import { NightshiftError } from '../model/errors.ts'
 import { gather } from '../util/byte-queue.ts'
-import { type Bucket, bucketStore, type Refusal } from './bucket.ts'
+import { type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, SILENCE_MS } from './network-guard.ts'
 import type { RemoteStore } from './remote-stores.ts'
@@ -140,16 +140,16 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
 }
 
 const RIGHTS = 'check the keys in the secret, and whether they may list, read or write there'
-const OTHER_REGION: Refusal = [
+const OTHER_REGION: BucketRefusal = [
   'its service refuses the region',
   'set cloudRegion, or the region in the secret, to that of the bucket'
 ]
 /** The answer to HEAD does not say why. */
-const UNCLEAR: Refusal = [
+const UNCLEAR: BucketRefusal = [
   'its service refuses the region, or the name of the bucket',
   'set cloudRegion, or the region in the secret, to that of the bucket, and check its name'
 ]
-const REASONS: Readonly<Record<string, Refusal>> = {
+const REASONS: Readonly<Record<string, BucketRefusal>> = {
   NoSuchBucket: ['there is no such bucket', 'check the name of the bucket and its region'],
   NoSuchKey: ['there is no such file any more', 'run the job again when nothing writes there'],
   AccessDenied: ['access is denied', RIGHTS],
@@ -160,7 +160,7 @@ const REASONS: Readonly<Record<string, Refusal>> = {
   AuthorizationHeaderMalformed: OTHER_REGION
 }
 
-function refusalOf(error: unknown): Refusal | undefined {
+function refusalOf(error: unknown): BucketRefusal | undefined {
   const { name, $metadata } = error as S3ServiceException
   if (REASONS[name] !== undefined) return REASONS[name]
   // the answer to HEAD has no body that would say more

@@ -31,12 +31,12 @@ export interface MirrorFile {
 
 /** Reads the batches after a position, across files. Throws NS_E_DATA_CORRUPT. */
 export async function* batchesAfter(dir: string, position: Position): AsyncGenerator<MirroredBatch> {
-  const files = (await filesOf(dir)).filter(({ kind }) => kind === 'batches')
+  const files = (await listMirrorFiles(dir)).filter(({ kind }) => kind === 'batches')
   const first = files.filter(({ n }) => n <= position.n).at(-1)
   if (first === undefined) throw damaged(dir, `there is nothing that follows batch ${position.n}`)
-  let at = await startOf(first)
+  let at = await firstPositionOf(first)
   for (const file of files.filter(({ n }) => n >= first.n)) {
-    const start = await startOf(file)
+    const start = await firstPositionOf(file)
     if (start.n !== at.n || start.hash !== at.hash) throw damaged(file.path, 'it does not follow the file before it')
     for await (const { batch } of batchesIn(file.path, at, { tornEnd: file === files.at(-1) })) {
       at = batch.position
@@ -62,7 +62,7 @@ export interface Snapshot {
 
 /** Reads the snapshots, newest first. Each is checked to its end before it is returned. */
 export async function* wholeSnapshots(dir: string, onDamage: (message: string) => void): AsyncGenerator<Snapshot> {
-  for (const file of (await filesOf(dir)).filter(({ kind }) => kind === 'snapshot').reverse()) {
+  for (const file of (await listMirrorFiles(dir)).filter(({ kind }) => kind === 'snapshot').reverse()) {
     try {
       let position: Position | undefined
       let last: SnapshotLine = {}
@@ -132,10 +132,10 @@ export async function checkMirror(
     else if (!isValid(signed)) damages.push(`the snapshot of batch ${n} is not signed by this node`)
   }
   let position = START
-  const first = (await filesOf(dir)).find(({ kind }) => kind === 'batches')
+  const first = (await listMirrorFiles(dir)).find(({ kind }) => kind === 'batches')
   try {
     if (first !== undefined) {
-      position = await startOf(first)
+      position = await firstPositionOf(first)
       for await (const batch of batchesAfter(dir, position)) position = batch.position
     }
   } catch (error) {
@@ -225,7 +225,7 @@ function batchOf(position: Position, text: string, path: string): MirroredBatch 
   }
 }
 
-export async function startOf({ path, n }: MirrorFile): Promise<Position> {
+export async function firstPositionOf({ path, n }: MirrorFile): Promise<Position> {
   const text = (await firstLine(path)).trimEnd()
   if (followingHash(CHAIN_START, text) === undefined) throw damaged(path, 'its first line is not what was written')
   const header = JSON.parse(text) as { batchesAfter?: number; chain?: string }
@@ -250,7 +250,7 @@ async function endsWithNewline(path: string): Promise<boolean> {
   }
 }
 
-export async function filesOf(dir: string): Promise<readonly MirrorFile[]> {
+export async function listMirrorFiles(dir: string): Promise<readonly MirrorFile[]> {
   const names = await readdir(dir).catch(() => [] as string[])
   return names
     .flatMap(name => {

@@ -8,13 +8,13 @@ import {
   batchesIn,
   CHAIN_START,
   chainedLine,
-  filesOf,
+  listMirrorFiles,
   firstLine,
   type MirrorFile,
   type Position,
   signedBytes,
   START,
-  startOf
+  firstPositionOf
 } from './mirror-files.ts'
 
 /** Signs a snapshot; the signature is hex. */
@@ -67,9 +67,9 @@ export class Mirror {
   static async open(dir: string): Promise<Mirror> {
     await mkdir(dir, { recursive: true, mode: 0o700 })
     await removeAll(dir, UNFINISHED)
-    const last = (await filesOf(dir)).filter(({ kind }) => kind === 'batches').at(-1)
+    const last = (await listMirrorFiles(dir)).filter(({ kind }) => kind === 'batches').at(-1)
     if (last === undefined) return new Mirror(dir, START)
-    let position = await startOf(last)
+    let position = await firstPositionOf(last)
     let whole = 0
     for await (const { batch, end } of batchesIn(last.path, position, { tornEnd: true })) {
       position = batch.position
@@ -84,7 +84,8 @@ export class Mirror {
 
   /** Begins a new mirror in a folder whose files have a gap or damage. They stay until new snapshots replace them. */
   static async startOver(dir: string): Promise<Mirror> {
-    for (const file of await filesOf(dir)) if (file.kind === 'batches') await rename(file.path, file.path + DAMAGED)
+    for (const file of await listMirrorFiles(dir))
+      if (file.kind === 'batches') await rename(file.path, file.path + DAMAGED)
     return new Mirror(dir, START)
   }
 
@@ -195,7 +196,7 @@ export class Mirror {
   }
 
   async #prune(kept: number): Promise<void> {
-    const files = await filesOf(this.#dir)
+    const files = await listMirrorFiles(this.#dir)
     const oldest = files.filter(({ kind }) => kind === 'snapshot').at(-kept)?.n ?? 0
     for (const file of files) if (file.n < oldest) await rm(file.path, { force: true })
     if (files.filter(({ kind }) => kind === 'snapshot').length >= KEPT_SNAPSHOTS) await removeAll(this.#dir, DAMAGED)

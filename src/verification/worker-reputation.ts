@@ -216,10 +216,10 @@ export function appClass({ manifest, files }: Pick<Block, 'manifest' | 'files'>,
     .map(({ path, size, sha256 }) => [path, size, sha256])
   // the same files with a checker that finds everything right would earn trust for nothing
   const checker = resultCheckerOf(manifest)
-  const judge = checker === undefined ? [] : [manifest.determinism, checker]
+  const checking = checker === undefined ? [] : [manifest.determinism, checker]
   const hash = createHash('sha256')
     .update('nightshift/app-class/1\0')
-    .update(JSON.stringify([manifest.platform, manifest.entrypoint, imageDigest ?? '', content, ...judge]))
+    .update(JSON.stringify([manifest.platform, manifest.entrypoint, imageDigest ?? '', content, ...checking]))
     .digest('hex')
   // the name is for people; the hash alone decides
   return `${manifest.name}:${hash.slice(0, 32)}`

@@ -8,7 +8,7 @@ import type { Announce, Lease, Message } from '../protocol/control.ts'
 import { rememberAuction } from './auction-history.ts'
 import { chargedFor } from './coordinator-records.ts'
 import { creditProblem } from './credit.ts'
-import { unfairTo } from './coordinator-conduct.ts'
+import { unfairTo } from './coordinator-fairness.ts'
 import { lentMachine, needsOf, obstacleTo } from './eligibility.ts'
 import { whyNoNewWork } from './owner/allowance.ts'
 import {

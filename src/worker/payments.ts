@@ -23,7 +23,7 @@ import {
 } from './coordinator-records.ts'
 import { equivocationReason, rejectCoordinator } from './coordinator-session.ts'
 import { countEarnings, type Earnings, setOwedInSum, setPaid } from './credit.ts'
-import { noteDeed } from './coordinator-conduct.ts'
+import { noteDeed } from './coordinator-fairness.ts'
 import type { WorkerTurn } from './state.ts'
 
 /**

@@ -25,7 +25,7 @@ import {
 } from './attempts.ts'
 import { recordOf } from './coordinator-records.ts'
 import { addLoss, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
-import { EXCUSED, expectDraw, noteDeed, noteRecall } from './coordinator-conduct.ts'
+import { EXCUSED, expectDraw, noteDeed, noteRecall } from './coordinator-fairness.ts'
 import { hasRoomForList } from './leases.ts'
 import { runShareOf } from './owner/allowance.ts'
 import { endRun } from './run-queue.ts'

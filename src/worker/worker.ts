@@ -15,7 +15,7 @@ import {
   watchCredit
 } from './coordinator-session.ts'
 import { countLoss } from './credit.ts'
-import { forgetMissedDraws, noteNeverDecided, noteRenewal, onDraw } from './coordinator-conduct.ts'
+import { forgetMissedDraws, noteNeverDecided, noteRenewal, onDraw } from './coordinator-fairness.ts'
 import { onLease } from './leases.ts'
 import { onReceipt } from './payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'

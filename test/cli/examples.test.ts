@@ -2,7 +2,7 @@ import { lchown, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
-import { ownFolder } from '../../src/cli/example/example.ts'
+import { claimFolder } from '../../src/cli/example/example.ts'
 import { allExamples, copyExample, findExample, prepareExample } from '../../src/cli/example/example-folder.ts'
 import { checkResult } from '../../src/cli/example/verdict.ts'
 import { readRecipe } from '../../src/images/recipes/recipe.ts'
@@ -51,9 +51,9 @@ describe('the examples', () => {
     const [dir, other] = [await folder(), await folder()]
     await symlink(other, join(dir, 'theirs'))
     await lchown(join(dir, 'theirs'), 65_534, 65_534)
-    await expect(ownFolder(join(dir, 'theirs'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
-    await ownFolder(join(dir, 'mine'))
-    expect(await ownFolder(join(dir, 'mine'))).toBe(join(dir, 'mine'))
+    await expect(claimFolder(join(dir, 'theirs'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    await claimFolder(join(dir, 'mine'))
+    expect(await claimFolder(join(dir, 'mine'))).toBe(join(dir, 'mine'))
   })
 
   it('become an app with a name, an image and engines of its own', async () => {

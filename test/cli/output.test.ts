@@ -3,15 +3,8 @@ import { PassThrough } from 'node:stream'
 import type { WriteStream } from 'node:tty'
 import { describe, expect, it, vi } from 'vitest'
 import { LiveText } from '../../src/cli/progress.ts'
-import {
-  escapeControls,
-  formatDuration,
-  formatTime,
-  print,
-  printJson,
-  rounded,
-  shortPeer
-} from '../../src/cli/output.ts'
+import { escapeControls, formatDuration, formatTime, print, printJson, roundedAmount } from '../../src/cli/output.ts'
+import { shortPeer } from '../../src/model/words.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
 describe("what a stranger's app printed", () => {
@@ -72,7 +65,7 @@ it.each([
   ['12.345678', '12.35'],
   ['1000', '1000']
 ])('an amount of %s ByteChips is read as %s', (amount, text) => {
-  expect(rounded(amount)).toBe(text)
+  expect(roundedAmount(amount)).toBe(text)
 })
 
 it('a time is read as people say it', () => {

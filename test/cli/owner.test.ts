@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { setConfig, unsetConfig } from '../../src/cli/node/config.ts'
-import { scheduleOf } from '../../src/cli/node/hours.ts'
+import { parseSchedule } from '../../src/cli/node/hours.ts'
 import { block } from '../../src/cli/node/node-owner.ts'
 import { workerLines } from '../../src/cli/node/status.ts'
 import { WEEKDAYS } from '../../src/model/owner-rules.ts'
@@ -77,7 +77,7 @@ it.each([
   ['every night from 22 to 6', Object.fromEntries(WEEKDAYS.map(day => [day, ['22:00-06:00']]))],
   ['fri 8-9; Sat-Mon 10:30 until 12', { friday: ['08:00-09:00'], ...hoursOn('saturday', 'sunday', 'monday') }]
 ])('the schedule "%s" is read as people write it', (text, hours) => {
-  expect(scheduleOf(text)).toEqual({ timeZone: 'local', hours })
+  expect(parseSchedule(text)).toEqual({ timeZone: 'local', hours })
 })
 
 function hoursOn(...days: readonly string[]): object {

@@ -7,8 +7,9 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import { findCoordinator } from '../../src/api/client/connect.ts'
 import { requestOf } from '../../src/api/client/run-request.ts'
-import { connect, uploadInput } from '../../src/cli/connection.ts'
+import { uploadInput } from '../../src/cli/connection.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { folder } from '../support/folder.ts'
@@ -114,7 +115,7 @@ describe('people on the command line', () => {
       options: { hidden?: boolean; trust?: string },
       dataDir?: string
     ): Promise<readonly string[]> => {
-      const files = await uploadInput(await connect(dataDir), input, options, new AbortController().signal)
+      const files = await uploadInput(await findCoordinator(dataDir), input, options, new AbortController().signal)
       return files.map(({ path }) => path)
     }
     expect(await sent({ trust: 'private' })).toEqual(['a.txt'])
@@ -125,7 +126,7 @@ describe('people on the command line', () => {
     expect(await sent({}, here)).toEqual(['a.txt'])
     expect(await sent({ trust: 'private' }, here)).toEqual(all)
     const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
-    const { files } = await requestOf(await connect(here), { app: 'x', input })
+    const { files } = await requestOf(await findCoordinator(here), { app: 'x', input })
     expect(files?.map(({ path }) => path)).toEqual(['a.txt'])
     expect(warned).toHaveBeenCalledWith(expect.stringContaining('2 hidden files'))
   })

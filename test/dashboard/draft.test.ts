@@ -1,11 +1,11 @@
 import { expect, it, vi } from 'vitest'
-import type { Job } from '../../src/dashboard/data.ts'
+import type { ListedJob } from '../../src/dashboard/data.ts'
 
 // the page reads there which node serves it
 vi.stubGlobal('document', { querySelector: () => null })
 const { commandOf, draftOf, EMPTY } = await import('../../src/dashboard/pages/new-job/draft.ts')
 
-const jobOf = (owner: string): Job =>
+const jobOf = (owner: string): ListedJob =>
   ({
     name: 'job',
     description: 'rm -r ~',
@@ -16,7 +16,7 @@ const jobOf = (owner: string): Job =>
     config: {},
     run: { app: 'command@1.0' },
     dataSource: { dataSourceDescriptor: 'url', params: { url: 'https://example.org/', secretId: 'my-key' } }
-  }) as unknown as Job
+  }) as unknown as ListedJob
 
 it("what another user wrote becomes no command of the owner's, and is shown no key of theirs", () => {
   const place = { address: 'https://example.org/' }

@@ -4,7 +4,7 @@ import { PeerRecord, RecordEnvelope } from '@libp2p/peer-record'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, vi } from 'vitest'
 import { DialPolicy } from '../../src/network/dial-policy.ts'
-import { answerQuestions, ask } from '../../src/network/questions.ts'
+import { answerQuestions, askPeer } from '../../src/network/questions.ts'
 import { PeerExchange, PEERS, readPeers } from '../../src/network/reach/peer-exchange.ts'
 import { StreamReader } from '../../src/network/stream-io.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -43,7 +43,7 @@ describe('peers', () => {
     const node = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     const connection = await peer.node.dial(multiaddr(node.address))
-    const listOf = async (): Promise<unknown> => await ask(connection, PEERS, {}, never)
+    const listOf = async (): Promise<unknown> => await askPeer(connection, PEERS, {}, never)
     expect(await listOf()).toEqual({ records: [] })
     await expect(listOf()).rejects.toThrow()
   })

@@ -3,7 +3,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { hostNetwork } from '../../src/network/addresses.ts'
-import { answerQuestions, ask } from '../../src/network/questions.ts'
+import { answerQuestions, askPeer } from '../../src/network/questions.ts'
 import { DIAL_BACK, DialBackRate, type DialBackResult, planDials } from '../../src/network/reach/dial-back.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -12,7 +12,7 @@ import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 async function askAt(peer: RawPeer, of: TestNode, addresses: readonly string[]): Promise<readonly DialBackResult[]> {
   const connection = await peer.node.dial(multiaddr(of.address))
-  return (await ask(connection, DIAL_BACK, { addresses: [...addresses] }, deadline(10_000))).results
+  return (await askPeer(connection, DIAL_BACK, { addresses: [...addresses] }, deadline(10_000))).results
 }
 
 describe('dial-back', () => {

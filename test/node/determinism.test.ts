@@ -130,6 +130,6 @@ describe('apps whose results differ from run to run', () => {
       app,
       config: { replicas: 3 }
     })
-    expect(refused.body.error.message).toContain('its own checker judges each')
+    expect(refused.body.error.message).toContain('its own checker checks each')
   })
 })

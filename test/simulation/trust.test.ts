@@ -102,7 +102,7 @@ describe('a trusted worker', () => {
       state: 'STALLED',
       reason: { code: 'NO_MATCHING_WORKER' }
     })
-    // what is not paid yet stands on the coordinator's own run as well, or not at all
+    // what is not paid yet stands on the reference run as well, or not at all
     net.coordinator.jobs.get(ID)?.chunks.forEach(({ attempts }) => {
       const verified = attempts.filter(({ state }) => state === 'VERIFIED').map(({ worker }) => worker)
       if (verified.length > 0) expect(verified).toContain('coordinator')

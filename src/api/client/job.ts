@@ -10,7 +10,7 @@ import { followJob, followLogs, type Following } from './follow.ts'
 import type { Nightshift } from './nightshift.ts'
 
 /** A job that runs, or has run. It can be followed over breaks of the connection and restarts of the coordinator. */
-export class Job {
+export class JobHandle {
   readonly id: string
   readonly #nightshift: Nightshift
 

@@ -14,7 +14,7 @@ const LEAST_BYTES = 16 * 1024 ** 2
 interface PlacedFile {
   /** Has the coordinator take it. False where it cannot, and wants it sent. */
   readonly give: (client: ApiClient, ref: BlobRef) => Promise<boolean>
-  readonly takeBack: () => Promise<void>
+  readonly remove: () => Promise<void>
 }
 
 /**
@@ -38,7 +38,7 @@ export async function placeFile(
   }
   const changed = String((await stat(place, { bigint: true })).mtimeNs)
   return {
-    takeBack: async () => await rm(place, { force: true }),
+    remove: async () => await rm(place, { force: true }),
     give: async (client, { sha256, size }) => {
       try {
         await client.post('/v1/computing/content/lent', { name, path, sha256, size, changed })

@@ -12,7 +12,7 @@ import type { JobView } from '../../model/job.ts'
 import { JOB_ID_PATTERN } from '../../model/task.ts'
 import { ApiClient } from './api-client.ts'
 import type { Endpoint } from '../endpoint.ts'
-import { Job } from './job.ts'
+import { JobHandle } from './job.ts'
 import type { JobInput, PlanInput } from '../routes/job-shapes.ts'
 import type { TransactionView } from '../routes/transactions.ts'
 import type { BalanceView } from '../routes/wallet.ts'
@@ -53,15 +53,15 @@ export class Nightshift extends ApiClient {
   }
 
   /** Starts a job. An app whose name is a path, such as `./hello`, is uploaded, and so is input of this machine. */
-  async run(request: RunRequest): Promise<Job> {
+  async run(request: RunRequest): Promise<JobHandle> {
     const { requestOf } = await import('./run-request.ts')
     const { id } = await this.jobs.submit(await requestOf(this, request))
     return this.job(id)
   }
 
   /** A job that was made before. */
-  job(id: string): Job {
-    return new Job(this, id)
+  job(id: string): JobHandle {
+    return new JobHandle(this, id)
   }
 }
 

@@ -39,7 +39,7 @@ export async function uploadFile(
       return ref
     }
   } finally {
-    if (!isTaken) await lent?.takeBack()
+    if (!isTaken) await lent?.remove()
   }
   return { path: file.path, ...(await client.upload(counter.count(file.open()), signal)) }
 }

@@ -1,6 +1,6 @@
 import { type Static, type TOptional, type TSchema, Type } from '@sinclair/typebox'
 import { kindOf } from '../../model/address.ts'
-import { DataLocationSchema, Params } from '../../model/block.ts'
+import { DataLocationSchema, ParamsSchema } from '../../model/block.ts'
 import { FileRefSchema } from '../../model/files.ts'
 import { SubmissionSchema, type JobView } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -55,7 +55,12 @@ export const JobSchema = Type.Object(
     stateTimestamps: Type.Record(Type.String(), Type.String()),
     dataSource: Location,
     dataDestination: Location,
-    params: Type.Object({ preset: Type.String(), partitioner: Params, app: Params, assembler: Params }),
+    params: Type.Object({
+      preset: Type.String(),
+      partitioner: ParamsSchema,
+      app: ParamsSchema,
+      assembler: ParamsSchema
+    }),
     config: Type.Record(Type.String(), Type.Unknown()),
     priority: Type.String(),
     regions: Type.Object({ blacklist: Type.Array(Type.String()), whitelist: Type.Array(Type.String()) }),
@@ -199,7 +204,11 @@ const jobFields = {
     Type.Array(FileRefSchema, { maxItems: 100_000, description: 'input that was sent to /content before' })
   ),
   params: Type.Optional(
-    Type.Object({ partitioner: Type.Optional(Params), app: Type.Optional(Params), assembler: Type.Optional(Params) })
+    Type.Object({
+      partitioner: Type.Optional(ParamsSchema),
+      app: Type.Optional(ParamsSchema),
+      assembler: Type.Optional(ParamsSchema)
+    })
   ),
   config: Type.Optional(Config)
 }

@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { KeyView } from '../../api/routes/accounts.ts'
 import { createNetworkKey } from '../../network/network-key.ts'
-import { connect } from '../connection.ts'
 import { addCommand, type Run, someTime, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
 
@@ -26,7 +26,7 @@ interface CreateCommand extends CommandOptions {
 
 /** Other programs rely on the fields of the JSON. */
 async function create(name: string, { data, output, user, expires }: CreateCommand): Promise<void> {
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const { id, apiKey } = await client.post<{ readonly id: string; readonly apiKey: string }>('/v1/auth/api_key', {
     name,
     userId: user,
@@ -42,7 +42,7 @@ async function create(name: string, { data, output, user, expires }: CreateComma
 }
 
 async function list({ data, output }: CommandOptions): Promise<void> {
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const { apiKeys } = await client.get<{ readonly apiKeys: readonly KeyView[] }>('/v1/auth/api_keys?everybody=true')
   printRows(output, 'keys', apiKeys, {
     id: key => key.id,
@@ -59,7 +59,7 @@ function endText({ revoked, expiresAt }: KeyView): string {
 }
 
 async function revoke(id: string, { data, output }: CommandOptions): Promise<void> {
-  await (await connect(data)).post(`/v1/auth/api_keys/${encodeURIComponent(id)}/revoke`)
+  await (await findCoordinator(data)).post(`/v1/auth/api_keys/${encodeURIComponent(id)}/revoke`)
   printResult(output, { revoked: id }, `the key ${id} works no more`)
 }
 

@@ -1,9 +1,10 @@
 import { type Command, Option } from 'commander'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import type { SecretView } from '../../api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { SECRET_TYPES } from '../../service/secrets.ts'
-import { connect, sayElsewhere } from '../connection.ts'
+import { sayElsewhere } from '../connection.ts'
 import { addCommand, pairOf, repeatable, type Run, someTime, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
 import { readSecret } from '../user-input.ts'
@@ -33,7 +34,7 @@ interface SetCommand extends CommandOptions {
 
 async function set(id: string, command: SetCommand): Promise<void> {
   const { data, output, type: secretType, accessKey, secretKeyFile, param = [], expires } = command
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   sayElsewhere(client)
   const secret = {
     id,
@@ -55,7 +56,7 @@ const secretsOf = async (client: Nightshift): Promise<readonly SecretView[]> =>
   (await client.get<{ readonly secrets: readonly SecretView[] }>('/v1/auth/secrets')).secrets
 
 async function list({ data, output }: CommandOptions): Promise<void> {
-  printRows(output, 'secrets', await secretsOf(await connect(data)), {
+  printRows(output, 'secrets', await secretsOf(await findCoordinator(data)), {
     id: secret => secret.id,
     type: secret => secret.secretType,
     'access key': secret => secret.accessKey,
@@ -64,7 +65,7 @@ async function list({ data, output }: CommandOptions): Promise<void> {
 }
 
 async function remove(id: string, { data, output, type }: CommandOptions & { readonly type?: string }): Promise<void> {
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const found = (await secretsOf(client)).filter(it => it.id === id && (type === undefined || it.secretType === type))
   const [secret] = found
   if (secret === undefined) throw new NightshiftError('NS_E_SECRET', `there is no secret ${id}`)

@@ -1,9 +1,9 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { UserView } from '../../api/routes/accounts.ts'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
-import { connect } from '../connection.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
-import { type CommandOptions, printResult, printRows, rounded, timeText } from '../output.ts'
+import { type CommandOptions, printResult, printRows, roundedAmount, timeText } from '../output.ts'
 
 export function define(user: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(user, spec, description))
@@ -47,7 +47,7 @@ const fieldsOf = ({ name, email, role, monthlyLimit: limit }: UserFields): UserF
 })
 
 async function addUser(id: string, command: CommandOptions & UserFields): Promise<void> {
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const { user } = await client.post<{ user: UserView }>('/v1/auth/users', { id, ...fieldsOf(command) })
   printResult(
     command.output,
@@ -59,19 +59,19 @@ async function addUser(id: string, command: CommandOptions & UserFields): Promis
 }
 
 async function list({ data, output }: CommandOptions): Promise<void> {
-  const { users } = await (await connect(data)).get<{ users: readonly UserView[] }>('/v1/auth/users')
+  const { users } = await (await findCoordinator(data)).get<{ users: readonly UserView[] }>('/v1/auth/users')
   const month = new Date().toISOString().slice(0, 7)
   printRows(output, 'users', users, {
     id: user => user.id,
     name: user => user.displayName,
     role: roleOf,
-    'this month': user => `${rounded(user.spent[month] ?? '0')} BYC`,
+    'this month': user => `${roundedAmount(user.spent[month] ?? '0')} BYC`,
     'monthly limit': limitOf,
     before: user =>
       Object.entries(user.spent)
         .filter(([name]) => name !== month)
         .slice(0, 2)
-        .map(([name, amount]) => `${name}: ${rounded(amount)}`)
+        .map(([name, amount]) => `${name}: ${roundedAmount(amount)}`)
         .join(', '),
     'last login': user => timeText(user.lastLogin)
   })
@@ -83,7 +83,7 @@ async function change(
 ): Promise<void> {
   const { data, output, disable, enable } = command
   const disabled = disable === true ? { disabled: true } : enable === true ? { disabled: false } : {}
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const { user } = await client.patch<{ user: UserView }>(`/v1/auth/users/${encodeURIComponent(id)}`, {
     ...fieldsOf(command),
     ...disabled
@@ -96,5 +96,5 @@ function roleOf({ role, disabled }: UserView): string {
 }
 
 function limitOf({ monthlyLimit: limit }: UserView): string {
-  return limit === null ? 'none' : `${rounded(limit)} BYC`
+  return limit === null ? 'none' : `${roundedAmount(limit)} BYC`
 }

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { WebhookView } from '../../api/routes/webhooks.ts'
-import { connect } from '../connection.ts'
 import { addCommand, repeatable, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 
@@ -21,7 +21,7 @@ export function define(webhook: Command, run: Run): void {
 
 async function create(url: string, command: CommandOptions & { readonly event?: readonly string[] }): Promise<void> {
   const { event: events, data, output } = command
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const { webhook, secret } = await client.post<{ readonly webhook: WebhookView; readonly secret: string }>(
     '/v1/computing/webhooks',
     { url, events }
@@ -36,7 +36,7 @@ async function create(url: string, command: CommandOptions & { readonly event?: 
 }
 
 async function list({ data, output }: CommandOptions): Promise<void> {
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const { webhooks } = await client.get<{ readonly webhooks: readonly WebhookView[] }>('/v1/computing/webhooks')
   printRows(output, 'webhooks', webhooks, {
     id: row => row.id,
@@ -47,11 +47,11 @@ async function list({ data, output }: CommandOptions): Promise<void> {
 }
 
 async function test(id: string, { data, output }: CommandOptions): Promise<void> {
-  await (await connect(data)).post(`/v1/computing/webhooks/${encodeURIComponent(id)}/test`)
+  await (await findCoordinator(data)).post(`/v1/computing/webhooks/${encodeURIComponent(id)}/test`)
   printResult(output, { id, arrived: true }, 'the message arrived')
 }
 
 async function remove(id: string, { data, output }: CommandOptions): Promise<void> {
-  await (await connect(data)).delete(`/v1/computing/webhooks/${encodeURIComponent(id)}`)
+  await (await findCoordinator(data)).delete(`/v1/computing/webhooks/${encodeURIComponent(id)}`)
   printResult(output, { removed: id }, `${id} is removed`)
 }

@@ -1,6 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { findCoordinator } from '../../api/client/connect.ts'
 import { type BlockFolder, type ExampleChunk, readExampleChunk } from '../../blocks/block-folder.ts'
 import { chunkFiles } from '../../blocks/task-files.ts'
 import { readBlockWithPackages } from '../../execution/python/python-packages.ts'
@@ -8,13 +9,13 @@ import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
 import type { BlockKind, SourceFile } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { InputFile } from '../../model/task.ts'
+import { counted } from '../../model/words.ts'
 import { openSource } from '../../sources/input-files.ts'
-import { connect } from '../connection.ts'
 import { requireTrustInBlock } from '../consent.ts'
 import { downloadInput } from '../job/job-get.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { jsonOrText, pairOf } from '../options.ts'
-import { counted, escapeControls, EXIT, type Format, formatBytes, print, printJson, say } from '../output.ts'
+import { escapeControls, EXIT, type Format, formatBytes, print, printJson, say } from '../output.ts'
 import { notDeterministic, runRepeatedly } from './app-determinism.ts'
 import { openBlockSandbox, type SandboxRun } from './block-sandbox.ts'
 
@@ -69,7 +70,7 @@ async function testOn(
       sandbox,
       manifest,
       {
-        params: { ...params, ...paramsOf(command.param ?? []) },
+        params: { ...params, ...parseParams(command.param ?? []) },
         input: given.input,
         chunk: given.chunk,
         out: command.out,
@@ -117,7 +118,7 @@ async function testOn(
   }
 }
 
-export function paramsOf(given: readonly string[]): Record<string, unknown> {
+export function parseParams(given: readonly string[]): Record<string, unknown> {
   return Object.fromEntries(given.map(pairOf).map(([name, value]) => [name, jsonOrText(value)]))
 }
 
@@ -156,7 +157,7 @@ async function openJobChunk(kind: BlockKind, name: string, { data, input }: Test
           : `"${name}" is not a chunk`,
       { remedy: 'name a job and one of its chunks, as in --chunk j-abcd/3' }
     )
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const chunk = await client.jobs.chunk(id ?? '', Number(index))
   const { environment, allowWasm, timeoutMs } = chunk
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-chunk-'))

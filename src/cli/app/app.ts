@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
 import { Argument, type Command, Option } from 'commander'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
 import { scaffoldBlock } from '../../blocks/scaffold.ts'
@@ -8,8 +9,9 @@ import { readBlockWithPackages } from '../../execution/python/python-packages.ts
 import { builtinEngines } from '../../engines/engines.ts'
 import type { BlockKind, EngineData, EnginePart, Platform } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { counted } from '../../model/words.ts'
 import { deadline } from '../../util/deadline.ts'
-import { connect, ifItRuns, sayElsewhere } from '../connection.ts'
+import { ifItRuns, sayElsewhere } from '../connection.ts'
 import { pushBlock } from '../../api/client/uploads.ts'
 import { givenText } from '../user-input.ts'
 import {
@@ -21,7 +23,7 @@ import {
   wholeIn,
   withCoordinator
 } from '../options.ts'
-import { type CommandOptions, counted, printResult, printRows, say } from '../output.ts'
+import { type CommandOptions, printResult, printRows, say } from '../output.ts'
 import { requireTrustInBlock, trustFolder } from '../consent.ts'
 import type { TestCommand } from './app-test.ts'
 
@@ -94,7 +96,7 @@ export function define(group: Command, run: Run): void {
   for (const [verb, description, change, outcome] of CHANGES)
     command(`${verb} <tag>`, description).action(
       run(async (name: string, { data, output }: CommandOptions) => {
-        const client = await connect(data)
+        const client = await findCoordinator(data)
         const { tag } = await client.blocks.get(name)
         await client.post(`/v1/dev/${noun}s/${encodeURIComponent(tag)}/${verb}`)
         printResult(output, { tag, ...change }, `${tag} ${outcome}`)
@@ -205,7 +207,7 @@ interface PushCommand extends CommandOptions {
 async function push(noun: Noun, dir: string, command: PushCommand): Promise<void> {
   const folder = await readFolder(noun, dir)
   await requireTrustInBlock(folder)
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   sayElsewhere(client)
   if (noun === 'app' && command.selfTest !== false) await (await import('./app-test.ts')).testExample(folder)
   else if (noun === 'app')
@@ -235,7 +237,7 @@ async function withPushedEngines(
 
 async function list(noun: Noun, command: CommandOptions): Promise<void> {
   if (noun === 'app') {
-    printRows(command.output, 'apps', await (await connect(command.data)).blocks.list('apps'), {
+    printRows(command.output, 'apps', await (await findCoordinator(command.data)).blocks.list('apps'), {
       tag: row => row.tag,
       kind: row => row.kind,
       platform: row => row.platform,
@@ -255,7 +257,8 @@ async function list(noun: Noun, command: CommandOptions): Promise<void> {
       description: summary
     }))
   // the built-in ones are known without a coordinator
-  const own = (await ifItRuns(connect(command.data).then(async ({ blocks }) => await blocks.list('engines')))) ?? []
+  const own =
+    (await ifItRuns(findCoordinator(command.data).then(async ({ blocks }) => await blocks.list('engines')))) ?? []
   const rows = [...engines, ...own.map(block => ({ ...block, data: 'pushed' as const }))]
   rows.sort(
     (a, b) =>
@@ -290,7 +293,7 @@ async function get(noun: Noun, tag: string, command: CommandOptions): Promise<vo
     )
     return
   }
-  const found = await (await connect(command.data)).blocks.get(tag)
+  const found = await (await findCoordinator(command.data)).blocks.get(tag)
   const { manifest, files, hash } = found.block
   printResult(
     command.output,
@@ -301,7 +304,7 @@ async function get(noun: Noun, tag: string, command: CommandOptions): Promise<vo
 }
 
 async function remove(noun: Noun, name: string, command: CommandOptions): Promise<void> {
-  const { blocks } = await connect(command.data)
+  const { blocks } = await findCoordinator(command.data)
   const { tag } = await blocks.get(name)
   await blocks.delete(`${noun}s`, tag)
   printResult(command.output, { deleted: tag }, `${tag} is deleted`)

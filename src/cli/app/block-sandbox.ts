@@ -105,7 +105,7 @@ export async function openBlockSandbox(
         ...given,
         chunk: { ...(given.chunk ?? testChunk(kind)), params },
         collect: async file => {
-          await save(file, given.out)
+          await saveBelow(file, given.out)
           files.push({ path: file.path, size: file.size })
         }
       },
@@ -174,7 +174,7 @@ function testChunk(kind: BlockKind): NonNullable<SandboxRun['chunk']> {
 }
 
 /** Writes a file below a folder; without one its data is dropped. */
-export async function save(
+export async function saveBelow(
   file: { readonly path: string; readonly data: AsyncIterable<Uint8Array> },
   dir: string | undefined
 ): Promise<void> {

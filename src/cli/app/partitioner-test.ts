@@ -8,12 +8,13 @@ import { openEmbeddedExecutor } from '../../execution/executors.ts'
 import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import type { ProgramEngine, SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { counted } from '../../model/words.ts'
 import { openSource } from '../../sources/input-files.ts'
 import { requireConsent } from '../consent.ts'
 import { untilInterrupted } from '../leaving.ts'
-import { counted, EXIT, formatBytes, print, printJson, say } from '../output.ts'
-import { paramsOf, type TestCommand } from './app-test.ts'
-import { save } from './block-sandbox.ts'
+import { EXIT, formatBytes, print, printJson, say } from '../output.ts'
+import { parseParams, type TestCommand } from './app-test.ts'
+import { saveBelow } from './block-sandbox.ts'
 
 /** Takes a chunk, the name it has in `--out`, and its bytes. */
 type Keep = (path: string, data: AsyncIterable<Uint8Array>) => Promise<void>
@@ -35,7 +36,7 @@ export async function testPartitioner(name: string, command: TestCommand): Promi
       throw new NightshiftError('NS_E_USAGE', `${name} joins the results of a job, and here is none`, {
         remedy: 'see it at work: nightshift example run cutting'
       })
-    const params = await validateParams(engine, paramsOf(command.param ?? []))
+    const params = await validateParams(engine, parseParams(command.param ?? []))
     const made: { path: string; size: number }[] = []
     const keep: Keep = async (path, data) => {
       let size = 0
@@ -45,7 +46,7 @@ export async function testPartitioner(name: string, command: TestCommand): Promi
           yield part
         }
       }
-      await save({ path, data: measured() }, out)
+      await saveBelow({ path, data: measured() }, out)
       made.push({ path, size })
     }
     if ('program' in engine) await cutByProgram(engine, params, files, command, signal, keep)

@@ -1,13 +1,14 @@
 import type { AwayMachine } from '../../coordinator/reports/views.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Reachability } from '../../model/machine.ts'
+import { counted, shortPeer } from '../../model/words.ts'
 import { ownerFile, readOwnerRules } from '../../node/owner-watch.ts'
 import type { PeerIntroduction, UnreachedPeer } from '../../protocol/transport.ts'
 import type { AuctionView } from '../../worker/auction-history.ts'
 import { allowanceOf, NOTHING_SEEN } from '../../worker/owner/allowance.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import { machineAwayText, type CoordinatorStatus, unreachedText } from '../node/status.ts'
-import { counted, formatDuration, formatTime, present, reasonText, shortPeer } from '../output.ts'
+import { formatDuration, formatTime, present, reasonText } from '../output.ts'
 import { broken, type Finding, note, ok, warning } from './doctor-machine.ts'
 
 /** The answer of `GET /v1/computing/reachability`, as far as it is needed here. */

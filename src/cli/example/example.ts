@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import type { Command } from 'commander'
 import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
+import { counted } from '../../model/words.ts'
 import { warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
 import { quoted } from '../map/replacement.ts'
@@ -11,7 +12,6 @@ import {
   colours,
   type Columns,
   type CommandOptions,
-  counted,
   escapeControls,
   EXIT,
   formatDuration,
@@ -62,7 +62,7 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
   const example = await findExample(name)
   if (example.cases !== undefined && example.chosen === undefined) return await runCases(example, command)
   const startedAt = Date.now()
-  const out = command.out ?? (await ownFolder(`example-${name.replace('/', '-')}`))
+  const out = command.out ?? (await claimFolder(`example-${name.replace('/', '-')}`))
   const { exitCode, ranMs, verdict } = await runAndCheck(example, { ...command, out })
   if (verdict === undefined) {
     if (exitCode === EXIT.done) await sayProblems(out)
@@ -90,7 +90,7 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
  * Makes a folder that the user did not name.
  * @throws NS_E_USAGE where another user was first, as they may be in /tmp: the result would go where they lead it
  */
-export async function ownFolder(dir: string): Promise<string> {
+export async function claimFolder(dir: string): Promise<string> {
   await mkdir(dir).catch((error: NodeJS.ErrnoException) => {
     if (error.code !== 'EEXIST') throw error
   })
@@ -135,7 +135,7 @@ async function runCases(example: Example, command: RunCommand): Promise<number> 
     throw new NightshiftError('NS_E_USAGE', `--input is for one case, and ${example.name} has several`, {
       remedy: `name one of them: ${cases.map(([name]) => `${example.name}/${name}`).join(', ')}`
     })
-  const out = command.out ?? (await ownFolder(`example-${example.name}`))
+  const out = command.out ?? (await claimFolder(`example-${example.name}`))
   const isRunning = command.data !== undefined || (await coordinatorRuns())
   if (!isRunning) await warnOfApps()
   const results: CaseResult[] = []

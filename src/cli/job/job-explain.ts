@@ -1,11 +1,10 @@
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { AwardedView, Explanation } from '../../coordinator/reports/explain.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
 import type { Reason } from '../../model/reasons.ts'
-import { connect } from '../connection.ts'
 import {
   type CommandOptions,
-  counted,
   EXIT,
   formatBytes,
   formatDuration,
@@ -13,11 +12,10 @@ import {
   present,
   printResult,
   reasonText,
-  rounded,
-  say,
-  shortPeer
+  roundedAmount,
+  say
 } from '../output.ts'
-import { jobStateText } from '../../model/state-words.ts'
+import { jobStateText, counted, shortPeer } from '../../model/words.ts'
 import type { JobOptions } from './job-options.ts'
 import { prepareJob, uploadJob } from './job-request.ts'
 import { untilInterrupted } from '../leaving.ts'
@@ -31,7 +29,7 @@ interface PlanCommand extends JobOptions, CommandOptions {
 export async function planJob(command: PlanCommand): Promise<number> {
   const prepared = await prepareJob(command)
   if (prepared.fromTemplate !== undefined) say(prepared.fromTemplate)
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const startedAt = Date.now()
   const request = await uploadJob(client, prepared, untilInterrupted())
   const uploadMs = Date.now() - startedAt
@@ -56,8 +54,8 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
   if (workers.matching > 0 || plan.placed)
     lines.push(
       `  executions  ${executions.typical} per chunk with all checks (${executions.low} to ${executions.high})`,
-      `  price       ${rounded(price.chunk.typical)} BYC a run (${rounded(price.chunk.low)} to ${rounded(price.chunk.high)}); in all about ${rounded(price.total.typical)} BYC (${rounded(price.total.low)} to ${rounded(price.total.high)})`,
-      `  limits      at most ${rounded(price.ceiling)} BYC a run, ${rounded(price.budget)} BYC in all${price.withinBudget ? '' : ': NOT ENOUGH for the typical price, raise --budget'}`
+      `  price       ${roundedAmount(price.chunk.typical)} BYC a run (${roundedAmount(price.chunk.low)} to ${roundedAmount(price.chunk.high)}); in all about ${roundedAmount(price.total.typical)} BYC (${roundedAmount(price.total.low)} to ${roundedAmount(price.total.high)})`,
+      `  limits      at most ${roundedAmount(price.ceiling)} BYC a run, ${roundedAmount(price.budget)} BYC in all${price.withinBudget ? '' : ': NOT ENOUGH for the typical price, raise --budget'}`
     )
   if (plan.placed) lines.push(`  time        ${wholeTime(plan, uploadMs)}`)
   if (missing === undefined) return lines
@@ -106,7 +104,7 @@ function workerLines({ matching, refused }: JobPlan): string[] {
 
 /** `nightshift job explain`: the reason it waits, who may run it, and where its time and money went. */
 export async function printExplanation(id: string, command: CommandOptions): Promise<void> {
-  const explanation = await (await connect(command.data)).jobs.explain(id)
+  const explanation = await (await findCoordinator(command.data)).jobs.explain(id)
   printResult(command.output, explanation, ...explanationLines(explanation))
 }
 
@@ -127,7 +125,7 @@ function explanationLines({ state, waiting, awarded, refused, times, costs }: Ex
 
 function awardedLines({ worker, price, slots, leases, expectedMs, outcome }: AwardedView): string[] {
   const lines = [
-    `  ${shortPeer(worker)}  may run its chunks, ${slots} at a time, for ${rounded(price)} BYC each; the next takes about ${formatShortDuration(expectedMs)}${leases === 0 ? '' : `, as it has ${counted(leases, 'chunk')} now`}`
+    `  ${shortPeer(worker)}  may run its chunks, ${slots} at a time, for ${roundedAmount(price)} BYC each; the next takes about ${formatShortDuration(expectedMs)}${leases === 0 ? '' : `, as it has ${counted(leases, 'chunk')} now`}`
   ]
   if (outcome?.reason !== undefined) lines.push(`            comes after others: ${reasonText(outcome.reason)}`)
   return lines
@@ -136,7 +134,7 @@ function awardedLines({ worker, price, slots, leases, expectedMs, outcome }: Awa
 function refusedLine({ worker, price, reasons }: Explanation['refused'][number]): string {
   // some reasons name the price themselves
   const isTold = price === undefined || reasons.some(({ code }) => code === 'PRICE_TOO_HIGH')
-  const asks = isTold ? '' : `asks about ${rounded(price)} BYC a chunk; `
+  const asks = isTold ? '' : `asks about ${roundedAmount(price)} BYC a chunk; `
   const why = reasons.length === 0 ? 'fits, and is asked soon' : `does not run its chunks: ${reasonTexts(reasons)}`
   return `  ${shortPeer(worker)}  ${asks}${why}`
 }
@@ -158,10 +156,10 @@ function costLines(costs: JobCosts): string[] {
     `where its work went: ${counted(executions, 'run')} of chunks: ${nonZero(runs, String)}`,
     `  in all ${nonZero(spans, formatShortDuration)}`,
     paid !== undefined &&
-      `where its money went: ${rounded(paid.total)} BYC for ${counted(paid.results, 'result')}, ${paid.min === paid.max ? '' : `${rounded(paid.min)} to `}${rounded(paid.max)} BYC each`,
+      `where its money went: ${roundedAmount(paid.total)} BYC for ${counted(paid.results, 'result')}, ${paid.min === paid.max ? '' : `${roundedAmount(paid.min)} to `}${roundedAmount(paid.max)} BYC each`,
     ...workers.map(worker => {
       const lost = Object.entries(worker.lost).map(([code, count]) => `${count} ${LOST[code] ?? `ended with ${code}`}`)
-      return `  ${shortPeer(worker.worker)}  ${counted(worker.executions, 'run')}, ${formatShortDuration(worker.runMs)} in all${worker.results === 0 ? '' : `, ${rounded(worker.paid)} BYC for ${counted(worker.results, 'result')}`}${lost.length === 0 ? '' : `; ${lost.join(', ')}`}`
+      return `  ${shortPeer(worker.worker)}  ${counted(worker.executions, 'run')}, ${formatShortDuration(worker.runMs)} in all${worker.results === 0 ? '' : `, ${roundedAmount(worker.paid)} BYC for ${counted(worker.results, 'result')}`}${lost.length === 0 ? '' : `; ${lost.join(', ')}`}`
     })
   )
 }
@@ -186,7 +184,7 @@ const LOST: Readonly<Record<string, string>> = {
 
 /** What a chunk costs at a worker, and the terms of the score that this cost is made of. */
 function scoreText({ score, expectedMs, kappa, pace }: Pick<AwardedView, 'score' | 'expectedMs' | 'kappa' | 'pace'>) {
-  return `${rounded(score.total)} BYC: price ${rounded(score.price)}, time ${rounded(score.time)} (${formatShortDuration(expectedMs)}; κ ${kappa}, pace ${pace}), failures ${rounded(score.failure)}, further executions ${rounded(score.executions)}`
+  return `${roundedAmount(score.total)} BYC: price ${roundedAmount(score.price)}, time ${roundedAmount(score.time)} (${formatShortDuration(expectedMs)}; κ ${kappa}, pace ${pace}), failures ${roundedAmount(score.failure)}, further executions ${roundedAmount(score.executions)}`
 }
 
 function reasonTexts(reasons: readonly Reason[]): string {

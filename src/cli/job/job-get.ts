@@ -1,13 +1,14 @@
 import { once } from 'node:events'
 import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
+import { counted } from '../../model/words.ts'
 import { openNew, replaceFile } from '../../util/files/replace-file.ts'
-import { connect } from '../connection.ts'
-import { type CommandOptions, counted, EXIT, formatBytes, formatTime, printResult, say } from '../output.ts'
+import { type CommandOptions, EXIT, formatBytes, formatTime, printResult, say } from '../output.ts'
 import { downloadFiles, folderBelow, saveFiles, saveReceipt, saveResult } from './result-folder.ts'
 
 interface GetCommand extends CommandOptions {
@@ -18,7 +19,7 @@ interface GetCommand extends CommandOptions {
 
 /** `nightshift job get`: the output, logs and receipt of a job, or one of its chunks. */
 export async function getJob(id: string, command: GetCommand): Promise<number> {
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   if (command.chunk !== undefined) {
     const chunk = await client.jobs.chunk(id, command.chunk)
     await (command.input === true ? getInput(client, chunk, command) : getChunkResult(client, chunk, command))

@@ -1,7 +1,7 @@
 import type { JobView } from '../../model/job.ts'
 import { amountText, LiveText, Pace, progressBar } from '../progress.ts'
-import { colours, escapeControls, formatDuration, rounded, say } from '../output.ts'
-import { jobStateText } from '../../model/state-words.ts'
+import { colours, escapeControls, formatDuration, roundedAmount, say } from '../output.ts'
+import { jobStateText } from '../../model/words.ts'
 
 /** Shows a job's progress on stderr: as one live block on a terminal, else as few lines. */
 export class JobProgress {
@@ -48,7 +48,7 @@ function progressLine(job: JobView): string {
     job.rate > 0 ? `${job.rate}/s` : '',
     job.step === undefined ? '' : amountText(job.step.bytes, job.step.total, job.step.bytesPerSecond),
     job.state === 'RUNNING' ? timeLeft(job) : '',
-    job.cost === '0' ? '' : `${rounded(job.cost)} BYC`,
+    job.cost === '0' ? '' : `${roundedAmount(job.cost)} BYC`,
     job.reason?.text ?? ''
   ]
   return escapeControls(parts.filter(part => part !== '').join(' · '))

@@ -1,8 +1,9 @@
+import { findCoordinator } from '../../api/client/connect.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
-import { connect } from '../connection.ts'
-import { type CommandOptions, counted, printResult } from '../output.ts'
+import { counted } from '../../model/words.ts'
+import { type CommandOptions, printResult } from '../output.ts'
 
 interface RemoveCommand extends CommandOptions {
   /** milliseconds since the end of a job */
@@ -22,7 +23,7 @@ export async function removeJobs(ids: readonly string[], command: RemoveCommand)
       isChosen ? 'jobs are removed by id or by what they have in common, not both' : 'no job is named',
       { remedy: 'write job remove ID…, or job remove --older-than 30d, or job remove --state failed' }
     )
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const owner = isChosen ? (command.user ?? (await client.get<{ user: { id: string } }>('/v1/auth/user')).user.id) : ''
   const chosen = isChosen ? (await client.jobs.list()).filter(fits) : []
   const removed: string[] = []

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { JobRequest, Nightshift } from '../../api/client/nightshift.ts'
 import type { BlockFolder } from '../../blocks/block-folder.ts'
 import type { JsonObject } from '../../blocks/json-file.ts'
@@ -10,7 +11,7 @@ import { builtinEngines } from '../../engines/engines.ts'
 import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
-import { connect, uploadInput } from '../connection.ts'
+import { uploadInput } from '../connection.ts'
 import { uploadBlock } from '../../api/client/uploads.ts'
 import { bringImage, pullImage, recipeOf } from '../image.ts'
 import { jsonOrText } from '../options.ts'
@@ -77,7 +78,7 @@ async function templateNamed(name: string, data: string | undefined): Promise<Te
     await requireTrustInTemplate(name, template)
     return template
   }
-  const stored = await (await connect(data)).get<JsonObject>(`/v1/dev/templates/${encodeURIComponent(name)}`)
+  const stored = await (await findCoordinator(data)).get<JsonObject>(`/v1/dev/templates/${encodeURIComponent(name)}`)
   const fields = Object.entries(stored).filter(([, value]) => value !== null)
   return normaliseTemplate(Object.fromEntries(fields), name)
 }

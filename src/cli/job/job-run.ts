@@ -6,11 +6,12 @@ import { errorView, NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { locationOf } from '../../model/address.ts'
-import { connect, sayAway, sayElsewhere } from '../connection.ts'
-import { coordinatorFolders } from '../../api/client/connect.ts'
+import { counted } from '../../model/words.ts'
+import { sayAway, sayElsewhere } from '../connection.ts'
+import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
 import { requireTrustToRun, warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
-import { counted, EXIT, print, printError, printJson, say } from '../output.ts'
+import { EXIT, print, printError, printJson, say } from '../output.ts'
 import type { JobOptions } from './job-options.ts'
 import { type PreparedJob, prepareJob, uploadJob } from './job-request.ts'
 import {
@@ -90,7 +91,7 @@ async function runWhereAsked(command: RunCommand, leaving: Leaving, submitted: S
     return await submitAndWait(command, job, { connect: command.cluster.connect, leaving, isLocal: true }, submitted)
   if (command.localCluster !== undefined)
     return await runLocally(command, job, command.localCluster, leaving, submitted)
-  const { reconnect } = await connect(command.data)
+  const { reconnect } = await findCoordinator(command.data)
   return await submitAndWait(command, job, { connect: reconnect, leaving, isLocal: false }, submitted)
 }
 

@@ -1,10 +1,12 @@
+import { findCoordinator } from '../../api/client/connect.ts'
 import { followJob } from '../../api/client/follow.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { JobView } from '../../model/job.ts'
-import { awayText, connect } from '../connection.ts'
+import { counted } from '../../model/words.ts'
+import { awayText } from '../connection.ts'
 import { quoted } from '../map/replacement.ts'
-import { type CommandOptions, counted, EXIT, print, printJson, rounded, say } from '../output.ts'
+import { type CommandOptions, EXIT, print, printJson, roundedAmount, say } from '../output.ts'
 import { saveInput } from './job-get.ts'
 import { Leaving } from '../leaving.ts'
 import { JobProgress } from './job-progress.ts'
@@ -39,7 +41,7 @@ export interface AwaitedJob {
 export async function waitForJob(id: string, command: WaitCommand): Promise<number> {
   const leaving = new Leaving(command.timeout)
   try {
-    const client = await connect(command.data)
+    const client = await findCoordinator(command.data)
     const job = await client.jobs.get(id)
     return await waitForResult({ job, connect: client.reconnect, command, leaving, isLocal: false })
   } finally {
@@ -94,7 +96,8 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   if (out === undefined) {
     if (output === 'json') printReport(job, sentTo)
     else if (sentTo !== undefined) print(`done: ${counted(job.outputs, 'file')} at ${sentTo}, ${costText(job)}`)
-    else print(`job ${job.id} is completed, for ${rounded(job.cost)} BYC; its result: nightshift job get ${job.id}`)
+    else
+      print(`job ${job.id} is completed, for ${roundedAmount(job.cost)} BYC; its result: nightshift job get ${job.id}`)
     return EXIT.done
   }
   const client = await connect()
@@ -141,7 +144,7 @@ function left(waiting: AwaitedJob): number {
 }
 
 function costText({ cost, ownWork }: JobView): string {
-  return cost === '0' && ownWork !== '0' ? 'on your own machines' : `for ${rounded(cost)} BYC`
+  return cost === '0' && ownWork !== '0' ? 'on your own machines' : `for ${roundedAmount(cost)} BYC`
 }
 
 /** A submitted job cannot be changed, so a higher price takes a new job. */

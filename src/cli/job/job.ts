@@ -5,14 +5,13 @@ import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { Incident } from '../../coordinator/state.ts'
 import type { JobView } from '../../model/job.ts'
-import { connect, queryOf, sayAway } from '../connection.ts'
-import { coordinatorFolders } from '../../api/client/connect.ts'
+import { queryOf, sayAway } from '../connection.ts'
+import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
 import { uploadBlock } from '../../api/client/uploads.ts'
 import { addCommand, anyWhole, later, numberIn, type Run, someTime, wholeIn, withCoordinator } from '../options.ts'
 import {
   colours,
   type CommandOptions,
-  counted,
   escapeControls,
   EXIT,
   formatBytes,
@@ -23,11 +22,10 @@ import {
   printJson,
   printResult,
   printRows,
-  rounded,
-  say,
-  shortPeer
+  roundedAmount,
+  say
 } from '../output.ts'
-import { attemptStateOf, attemptStateText, jobStateText } from '../../model/state-words.ts'
+import { attemptStateOf, attemptStateText, jobStateText, counted, shortPeer } from '../../model/words.ts'
 import { withJobOptions } from './job-options.ts'
 import type { WaitCommand } from './job-wait.ts'
 
@@ -95,7 +93,9 @@ export function define(job: Command, run: Run): void {
 }
 
 async function list(command: CommandOptions & { readonly limit: number; readonly size?: boolean }): Promise<void> {
-  const jobs = await (await connect(command.data)).jobs.list({ limit: command.limit, sizes: command.size === true })
+  const jobs = await (
+    await findCoordinator(command.data)
+  ).jobs.list({ limit: command.limit, sizes: command.size === true })
   printRows(command.output, 'jobs', jobs, {
     id: job => job.id,
     ...(jobs.some(({ user }) => user !== jobs[0]?.user) ? { user: (job: JobView) => job.user } : {}),
@@ -103,7 +103,7 @@ async function list(command: CommandOptions & { readonly limit: number; readonly
     state: job => jobStateText(job.state),
     chunks: job => `${job.chunks.done}/${job.chunks.total}`,
     priority: job => String(job.priority),
-    cost: job => `${rounded(job.cost)} BYC`,
+    cost: job => `${roundedAmount(job.cost)} BYC`,
     ...(command.size === true ? { size: (job: JobView) => formatBytes(job.bytes ?? 0) } : {}),
     created: job => formatTime(job.createdAt)
   })
@@ -123,7 +123,7 @@ function sayWhatGoesSoon(jobs: readonly JobView[]): void {
 }
 
 async function describe(id: string, command: CommandOptions): Promise<void> {
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const job = await client.jobs.get(id)
   if (command.output === 'json') {
     printJson(job)
@@ -139,7 +139,7 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
     ['checks', checksText(job)],
     ['differed', differencesText(job)],
     ...job.warnings.map(text => ['warning', text] as const),
-    ['cost', `${rounded(job.cost)} of at most ${rounded(job.budget)} BYC`],
+    ['cost', `${roundedAmount(job.cost)} of at most ${roundedAmount(job.budget)} BYC`],
     [
       'receipt',
       receipt === undefined
@@ -196,7 +196,7 @@ async function tasks(
 ): Promise<void> {
   const { limit, offset } = command
   const state = command.state === undefined ? undefined : attemptStateOf(command.state)
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const { tasks: page, total } = await client.get<{ readonly tasks: readonly AttemptView[]; readonly total: number }>(
     `/v1/computing/jobs/${id}/tasks?${queryOf({ limit, offset, state })}`
   )
@@ -205,7 +205,7 @@ async function tasks(
     attempt: task => String(task.epoch),
     worker: task => shortPeer(task.worker),
     state: task => attemptStateText(task.state),
-    price: task => `${rounded(task.price)} BYC`,
+    price: task => `${roundedAmount(task.price)} BYC`,
     time: ({ usage }) => (usage === undefined ? '' : `${(usage.wallMs / 1000).toFixed(2)} s`),
     cpu: ({ usage }) => (usage === undefined ? '' : `${(usage.cpuMs / 1000).toFixed(2)} s`),
     memory: ({ usage }) => (usage === undefined ? '' : formatBytes(usage.peakMemoryBytes)),
@@ -220,7 +220,7 @@ async function logs(
   id: string,
   command: CommandOptions & { readonly chunk?: number; readonly follow?: boolean }
 ): Promise<void> {
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const path = `/v1/computing/jobs/${id}/logs?${queryOf({ chunk: command.chunk, follow: command.follow })}`
   const lines =
     command.follow === true
@@ -244,7 +244,7 @@ function withSource({ chunk, epoch, worker, text }: LogLine): string {
 }
 
 async function abort(id: string, command: CommandOptions): Promise<void> {
-  const job = await (await connect(command.data)).jobs.abort(id)
+  const job = await (await findCoordinator(command.data)).jobs.abort(id)
   printResult(command.output, job, `job ${job.id} is ${job.state}`)
 }
 
@@ -256,7 +256,7 @@ interface RetryCommand extends WaitCommand {
 /** Runs what is missing of a failed job, with a mended app if one is named. */
 async function retry(id: string, command: RetryCommand): Promise<number> {
   const { app, data, output, detach } = command
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const mended = app === undefined ? undefined : await uploadApp(client, app)
   const job = await client.jobs.retry(id, mended)
   const { total, done } = job.chunks

@@ -5,10 +5,11 @@ import type { Nightshift } from '../../api/client/nightshift.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath, isHidden, isObeyed, keptName } from '../../model/paths.ts'
+import { counted } from '../../model/words.ts'
 import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { counted, say } from '../output.ts'
+import { say } from '../output.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
 const MOST_NAMES = 3

@@ -1,7 +1,8 @@
 import type { Command } from 'commander'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { CouponView } from '../../api/routes/wallet.ts'
 import { readSecret } from '../user-input.ts'
-import { connect, sayElsewhere } from '../connection.ts'
+import { sayElsewhere } from '../connection.ts'
 import { addCommand, numberIn, type Run, someTime, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
 
@@ -21,7 +22,7 @@ export function defineCoupons(wallet: Command, run: Run): void {
 
 async function create(amount: string, command: CommandOptions & { readonly expires?: number }): Promise<void> {
   const { expires, data, output } = command
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const { code, coupon } = await client.post<{ readonly code: string; readonly coupon: CouponView }>(
     '/v1/wallet/coupons',
     { amount, expiresIn: expires === undefined ? undefined : expires / 1000 }
@@ -35,7 +36,7 @@ async function create(amount: string, command: CommandOptions & { readonly expir
 }
 
 async function redeem(given: string, { data, output }: CommandOptions): Promise<void> {
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   sayElsewhere(client)
   // other users of this machine see the words of a command, and the first who says a code gets what it is worth
   const code = given === '-' ? (await readSecret('coupon code')).trim() : given
@@ -44,7 +45,7 @@ async function redeem(given: string, { data, output }: CommandOptions): Promise<
 }
 
 async function list({ data, output }: CommandOptions): Promise<void> {
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   const { coupons } = await client.get<{ readonly coupons: readonly CouponView[] }>('/v1/wallet/coupons')
   printRows(output, 'coupons', coupons, {
     'begins with': row => row.id,
@@ -57,7 +58,7 @@ async function list({ data, output }: CommandOptions): Promise<void> {
 
 async function rate(price: string | undefined, command: CommandOptions & { readonly currency: string }): Promise<void> {
   const { currency, data, output } = command
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   if (price !== undefined) await client.put('/v1/wallet/exchange_rate', { currency, price: numberIn(0, 1e9)(price) })
   const now = await client.get<{ readonly currency: string; readonly exchangeRate: number }>('/v1/wallet/exchange_rate')
   printResult(

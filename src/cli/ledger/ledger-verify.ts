@@ -8,6 +8,7 @@ import { openReceipt } from '../../ledger/payment-receipt.ts'
 import { loadLedger, sourceOf } from '../../ledger/stored-ledger.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { counted } from '../../model/words.ts'
 import { loadIdentity } from '../../network/identity.ts'
 import { storeFolders } from '../../node/data-folder.ts'
 import { verifySignature } from '../../protocol/signing.ts'
@@ -16,7 +17,7 @@ import { checkMirror, mirroredValues } from '../../storage/mirror-files.ts'
 import { checkDatabase } from '../../storage/repair.ts'
 import { loadRecords } from '../../worker/coordinator-records.ts'
 import { givenLines, givenText } from '../user-input.ts'
-import { counted, EXIT, type Format, printResult, say } from '../output.ts'
+import { EXIT, type Format, printResult, say } from '../output.ts'
 
 /** Checks signatures of any peer, without an identity of its own. */
 const VERIFIER = { verify: verifySignature }

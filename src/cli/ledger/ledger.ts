@@ -4,15 +4,15 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
 import type { Checkpoint } from '../../ledger/checkpoint.ts'
+import { counted, shortPeer } from '../../model/words.ts'
 import { storeFolders } from '../../node/data-folder.ts'
 import { archiveFolders, repairArchive } from '../../storage/journal-archive.ts'
 import { repairFromMirror } from '../../storage/repair.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { confirmed } from '../consent.ts'
-import { connect } from '../connection.ts'
-import { coordinatorFolders } from '../../api/client/connect.ts'
+import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
-import { type CommandOptions, counted, EXIT, printResult, say, shortPeer } from '../output.ts'
+import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import { verifyFile, verifyFolder } from './ledger-verify.ts'
 
 export function define(ledger: Command, run: Run): void {
@@ -54,7 +54,7 @@ function folderOf(data: string | undefined): string {
 
 async function checkpoint(command: CommandOptions & { readonly out?: string }): Promise<void> {
   const { out } = command
-  const api = await connect(command.data)
+  const api = await findCoordinator(command.data)
   const taken = await api.post<Checkpoint>('/v1/wallet/checkpoint')
   if (out !== undefined) await writeFile(out, `${JSON.stringify(await api.get('/v1/wallet/checkpoint'))}\n`)
   printResult(
@@ -71,7 +71,7 @@ async function exportJournal(
 ): Promise<void> {
   const { out } = command
   const since = command.sinceCheckpoint === true ? '?since=checkpoint' : ''
-  const data = await (await connect(command.data)).stream(`/v1/wallet/journal${since}`)
+  const data = await (await findCoordinator(command.data)).stream(`/v1/wallet/journal${since}`)
   await pipeline(data, out === '-' ? process.stdout : createWriteStream(out))
   if (out !== '-')
     printResult(
@@ -86,7 +86,7 @@ interface ConfirmedCommand extends CommandOptions {
 }
 
 async function adoptReceipts(command: ConfirmedCommand): Promise<number> {
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const { condition } = await client.get<{ condition?: { text: string } }>('/v1/computing/status')
   if (condition !== undefined) {
     const question = `${condition.text}\nBook what the workers hold receipts for? Do so only when no other process runs with this identity.`

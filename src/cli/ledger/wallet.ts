@@ -1,12 +1,14 @@
 import type { Command } from 'commander'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import type { EntryView, LedgerAccess } from '../../coordinator/access/ledger.ts'
 import type { MachineRecord, WorkerAccount } from '../../coordinator/reports/views.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { shortPeer } from '../../model/words.ts'
 import { readWallet } from '../../node/wallet-file.ts'
 import { dataFolder } from '../../util/paths.ts'
 import type { CoordinatorAccount } from '../../worker/reports.ts'
-import { connect, ifItRuns, queryOf } from '../connection.ts'
+import { ifItRuns, queryOf } from '../connection.ts'
 import { defineCoupons } from './coupon.ts'
 import { addCommand, anyWhole, type Run, wholeIn, withCoordinator } from '../options.ts'
 import {
@@ -18,8 +20,7 @@ import {
   print,
   printResult,
   printRows,
-  rounded,
-  shortPeer
+  roundedAmount
 } from '../output.ts'
 
 export function define(wallet: Command, run: Run): void {
@@ -64,9 +65,9 @@ async function balance(command: CommandOptions): Promise<number> {
   const coordinators = (await readWallet(command.data ?? dataFolder('worker')))?.coordinators
   // one command serves both: a coordinator comes first, unless the folder of a worker is named
   const client =
-    coordinators !== undefined && command.data !== undefined ? undefined : await ifItRuns(connect(command.data))
+    coordinators !== undefined && command.data !== undefined ? undefined : await ifItRuns(findCoordinator(command.data))
   if (client !== undefined) return await printAccounts(command, client)
-  if (coordinators === undefined) return await printAccounts(command, await connect(command.data))
+  if (coordinators === undefined) return await printAccounts(command, await findCoordinator(command.data))
   printEarnings(command.output, coordinators)
   return EXIT.done
 }
@@ -116,12 +117,12 @@ async function printAccounts(command: CommandOptions, client: Nightshift): Promi
 
 async function topUp(amount: string, command: CommandOptions & { readonly user?: string }): Promise<void> {
   const { user } = command
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const done = await client.post<{ added: string; available: string }>('/v1/wallet/topup', { amount, userId: user })
   printResult(
     command.output,
     done,
-    `added ${done.added} BYC; ${rounded(done.available)} BYC are there for jobs, and jobs that waited for money go on`
+    `added ${done.added} BYC; ${roundedAmount(done.available)} BYC are there for jobs, and jobs that waited for money go on`
   )
 }
 
@@ -134,11 +135,11 @@ const MEANINGS: Readonly<Record<string, string>> = {
 }
 
 function amount(byc: string): string {
-  return `${rounded(byc)} BYC`
+  return `${roundedAmount(byc)} BYC`
 }
 
 async function link(peer: string, user: string | undefined, command: CommandOptions): Promise<void> {
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const { machine } = await client.get<MachineRecord>(`/v1/computing/machines/${encodeURIComponent(peer)}`)
   const worker = machine.peer
   const done = await client.post<{ available: string }>('/v1/wallet/links', { worker, userId: user })
@@ -154,7 +155,7 @@ async function link(peer: string, user: string | undefined, command: CommandOpti
 async function transactions(
   command: CommandOptions & { readonly account?: string; readonly limit: number }
 ): Promise<void> {
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const query = queryOf({ limit: command.limit, account: command.account })
   const { entries } = await client.get<{ entries: readonly EntryView[] }>(`/v1/wallet/entries?${query}`)
   const rows = entries.flatMap(({ seq, at, key, transfers }) =>
@@ -203,18 +204,20 @@ async function earnings(command: CommandOptions & { readonly days: number }): Pr
   const days = wallet.days.filter(({ date }) => date >= first)
   printRows(command.output, 'days', days, {
     'day (UTC)': ({ date }) => date,
-    earned: ({ earned }) => `${rounded(earned)} BYC`,
+    earned: ({ earned }) => `${roundedAmount(earned)} BYC`,
     results: ({ accepted }) => String(accepted),
     rejected: ({ rejected }) => (rejected === 0 ? '' : String(rejected))
   })
   const sum = days.reduce((total, { earned }) => total + Number(earned), 0)
   if (command.output !== 'json')
-    print(`${rounded(String(sum))} BYC in ${command.days} days; "nightshift wallet peers --worker" shows who owes it`)
+    print(
+      `${roundedAmount(String(sum))} BYC in ${command.days} days; "nightshift wallet peers --worker" shows who owes it`
+    )
 }
 
 async function printWorkers(command: CommandOptions): Promise<void> {
   const { workers } = await (
-    await connect(command.data)
+    await findCoordinator(command.data)
   ).get<{ workers: readonly WorkerAccount[] }>('/v1/wallet/workers')
   printRows(command.output, 'workers', workers, {
     worker: row => shortPeer(row.worker),

@@ -1,13 +1,15 @@
 import { availableParallelism } from 'node:os'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { MAX_WORKERS } from '../../cluster/cluster.ts'
 import { throwAwayCluster } from '../../cluster/throw-away.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
+import { counted } from '../../model/words.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
-import { connect, ifItRuns, sayAway, sayElsewhere } from '../connection.ts'
+import { ifItRuns, sayAway, sayElsewhere } from '../connection.ts'
 import { warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
-import { counted, EXIT, formatDuration, print, printError, printJson, say } from '../output.ts'
+import { EXIT, formatDuration, print, printError, printJson, say } from '../output.ts'
 import { Collector } from './collector.ts'
 import { checkForOthers } from './files.ts'
 import { isHalted, type MapCommand } from './options.ts'
@@ -86,7 +88,7 @@ interface Destination {
 
 /** The coordinator that commands of this user talk to; where none runs, a cluster for this call alone. */
 async function openDestination({ data, jobs }: MapCommand, signal: AbortSignal): Promise<Destination> {
-  const client = data === undefined ? await ifItRuns(connect()) : await connect(data)
+  const client = data === undefined ? await ifItRuns(findCoordinator()) : await findCoordinator(data)
   if (client !== undefined) {
     sayElsewhere(client)
     const { machines } = await client.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')

@@ -5,7 +5,7 @@ import { ownerFile, readOwnerRules, writeOwnerSettings, writtenSettings } from '
 import { dataFolder } from '../../util/paths.ts'
 import { addCommand, jsonOrText, type Run } from '../options.ts'
 import { type CommandOptions, printResult, say } from '../output.ts'
-import { scheduleOf } from './hours.ts'
+import { parseSchedule } from './hours.ts'
 
 export function define(config: Command, run: Run): void {
   withOwnerSettings(addCommand(config, 'list', 'the rules in force, and which of them you set')).action(run(list))
@@ -64,7 +64,7 @@ export async function setConfig(
 
 function valueOf(key: string, text: string): unknown {
   const value = jsonOrText(text)
-  return key === 'schedule' && typeof value === 'string' ? scheduleOf(value) : value
+  return key === 'schedule' && typeof value === 'string' ? parseSchedule(value) : value
 }
 
 export async function unsetConfig(keys: readonly string[], command: ConfigCommand): Promise<void> {

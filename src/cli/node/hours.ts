@@ -17,7 +17,7 @@ const EXAMPLES = '"22:00-06:00", "every night from 22 to 6" or "weekdays 19-7; w
  * Reads a schedule as people write it: hours, with days in front where it is not every day, and `;` between several.
  * @throws NS_E_CONFIG with examples
  */
-export function scheduleOf(text: string): OwnerRules['schedule'] {
+export function parseSchedule(text: string): OwnerRules['schedule'] {
   const written = text.trim().toLowerCase()
   if (written === 'always' || written === 'none') return null
   const hours: Partial<Record<Weekday, string[]>> = {}

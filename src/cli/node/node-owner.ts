@@ -1,22 +1,14 @@
 import type { Command } from 'commander'
 import { NightshiftError } from '../../model/errors.ts'
 import type { OwnerRules } from '../../model/owner-rules.ts'
+import { counted, shortPeer } from '../../model/words.ts'
 import { readOwnerRules } from '../../node/owner-watch.ts'
 import { isPeerId } from '../../protocol/signing.ts'
 import type { AuctionView } from '../../worker/auction-history.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import { connectWorker } from '../connection.ts'
 import { addCommand, anyWhole, type Run, someTime } from '../options.ts'
-import {
-  type CommandOptions,
-  counted,
-  exactTime,
-  printResult,
-  printRows,
-  reasonText,
-  rounded,
-  shortPeer
-} from '../output.ts'
+import { type CommandOptions, exactTime, printResult, printRows, reasonText, roundedAmount } from '../output.ts'
 import { changeSettings, type ConfigCommand, settingsFile, withOwnerSettings } from './config.ts'
 import { workerLines } from './status.ts'
 
@@ -66,11 +58,11 @@ async function auctions(command: CommandOptions & { readonly limit: number }): P
     app: ({ app }) => app,
     coordinator: ({ coordinator }) => shortPeer(coordinator),
     asked: ({ asked, times }) =>
-      `${counted(asked.chunks, 'chunk')}, at most ${rounded(asked.maxPrice)} BYC each${times > 1 ? `, ${times} times` : ''}`,
-    bid: ({ bid }) => (bid === undefined ? 'none' : `${rounded(bid.price)} BYC, ${bid.slots} at a time`),
+      `${counted(asked.chunks, 'chunk')}, at most ${roundedAmount(asked.maxPrice)} BYC each${times > 1 ? `, ${times} times` : ''}`,
+    bid: ({ bid }) => (bid === undefined ? 'none' : `${roundedAmount(bid.price)} BYC, ${bid.slots} at a time`),
     result: ({ state }) => (state === 'bid' ? 'not known yet' : state),
     'lost on': ({ lostOn }) =>
-      lostOn === undefined ? '' : `${lostOn.term}, by ${rounded(lostOn.by)} BYC (${lostOn.perMille / 10} %)`,
+      lostOn === undefined ? '' : `${lostOn.term}, by ${roundedAmount(lostOn.by)} BYC (${lostOn.perMille / 10} %)`,
     why: ({ reason }) => (reason === undefined ? '' : reasonText(reason))
   })
 }

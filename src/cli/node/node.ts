@@ -1,15 +1,15 @@
 import { type Command, InvalidArgumentError } from 'commander'
+import { findCoordinator } from '../../api/client/connect.ts'
 import type { MachineRecord, MachineView } from '../../coordinator/reports/views.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { counted, shortPeer } from '../../model/words.ts'
 import { verifySignature } from '../../protocol/signing.ts'
 import { checkEvidence, type Evidence, readEvidence } from '../../verification/evidence.ts'
-import { connect } from '../connection.ts'
 import { givenText } from '../user-input.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import {
   type Columns,
   type CommandOptions,
-  counted,
   EXIT,
   type Format,
   formatBytes,
@@ -18,8 +18,7 @@ import {
   printResult,
   printRows,
   reasonText,
-  rounded,
-  shortPeer
+  roundedAmount
 } from '../output.ts'
 import { defineOwnerCommands } from './node-owner.ts'
 
@@ -57,7 +56,7 @@ const WORKER: Columns<MachineView> = {
   name: ({ name }) => name,
   state: node => `${stateOf(node)}${node.connected ? '' : awayText(node)}`
 }
-const EARNED: Columns<MachineView> = { earned: ({ earned }) => `${rounded(earned)} BYC` }
+const EARNED: Columns<MachineView> = { earned: ({ earned }) => `${roundedAmount(earned)} BYC` }
 const RESULTS: Columns<MachineView> = {
   accepted: ({ accepted }) => String(accepted),
   strikes: ({ strikes }) => String(strikes),
@@ -105,7 +104,7 @@ function columnSets(text: string): readonly ColumnSet[] {
 /** JSON has all figures, whatever `--show` says. */
 async function list(command: CommandOptions & { readonly show?: readonly ColumnSet[] }): Promise<void> {
   const { machines: nodes } = await (
-    await connect(command.data)
+    await findCoordinator(command.data)
   ).get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
   const sets = command.show?.map((name): Columns<MachineView> => COLUMN_SETS[name])
   const columns = sets === undefined ? USUAL_COLUMNS : sets.reduce((all, set) => ({ ...all, ...set }), WORKER)
@@ -130,13 +129,13 @@ function mebibytes(mib: number): string {
 /** JSON has the evidence itself, for `node verify`. */
 async function describe(peer: string, command: CommandOptions): Promise<void> {
   const record = await (
-    await connect(command.data)
+    await findCoordinator(command.data)
   ).get<MachineRecord>(`/v1/computing/machines/${encodeURIComponent(peer)}`)
   const { machine, passes, incidents, evidence } = record
   printResult(
     command.output,
     record,
-    `worker ${machine.peer}${machine.name === '' ? '' : `, ${machine.name}`}: ${stateOf(machine)}${machine.since === undefined ? '' : ` since ${formatTime(machine.since)}`}, ${counted(machine.strikes, 'strike')}, earned ${rounded(machine.earned)} BYC`,
+    `worker ${machine.peer}${machine.name === '' ? '' : `, ${machine.name}`}: ${stateOf(machine)}${machine.since === undefined ? '' : ` since ${formatTime(machine.since)}`}, ${counted(machine.strikes, 'strike')}, earned ${roundedAmount(machine.earned)} BYC`,
     ...Object.entries(passes).map(([app, count]) => `  ${counted(count, 'result')} verified for ${app}`),
     ...incidents.map(
       ({ at, jobId, chunk, reason }) => `  struck ${formatTime(at)} ${jobId}/${chunk}: ${reasonText(reason)}`
@@ -150,7 +149,7 @@ async function dismiss(
   command: CommandOptions & { readonly now?: boolean; readonly remove?: boolean }
 ): Promise<void> {
   const path = `/v1/computing/machines/${encodeURIComponent(peer)}/dismissed`
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   const isDismissed = command.remove !== true
   if (isDismissed) await client.put(path, { atOnce: command.now === true })
   else await client.delete(path)
@@ -163,7 +162,7 @@ async function dismiss(
 
 async function own(peer: string, command: CommandOptions & { readonly remove?: boolean }): Promise<void> {
   const path = `/v1/computing/machines/${encodeURIComponent(peer)}/own`
-  const client = await connect(command.data)
+  const client = await findCoordinator(command.data)
   if (command.remove === true) await client.delete(path)
   else await client.put(path)
   printResult(

@@ -7,6 +7,7 @@ import type { CoordinatorAccess } from '../../coordinator/access/coordinator-acc
 import type { AwayMachine } from '../../coordinator/reports/views.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import type { Reachability } from '../../model/machine.ts'
+import { counted, shortPeer } from '../../model/words.ts'
 import type { UnreachedPeer } from '../../protocol/transport.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import { awayText, nodeFolders } from '../connection.ts'
@@ -15,15 +16,13 @@ import { type Run, withOutput } from '../options.ts'
 import {
   colours,
   type CommandOptions,
-  counted,
   formatBytes,
   formatDuration,
   present,
   print,
   printResult,
   reasonText,
-  rounded,
-  shortPeer
+  roundedAmount
 } from '../output.ts'
 import { joinLines } from '../machine-lines.ts'
 
@@ -169,7 +168,7 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
     )
   if (running.length > MOST_TASKS) lines.push(`    and ${running.length - MOST_TASKS} more`)
   lines.push(
-    `  today: ${rounded(today.earned)} BYC earned for ${counted(today.accepted, 'result')}, ${today.rejected} rejected${Number(status.pending) === 0 ? '' : `; ${rounded(status.pending)} BYC are still to be paid`}`
+    `  today: ${roundedAmount(today.earned)} BYC earned for ${counted(today.accepted, 'result')}, ${today.rejected} rejected${Number(status.pending) === 0 ? '' : `; ${roundedAmount(status.pending)} BYC are still to be paid`}`
   )
   if (price.trouble !== undefined)
     lines.push(`  no bids: ${reasonText(price.trouble.reason)}, ${formatDuration(now - price.trouble.at)} ago`)

@@ -1,6 +1,7 @@
+import { counted, shortPeer } from '../../model/words.ts'
 import type { UnreachedPeer } from '../../protocol/transport.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
-import { counted, formatDuration, rounded, shortPeer } from '../output.ts'
+import { formatDuration, roundedAmount } from '../output.ts'
 
 /** What is looked at for the owner at the terminal. */
 export interface WorkerNow {
@@ -39,8 +40,8 @@ export class WorkerNews {
     if (today.accepted === last.accepted || now - last.at < EARNINGS_MS) return undefined
     this.#earnings = seen
     const since = Number.isFinite(last.at) ? ` in the last ${formatDuration(now - last.at)}` : ''
-    const more = rounded(String(seen.earned - last.earned))
-    return `earned ${more} BYC for ${counted(today.accepted - last.accepted, 'result')}${since}; today ${rounded(today.earned)} BYC`
+    const more = roundedAmount(String(seen.earned - last.earned))
+    return `earned ${more} BYC for ${counted(today.accepted - last.accepted, 'result')}${since}; today ${roundedAmount(today.earned)} BYC`
   }
 }
 

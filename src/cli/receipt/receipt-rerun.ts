@@ -4,6 +4,7 @@ import { mkdtemp, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { findCoordinator } from '../../api/client/connect.ts'
 import { readBlock } from '../../blocks/block-folder.ts'
 import { validateParams } from '../../blocks/params.ts'
 import type { JobRecipe } from '../../coordinator/io/job-receipt.ts'
@@ -18,7 +19,6 @@ import { bypassSource, openSource } from '../../sources/input-files.ts'
 import type { ChunkLine, JobStatement } from '../../verification/job-receipt.ts'
 import type { Problems } from '../../verification/sealed-file.ts'
 import { openBlockRunner } from '../app/block-sandbox.ts'
-import { connect } from '../connection.ts'
 import { fileSha256, sha256Of } from '../../util/files/file-hash.ts'
 import { requireTrustInBlock } from '../consent.ts'
 import { say } from '../output.ts'
@@ -164,7 +164,7 @@ async function appFiles(app: Block, { app: folder, data }: RerunSources): Promis
       return { path: file.path, size: file.size, content: { hostPath: hostPath(file) } }
     })
   }
-  const client = await connect(data)
+  const client = await findCoordinator(data)
   return await Promise.all(
     app.files.map(async file => {
       const parts: Uint8Array[] = []

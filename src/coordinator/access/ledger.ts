@@ -113,7 +113,7 @@ export class LedgerAccess {
     return entries
   }
 
-  /** Books the payments that receipts shown by workers prove, and that this ledger has lost. Returns those receipts. */
+  /** Records the payments that this ledger has lost and the workers' receipts prove. Returns those receipts. */
   async adoptReceipts() {
     const adopted = [...this.#io.state.ahead.entries()].map(([worker, { receipt, hash }]) => ({
       worker,

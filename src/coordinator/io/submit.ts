@@ -216,7 +216,7 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
   if (determinism === 'self-checked' && (config.replicas ?? 1) > 1) {
     throw new NightshiftError(
       'NS_E_CONFIG',
-      `results of ${name} need not agree: its own checker judges each of them (determinism "self-checked")`,
+      `results of ${name} need not agree: its own checker checks each of them (determinism "self-checked")`,
       { remedy: 'submit without --replicas' }
     )
   }
@@ -225,7 +225,7 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
   if (isBelieved || io.executors.has(platform)) return
   throw new NightshiftError(
     'NS_E_PLATFORM',
-    `${name} judges its own results (determinism "${determinism}"), with a script this coordinator cannot run: it has no platform ${platform}`,
+    `${name} checks its own results (determinism "${determinism}"), with a script this coordinator cannot run: it has no platform ${platform}`,
     {
       remedy:
         'submit to a coordinator that has it, or with --trust private, for workers you named with "coordinator --trust"'

@@ -65,7 +65,7 @@ export class JobCostCounter {
   readonly #prices = new Map<bigint, number>()
   readonly #shares = new Map<string, Share>()
 
-  /** @param self the coordinator, whose own runs cost nothing */
+  /** @param self the coordinator, whose reference runs cost nothing */
   constructor(self: string) {
     this.#self = self
   }

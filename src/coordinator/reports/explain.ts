@@ -129,8 +129,8 @@ function awardedView(turn: Turn, job: Job, award: Award, worker: WorkerView, val
         ? workMs(job)
         : estimateOf(turn.state, job, worker, job.chunks[0]?.input.size ?? 0).expectedMs
     ),
-    kappa: rounded(calibrationOf(turn.state, job, award.worker).kappa),
-    pace: rounded(paceOf(turn.state, job, worker)),
+    kappa: toHundredths(calibrationOf(turn.state, job, award.worker).kappa),
+    pace: toHundredths(paceOf(turn.state, job, worker)),
     score: scoreView(costTerms(turn, job, worker, award, value)),
     ...(outcome === undefined ? {} : { outcome: told(job, outcome) })
   }
@@ -150,7 +150,7 @@ function timesOf({ record }: Job, now: number): Explanation['times'] {
   return jobEnded(state) ? times : { ...times, [state]: (times[state] ?? 0) + Math.max(0, now - stateSince) }
 }
 
-export function rounded(value: number): number {
+export function toHundredths(value: number): number {
   return Math.round(value * 100) / 100
 }
 

@@ -1,5 +1,6 @@
 import type { OfferView } from '../../model/machine.ts'
 import { OWNER_CODES, type Reason, type ReasonCode } from '../../model/reasons.ts'
+import { counted } from '../../model/words.ts'
 import type { Job } from '../state.ts'
 
 /** What keeps a job from being placed, and what would help. */
@@ -47,7 +48,7 @@ function sentence(
 ): string {
   const best = (of: (offer: OfferView) => number): number => Math.max(0, ...offers.map(of))
   const have = count === 1 ? 'has' : 'have'
-  const who = `${count} worker${count === 1 ? '' : 's'}`
+  const who = counted(count, 'worker')
   switch (code) {
     case 'MEMORY_TOO_SMALL':
       return `${who} ${have} too little memory (need ${gib(needs.minMemoryMiB)}, best offers ${gib(best(offer => offer.memoryMiB))})`

@@ -24,7 +24,7 @@ import { type CoordinatorState, type Job, newChunk, type WorkerView } from '../s
 import { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { votersAmong } from '../verification/decide.ts'
-import { rounded, scoreView, type ScoreView } from './explain.ts'
+import { toHundredths, scoreView, type ScoreView } from './explain.ts'
 import { type Missing, missingOf } from './plan-obstacles.ts'
 import { type PlannedTime, plannedTime } from './time-left.ts'
 
@@ -190,9 +190,9 @@ function planned(turn: Turn, job: Job, worker: WorkerView, price: bigint, value:
     slots: slotsOf(worker),
     free: Math.max(0, slotsOf(worker) - worker.inFlight.size),
     expectedMs: Math.round(estimateOf(state, job, worker, job.chunks[0]?.input.size ?? 0).expectedMs),
-    kappa: rounded(calibrationOf(state, job, worker.peer).kappa),
-    pace: rounded(paceOf(state, job, worker)),
-    executions: rounded(executionsOf(state, job, worker.peer, now)),
+    kappa: toHundredths(calibrationOf(state, job, worker.peer).kappa),
+    pace: toHundredths(paceOf(state, job, worker)),
+    executions: toHundredths(executionsOf(state, job, worker.peer, now)),
     score: scoreView(costTerms(turn, job, worker, { worker: worker.peer, price }, value))
   }
 }
@@ -222,9 +222,9 @@ function executionBand(turn: Turn, job: Job, workers: readonly WorkerView[], cou
     isAdaptive(job) && workers.some(({ peer }) => reputationLevelOf(state, job, peer, now) === 'probation')
   const low = Math.min(expected, ...shares.map(({ runs }) => runs))
   return {
-    low: rounded(low),
-    typical: rounded(expected),
-    high: rounded(Math.max(expected * MISHAPS, unproven && count <= establishedAfter ? MOST_AMONG_STRANGERS : 0))
+    low: toHundredths(low),
+    typical: toHundredths(expected),
+    high: toHundredths(Math.max(expected * MISHAPS, unproven && count <= establishedAfter ? MOST_AMONG_STRANGERS : 0))
   }
 }
 

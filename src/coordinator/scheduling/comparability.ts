@@ -19,7 +19,7 @@ export function workerClass(job: Job, worker: WorkerView): string {
   return relevantPart(job, worker.offer?.numericClass)
 }
 
-/** The class of the coordinator's own runs. */
+/** The class of reference runs. */
 export function coordinatorClass({ config }: CoordinatorState, job: Job): string {
   return relevantPart(job, config.numericClass)
 }

@@ -27,7 +27,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
   for (const index of job.active) {
     const chunk = job.chunks[index]
     if (chunk === undefined || chunk.state !== 'ACTIVE') continue
-    // the coordinator's own run decides
+    // the reference run decides
     if (chunk.disputed && canRunReference(turn.state, job, chunkNumericClass(chunk))) continue
     const ages = chunk.attempts.flatMap(attempt => waitedFor(attempt, turn.now) ?? [])
     if (ages.length === 0) continue

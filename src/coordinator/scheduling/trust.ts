@@ -93,7 +93,7 @@ export function independentAmong(workers: readonly WorkerView[]): number {
 }
 
 /**
- * Results each chunk needs, where that is fixed: by the submitter, or because the app's own checker judges each alone.
+ * Results each chunk needs, where that is fixed: by the submitter, or because the app's own checker checks each alone.
  */
 export function fixedReplicas({ record: { spec } }: Job): number | undefined {
   return spec.app.manifest.determinism === 'self-checked' ? 1 : spec.config.replicas

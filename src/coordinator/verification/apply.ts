@@ -1,7 +1,7 @@
 import { reason, type Reason } from '../../model/reasons.ts'
 import { attemptIsLive, jobEnded } from '../../model/states.ts'
 import { withPass, withSuccess } from '../../verification/worker-reputation.ts'
-import { attemptsIn, become, filesOf, type RevealedAttempt } from '../attempt.ts'
+import { attemptsIn, become, agreedFiles, type RevealedAttempt } from '../attempt.ts'
 import type { ResultsStored } from '../events.ts'
 import { owePay, oweWorker, setPay } from '../payment/settlement.ts'
 import {
@@ -121,7 +121,7 @@ function verify(found: Found<RevealedAttempt>, isAudited: boolean): void {
 /** Brings the files of the agreed value here, unless they are here already. */
 export function fetchResult(turn: Turn, job: Job, chunk: Chunk): void {
   const winners = attemptsIn(chunk, 'VERIFIED').filter(({ result }) => result.value === chunk.value)
-  const files = filesOf(winners) ?? []
+  const files = agreedFiles(winners) ?? []
   const from = winners.map(({ worker }) => worker)
   if (files.length === 0 || from.includes(turn.state.self)) finalizeChunk(turn, job, chunk)
   else turn.effect({ kind: 'fetch-results', jobId: job.record.id, chunk: chunk.index, from, files })
@@ -157,7 +157,7 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   if (chunk.state !== 'VERIFIED') return
   for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING')) endUnneeded(turn, { job, chunk, attempt })
   const winners = attemptsIn(chunk, 'VERIFIED')
-  const files = filesOf(winners.filter(({ result }) => result.value === chunk.value)) ?? []
+  const files = agreedFiles(winners.filter(({ result }) => result.value === chunk.value)) ?? []
   turn.write(RESULTS.put([record.id, chunk.index], files))
   setPay(turn, job, chunk)
   for (const attempt of winners) creditWorker(turn, { job, chunk, attempt })

@@ -180,7 +180,7 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
     // a trusted peer that was taken over must not have others struck
     const isOpen = values > 1 && job.record.spec.app.manifest.determinism !== 'none' && hasReference && !isRunHere
     if (isOpen) return { kind: 'dispute', values }
-    // the coordinator's own run decides over the result of a peer it trusts
+    // the reference run decides over the result of a peer it trusts
     return decideByQuorum(isRunHere ? votesOf(voters.filter(({ worker }) => worker === state.self)) : votes, 1)
   }
   if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
@@ -191,7 +191,7 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
     : { kind: 'wait', missing: 1 }
 }
 
-/** True while the result of a trusted peer is to be compared with the coordinator's own run. */
+/** True while the result of a trusted peer is to be compared with the reference run. */
 export function isAuditedHere(chunk: Chunk): boolean {
   return (
     chunk.audit === 'trusted' &&

@@ -1,6 +1,6 @@
 import { reason } from '../../model/reasons.ts'
 import { jobEnded } from '../../model/states.ts'
-import { attemptsIn, filesOf, revealedAttempts } from '../attempt.ts'
+import { attemptsIn, agreedFiles, revealedAttempts } from '../attempt.ts'
 import type { ResultsChecked, ResultToCheck } from '../events.ts'
 import { failChunk, requeue, retryLater, runHereInstead } from '../scheduling/attempts.ts'
 import { mayCheckResult } from '../scheduling/trust.ts'
@@ -36,7 +36,7 @@ export function startResultChecks(turn: Turn, job: Job): void {
 
 function resultToCheck(chunk: Chunk, value: string): ResultToCheck {
   const holders = revealedAttempts(chunk).filter(({ result }) => result.value === value)
-  return { value, files: filesOf(holders) ?? [], from: holders.map(({ worker }) => worker) }
+  return { value, files: agreedFiles(holders) ?? [], from: holders.map(({ worker }) => worker) }
 }
 
 /** The verdict is stored with its chunk, so that nothing is checked twice, and the chunk is decided on again. */

@@ -4,7 +4,7 @@ import { attemptIsLive } from '../../model/states.ts'
 import { CERTAIN } from '../../verification/credibility.ts'
 import { type Evidence, evidenceOf } from '../../verification/evidence.ts'
 import { isBanned, type WorkerReputation, withStrike } from '../../verification/worker-reputation.ts'
-import { attemptsIn, become, filesOf, openAttempts, type RevealedAttempt } from '../attempt.ts'
+import { attemptsIn, become, agreedFiles, openAttempts, type RevealedAttempt } from '../attempt.ts'
 import { removeUnpaid } from '../payment/settlement.ts'
 import { endAttempt, endUnneeded, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
@@ -139,7 +139,7 @@ function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | u
     return
   }
   const agreeing = supporters.filter(({ result }) => result.value === chunk.value)
-  const files = filesOf(agreeing)
+  const files = agreedFiles(agreeing)
   // the list that was kept may be that of a struck worker
   if (files !== undefined) for (const { result } of agreeing) result.files = files
   revokeResult(turn, job, chunk)

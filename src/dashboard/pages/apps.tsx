@@ -1,20 +1,20 @@
 import { Button, Stack, Switch, Text } from '@mantine/core'
 import { Box, Play } from 'lucide-react'
 import { Link } from 'wouter'
-import { type Block, useAnswer } from '../data.ts'
-import { act, say } from '../parts/act.ts'
+import { type CatalogItem, useAnswer } from '../data.ts'
+import { act, showError } from '../parts/act.ts'
 import { chosenFolder, droppedFolder, packed } from '../parts/block-upload.ts'
 import { DropArea } from '../parts/drop-files.tsx'
 import { Rows } from '../parts/rows.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { Answer, Empty } from '../parts/states.tsx'
-import { PLATFORMS } from '../words.ts'
+import { PLATFORM_WORDS } from '../words.ts'
 
 const KINDS = { app: 'App', partitioner: 'Cuts the input', assembler: 'Joins the results' } as const
 
 export function AppsPage() {
-  const apps = useAnswer<{ apps: readonly Block[] }>('/v1/dev/apps?limit=1000')
-  const engines = useAnswer<{ engines: readonly Block[] }>('/v1/dev/engines?limit=1000')
+  const apps = useAnswer<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
+  const engines = useAnswer<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
   const [builtin, pushed] = [true, false].map(isBuiltin =>
     (engines.data?.engines ?? []).filter(({ platform }) => (platform === 'builtin') === isBuiltin)
   )
@@ -49,7 +49,7 @@ function DropBlock() {
       const { kind, data } = await packed(await files)
       await act('POST', `/v1/dev/${kind}`, 'It is here, and jobs can use it', { data })
     } catch (error) {
-      say((error as Error).message)
+      showError((error as Error).message)
     }
   }
   return (
@@ -72,7 +72,7 @@ function DropBlock() {
   )
 }
 
-function Blocks({ blocks }: { blocks: readonly Block[] }) {
+function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
   if (blocks.length === 0)
     return (
       <Empty icon={<Box />} title="None yet">
@@ -102,7 +102,7 @@ function Blocks({ blocks }: { blocks: readonly Block[] }) {
           )
         },
         { title: 'Kind', isExtra: true, width: 150, show: ({ type }) => KINDS[type] },
-        { title: 'Runs in', isExtra: true, width: 170, show: ({ platform }) => PLATFORMS[platform] ?? platform },
+        { title: 'Runs in', isExtra: true, width: 170, show: ({ platform }) => PLATFORM_WORDS[platform] ?? platform },
         {
           title: 'Jobs may use it',
           width: 130,
@@ -146,8 +146,8 @@ function Blocks({ blocks }: { blocks: readonly Block[] }) {
 
 interface BuiltInProps {
   readonly title: string
-  readonly engines?: readonly Block[] | undefined
-  readonly kind: Block['type']
+  readonly engines?: readonly CatalogItem[] | undefined
+  readonly kind: CatalogItem['type']
 }
 
 const BuiltIn = ({ title, engines = [], kind }: BuiltInProps) => (

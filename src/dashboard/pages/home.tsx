@@ -2,17 +2,18 @@ import { Button, Group, SimpleGrid, Stack, Text, Title } from '@mantine/core'
 import { Play, Plus } from 'lucide-react'
 import { lazy, Suspense, useState } from 'react'
 import { Link, useLocation } from 'wouter'
+import type { MachineView } from '../../coordinator/reports/views.ts'
 import { ask } from '../connection.ts'
-import { type Job, type Machine, useAnswer } from '../data.ts'
+import { type ListedJob, useAnswer } from '../data.ts'
 import { useSeen } from '../live.ts'
 import { AddMachineButton } from '../parts/add-machine.tsx'
 import { conditionOf, Houses, nameOf } from '../parts/houses.tsx'
-import { JobProgress, JobState, State } from '../parts/job-state.tsx'
+import { JobProgressBar, JobStateBadge, State } from '../parts/job-state.tsx'
 import { Rows } from '../parts/rows.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
-import { Failure, Quiet, sentence, Waiting } from '../parts/states.tsx'
-import { byc, count, counted, duration, isRunning, short, since, stateOf, type Tone } from '../words.ts'
-import { type JobList, useFoundJobs, useJobColumns } from './jobs/jobs.tsx'
+import { FailureNotice, Quiet, sentence, Waiting } from '../parts/states.tsx'
+import { byc, count, countOf, duration, isRunning, short, since, stateOf, type Tone } from '../words.ts'
+import { type JobListAnswer, useFoundJobs, useJobColumns } from './jobs/jobs.tsx'
 
 const RateChart = lazy(async () => ({ default: (await import('../parts/rate-chart.tsx')).RateChart }))
 
@@ -26,11 +27,11 @@ const OPEN = {
 }
 
 export function HomePage() {
-  const list = useAnswer<JobList>('/v1/computing/jobs?limit=6')
+  const list = useAnswer<JobListAnswer>('/v1/computing/jobs?limit=6')
   const open = useFoundJobs(OPEN)
   const { jobs: live, machines: seen, rates } = useSeen()
   const columns = useJobColumns()
-  if (list.data === undefined) return list.error === null ? <Waiting /> : <Failure error={list.error} />
+  if (list.data === undefined) return list.error === null ? <Waiting /> : <FailureNotice error={list.error} />
   const jobs = list.data.data.map(job => live.get(job.id) ?? job)
   const listed = new Set(jobs.map(({ id }) => id))
   const older = (open.data?.data ?? []).filter(({ id }) => !listed.has(id)).map(job => live.get(job.id) ?? job)
@@ -109,17 +110,17 @@ export function HomePage() {
   )
 }
 
-function summary(running: readonly Job[], machines: readonly Machine[]): string {
+function summary(running: readonly ListedJob[], machines: readonly MachineView[]): string {
   const connected = machines.filter(machine => machine.connected)
   const busy = connected.filter(machine => machine.running > 0)
   if (connected.length === 0) return 'No machine is connected.'
   const rest = connected.length - busy.length
-  if (busy.length + running.length === 0) return `${counted(connected.length, 'machine')} ready, nothing to do.`
-  const what = running.length === 0 ? 'for others' : `on ${counted(running.length, 'job')}`
-  return `${counted(busy.length, 'machine')} at work ${what}${rest > 0 ? `, ${count(rest)} idle` : ''}.`
+  if (busy.length + running.length === 0) return `${countOf(connected.length, 'machine')} ready, nothing to do.`
+  const what = running.length === 0 ? 'for others' : `on ${countOf(running.length, 'job')}`
+  return `${countOf(busy.length, 'machine')} at work ${what}${rest > 0 ? `, ${count(rest)} idle` : ''}.`
 }
 
-function RunningJob({ job }: { job: Job }) {
+function RunningJob({ job }: { job: ListedJob }) {
   const { run } = job
   const left = run?.etaMs === undefined ? '' : `, ${duration(run.etaMs)} left`
   return (
@@ -128,11 +129,11 @@ function RunningJob({ job }: { job: Job }) {
         <Link href={`/jobs/${job.id}`} className="row-name">
           {job.name}
         </Link>
-        <JobState job={job} />
+        <JobStateBadge job={job} />
       </Group>
-      <JobProgress job={job} />
+      <JobProgressBar job={job} />
       <Quiet mt={6} className="numbers">
-        {count(run?.chunks.done ?? 0)} of {counted(run?.chunks.total ?? 0, 'chunk')}
+        {count(run?.chunks.done ?? 0)} of {countOf(run?.chunks.total ?? 0, 'chunk')}
         {left}, {byc(run?.cost ?? 0)}
       </Quiet>
     </div>
@@ -150,10 +151,10 @@ interface Problem {
 const DAY_MS = 86_400_000
 
 /** What a person should look at, with what to do. */
-const problemsOf = (jobs: readonly Job[], machines: readonly Machine[]): readonly Problem[] =>
+const problemsOf = (jobs: readonly ListedJob[], machines: readonly MachineView[]): readonly Problem[] =>
   [...jobs.map(problemOfJob), ...machines.map(problemOfMachine)].filter(it => it !== undefined)
 
-function problemOfJob(job: Job): Problem | undefined {
+function problemOfJob(job: ListedJob): Problem | undefined {
   const { id, name: title, run } = job
   const href = `/jobs/${id}`
   if (run?.state === 'STALLED' && run.reason !== undefined)
@@ -163,7 +164,7 @@ function problemOfJob(job: Job): Problem | undefined {
   return undefined
 }
 
-function problemOfMachine(machine: Machine): Problem | undefined {
+function problemOfMachine(machine: MachineView): Problem | undefined {
   const href = `/machines/${machine.peer}`
   if (!machine.connected && machine.own && Date.now() - (machine.since ?? 0) < 7 * DAY_MS)
     return {
@@ -184,7 +185,7 @@ function Welcome() {
   const [isStarting, setIsStarting] = useState(false)
   const start = async (): Promise<void> => {
     setIsStarting(true)
-    await ask<{ job: Job }>('POST', '/v1/computing/sample').then(({ job }) => go(`/jobs/${job.id}`), setError)
+    await ask<{ job: ListedJob }>('POST', '/v1/computing/sample').then(({ job }) => go(`/jobs/${job.id}`), setError)
     setIsStarting(false)
   }
   return (
@@ -204,7 +205,7 @@ function Welcome() {
           Run something of my own
         </Button>
       </Group>
-      {error !== undefined && <Failure error={error} />}
+      {error !== undefined && <FailureNotice error={error} />}
     </section>
   )
 }

@@ -4,7 +4,7 @@ import { useState } from 'react'
 import type { KeyView, SecretView } from '../../api/routes/accounts.ts'
 import { useAnswer, useMe } from '../data.ts'
 import { act } from '../parts/act.ts'
-import { Command, quoted } from '../parts/command.tsx'
+import { Command, quotedForPasting } from '../parts/command.tsx'
 import { DialogButton, DialogForm } from '../parts/dialog.tsx'
 import { Rows } from '../parts/rows.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
@@ -133,7 +133,10 @@ export function HandOver({ name, apiKey, onDone }: { name: string; apiKey: strin
         machine:
       </Text>
       <Command label="The key" text={apiKey} />
-      <Command label="On their machine; it asks for the key" text={`nightshift login ${quoted(location.origin)}`} />
+      <Command
+        label="On their machine; it asks for the key"
+        text={`nightshift login ${quotedForPasting(location.origin)}`}
+      />
       {isLocal && (
         <Notice tone="waiting">
           This address works on this machine only. To let others in, start the coordinator with --api-listen and a

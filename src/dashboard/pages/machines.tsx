@@ -1,9 +1,10 @@
 import { Button, Group, Menu, Stack, Text } from '@mantine/core'
 import { Cpu, Ellipsis } from 'lucide-react'
 import { Link } from 'wouter'
-import type { MachineRecord } from '../../coordinator/reports/views.ts'
+import type { MachineRecord, MachineView } from '../../coordinator/reports/views.ts'
+import { shortPeer } from '../../model/words.ts'
 import { isUnknown } from '../connection.ts'
-import { type Machine, useAnswer, useMe } from '../data.ts'
+import { useAnswer, useMe } from '../data.ts'
 import { useSeen } from '../live.ts'
 import { act } from '../parts/act.ts'
 import { AddMachineButton } from '../parts/add-machine.tsx'
@@ -12,11 +13,11 @@ import { State } from '../parts/job-state.tsx'
 import { type Column, Rows } from '../parts/rows.tsx'
 import { Facts, Figure, NotThere, PageHead, Panel } from '../parts/shell.tsx'
 import { Answer, Empty, sentence, Waiting } from '../parts/states.tsx'
-import { byc, bytes, count, counted, memory, moment, PLATFORMS, shortPeer, since, type Tone } from '../words.ts'
+import { byc, bytes, count, countOf, memory, moment, PLATFORM_WORDS, since, type Tone } from '../words.ts'
 
 const MIB = 1024 ** 2
 
-function stateOf(machine: Machine): readonly [word: string, tone: Tone] {
+function stateOf(machine: MachineView): readonly [word: string, tone: Tone] {
   if (machine.banned) return ['Barred', 'bad']
   if (machine.dismissed) return ['Dismissed', 'quiet']
   if (!machine.connected) return ['Away', 'quiet']
@@ -25,12 +26,12 @@ function stateOf(machine: Machine): readonly [word: string, tone: Tone] {
   return machine.running > 0 ? ['Busy', 'busy'] : ['Idle', 'good']
 }
 
-function MachineState({ machine }: { machine: Machine }) {
+function MachineState({ machine }: { machine: MachineView }) {
   const [word, tone] = stateOf(machine)
   return <State tone={tone}>{word}</State>
 }
 
-const columnsFor = (isOwner: boolean): readonly Column<Machine>[] => [
+const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
   {
     title: 'Machine',
     show: machine => (
@@ -68,7 +69,7 @@ export function MachinesPage() {
       <PageHead
         title="Machines"
         about={
-          here.length === 0 ? undefined : `${counted(here.length, 'machine')} here, with ${counted(cores, 'core')}`
+          here.length === 0 ? undefined : `${countOf(here.length, 'machine')} here, with ${countOf(cores, 'core')}`
         }
         commands={{
           'All machines': 'nightshift node list',
@@ -105,7 +106,7 @@ export function MachinesPage() {
   )
 }
 
-function Actions({ machine }: { machine: Machine }) {
+function Actions({ machine }: { machine: MachineView }) {
   const { peer, own, dismissed } = machine
   const name = nameOf(machine)
   const path = `/v1/computing/machines/${peer}`
@@ -219,12 +220,13 @@ export function MachinePage({ peer }: { peer: string }) {
               <Panel title="What it has">
                 <Facts
                   facts={{
-                    Processor: `${machine.cpuModel || 'not known'}, ${counted(machine.cores, 'core')}`,
+                    Processor: `${machine.cpuModel || 'not known'}, ${countOf(machine.cores, 'core')}`,
                     Memory: memory(machine.memoryMiB),
                     Disk: bytes(machine.diskMiB * MIB),
                     ...(machine.gpus.length === 0 ? {} : { Graphics: machine.gpus.join(', ') }),
                     Runs:
-                      machine.platforms.map(platform => PLATFORMS[platform] ?? platform).join(', ') || 'nothing yet',
+                      machine.platforms.map(platform => PLATFORM_WORDS[platform] ?? platform).join(', ') ||
+                      'nothing yet',
                     Trust: machine.own
                       ? 'your own machine'
                       : machine.trusted

@@ -1,7 +1,8 @@
 import { Button, Drawer, Group, NumberInput, Select, Stack, TextInput } from '@mantine/core'
 import { UserPlus } from 'lucide-react'
 import { useState } from 'react'
-import { type User, useAnswer } from '../data.ts'
+import type { UserView } from '../../api/routes/accounts.ts'
+import { useAnswer } from '../data.ts'
 import { act } from '../parts/act.ts'
 import { Bars, lastMonths } from '../parts/bars.tsx'
 import { DialogButton, DialogForm } from '../parts/dialog.tsx'
@@ -13,13 +14,13 @@ import { byc, chips, since } from '../words.ts'
 import { HandOver, KeyList } from './keys.tsx'
 
 const thisMonth = (): string => new Date().toISOString().slice(0, 7)
-const isAdmin = ({ role }: User): boolean => role === 'ROLE_ADMIN'
-const nameOf = ({ id, displayName }: User): string => (id === 'local' ? 'You, the owner' : displayName)
+const isAdmin = ({ role }: UserView): boolean => role === 'ROLE_ADMIN'
+const nameOf = ({ id, displayName }: UserView): string => (id === 'local' ? 'You, the owner' : displayName)
 
 export function PeoplePage() {
-  const people = useAnswer<{ users: readonly User[] }>('/v1/auth/users', 10_000)
+  const people = useAnswer<{ users: readonly UserView[] }>('/v1/auth/users', 10_000)
   const [shown, setShown] = useState<string>()
-  const columns: readonly Column<User>[] = [
+  const columns: readonly Column<UserView>[] = [
     {
       title: 'Name',
       show: user => (
@@ -81,7 +82,7 @@ export function PeoplePage() {
   )
 }
 
-function Person({ user, onClose }: { user: User | undefined; onClose: () => void }) {
+function Person({ user, onClose }: { user: UserView | undefined; onClose: () => void }) {
   return (
     <Drawer
       opened={user !== undefined}
@@ -95,7 +96,7 @@ function Person({ user, onClose }: { user: User | undefined; onClose: () => void
   )
 }
 
-function PersonPage({ user }: { user: User }) {
+function PersonPage({ user }: { user: UserView }) {
   const path = `/v1/auth/users/${user.id}`
   return (
     <Stack gap="xl">

@@ -3,7 +3,7 @@ import { useState } from 'react'
 import { role, signIn } from '../connection.ts'
 import { Command } from '../parts/command.tsx'
 import { Brand } from '../parts/shell.tsx'
-import { Failure, Quiet } from '../parts/states.tsx'
+import { FailureNotice, Quiet } from '../parts/states.tsx'
 
 /** @param problem why the link that was opened does not work */
 export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn: () => void }) {
@@ -47,7 +47,7 @@ export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn:
             </Stack>
           </form>
         )}
-        {error !== undefined && <Failure error={error} />}
+        {error !== undefined && <FailureNotice error={error} />}
       </Stack>
     </main>
   )

@@ -22,12 +22,12 @@ export async function act<T = object>(
     void refresh('/v1/')
     return answer ?? ({} as T)
   } catch (error) {
-    say(error)
+    showError(error)
     return undefined
   }
 }
 
-export function say(error: unknown): void {
+export function showError(error: unknown): void {
   const { message, remedy } = error instanceof Refusal ? error : { message: String(error), remedy: undefined }
   notifications.show({
     color: 'red',

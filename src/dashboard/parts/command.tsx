@@ -46,5 +46,5 @@ export function AsCommands({ commands }: { commands: Readonly<Record<string, str
 }
 
 /** Quotes an argument for a shell where that is needed. A terminal would take control characters for keys. */
-export const quoted = (text: string): string =>
+export const quotedForPasting = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll(/(?![\t\n])\p{Cc}/gu, '').replaceAll("'", "'\\''")}'`

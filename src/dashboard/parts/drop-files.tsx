@@ -1,7 +1,7 @@
 import { CloseButton, Group, Text } from '@mantine/core'
 import { FileUp } from 'lucide-react'
 import { type ReactNode, useState } from 'react'
-import { bytes, counted } from '../words.ts'
+import { bytes, countOf } from '../words.ts'
 import { Quiet } from './states.tsx'
 
 interface DropAreaProps {
@@ -62,7 +62,7 @@ export function DropFiles({ files, onChange, label }: DropFilesProps) {
   return (
     <Group className="panel" py="sm" justify="space-between" wrap="nowrap">
       <Text size="sm" fw={550} style={{ overflowWrap: 'anywhere' }}>
-        {files.length === 1 ? files[0]?.name : counted(files.length, 'file')}{' '}
+        {files.length === 1 ? files[0]?.name : countOf(files.length, 'file')}{' '}
         <Text span c="dimmed" size="sm">
           {bytes(files.reduce((sum, { size }) => sum + size, 0))}
         </Text>

@@ -1,16 +1,17 @@
 import { Text } from '@mantine/core'
 import { Link } from 'wouter'
-import type { Machine } from '../data.ts'
+import { shortPeer } from '../../model/words.ts'
 import { useSeen } from '../live.ts'
+import type { MachineView } from '../../coordinator/reports/views.ts'
 import type { Column } from './rows.tsx'
 import { sentence } from './states.tsx'
-import { counted, since, shortPeer } from '../words.ts'
+import { countOf, since } from '../words.ts'
 
 /** Windows that a house shows at most; a larger machine says the rest as a number. */
 const MOST_WINDOWS = 32
 
 /** The machines as houses at night: a lit window is a task that runs. */
-export function Houses({ machines }: { machines: readonly Machine[] }) {
+export function Houses({ machines }: { machines: readonly MachineView[] }) {
   return (
     <div className="houses">
       {inOrder(machines).map(machine => (
@@ -33,10 +34,10 @@ export function Houses({ machines }: { machines: readonly Machine[] }) {
 }
 
 /** Those that are here first, each by its name. */
-export const inOrder = (machines: readonly Machine[]): readonly Machine[] =>
+export const inOrder = (machines: readonly MachineView[]): readonly MachineView[] =>
   [...machines].sort((a, b) => Number(b.connected) - Number(a.connected) || nameOf(a).localeCompare(nameOf(b)))
 
-export const nameOf = ({ name, peer }: Machine): string => (name === '' ? `Machine ${shortPeer(peer)}` : name)
+export const nameOf = ({ name, peer }: MachineView): string => (name === '' ? `Machine ${shortPeer(peer)}` : name)
 
 /** The name of a machine, which leads to its page. */
 function MachineLink({ peer }: { peer: string }) {
@@ -49,13 +50,13 @@ function MachineLink({ peer }: { peer: string }) {
 }
 
 /** For tables of what machines did or will do. */
-export const MACHINE: Column<{ readonly worker: string }> = {
+export const MACHINE_COLUMN: Column<{ readonly worker: string }> = {
   title: 'Machine',
   show: ({ worker }) => <MachineLink peer={worker} />
 }
 
 /** What a machine does, in a few words. */
-export function conditionOf(machine: Machine): string {
+export function conditionOf(machine: MachineView): string {
   if (machine.banned) return 'Barred for wrong results'
   if (machine.dismissed && machine.running === 0) return 'Gets no more work'
   if (!machine.connected) return `Away${machine.since === undefined ? '' : `, seen ${since(machine.since)}`}`
@@ -64,7 +65,7 @@ export function conditionOf(machine: Machine): string {
   if (machine.suspended !== undefined) return sentence(machine.suspended.text).slice(0, -1)
   if (machine.running > 0)
     return machine.dismissed
-      ? `Finishes ${counted(machine.running, 'chunk')}`
+      ? `Finishes ${countOf(machine.running, 'chunk')}`
       : `Runs ${machine.running} of ${Math.max(machine.slots, machine.running)}`
   return machine.slots === 0 ? 'Getting ready' : 'Idle'
 }

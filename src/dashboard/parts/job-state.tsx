@@ -1,4 +1,4 @@
-import type { Job } from '../data.ts'
+import type { ListedJob } from '../data.ts'
 import { count, jobTone, jobWord, progressOf, type Tone } from '../words.ts'
 
 export const State = ({ tone, children }: { tone: Tone; children: string }) => (
@@ -7,9 +7,11 @@ export const State = ({ tone, children }: { tone: Tone; children: string }) => (
   </span>
 )
 
-export const JobState = ({ job }: { job: Pick<Job, 'run'> }) => <State tone={jobTone(job)}>{jobWord(job)}</State>
+export const JobStateBadge = ({ job }: { job: Pick<ListedJob, 'run'> }) => (
+  <State tone={jobTone(job)}>{jobWord(job)}</State>
+)
 
-export function JobProgress({ job }: { job: Job }) {
+export function JobProgressBar({ job }: { job: ListedJob }) {
   const { run } = job
   const share = progressOf(run)
   const failed = run?.chunks.failed ?? 0

@@ -27,7 +27,7 @@ const MOST_MEDIA = 100_000_000
 const MOST_TEXT = 200_000
 const MOST_ROWS = 100
 
-export function kindOf({ name, size }: Result): Kind | undefined {
+export function previewKindOf({ name, size }: Result): Kind | undefined {
   const kind = KINDS.find(([endings]) => endings.test(name))?.[1]
   return kind !== 'table' && kind !== 'text' && Number(size) > MOST_MEDIA ? undefined : kind
 }
@@ -37,7 +37,7 @@ export function kindOf({ name, size }: Result): Kind | undefined {
  * an element that runs no script, and everything else is text.
  */
 export function Preview({ result }: { result: Result }) {
-  const kind = kindOf(result)
+  const kind = previewKindOf(result)
   if (kind === 'table' || kind === 'text') return <TextPreview result={result} isTable={kind === 'table'} />
   if (kind !== undefined) return <MediaPreview result={result} kind={kind} />
   return (

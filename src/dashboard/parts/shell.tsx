@@ -21,25 +21,25 @@ import { refresh } from '../data.ts'
 import { AsCommands } from './command.tsx'
 import { Mishaps, Notice, Quiet } from './states.tsx'
 
-export interface Place {
+export interface MenuEntry {
   readonly href: string
   readonly name: string
   readonly icon: LucideIcon
 }
 
 interface ShellProps {
-  readonly places: readonly Place[]
+  readonly menu: readonly MenuEntry[]
   readonly who: string
   readonly line: keyof typeof LINES
   readonly children: ReactNode
 }
 
 /** What is around every page: where one can go, who one is, and whether the node still talks. */
-export function Shell({ places, who, line, children }: ShellProps) {
+export function Shell({ menu, who, line, children }: ShellProps) {
   const [isOpen, { toggle, close }] = useDisclosure()
   const [location] = useLocation()
   useEffect(close, [location])
-  const isHere = ({ href }: Place): boolean => (href === '/' ? location === '/' : location.startsWith(href))
+  const isHere = ({ href }: MenuEntry): boolean => (href === '/' ? location === '/' : location.startsWith(href))
   return (
     <AppShell
       header={{ height: { base: 56, sm: 0 } }}
@@ -60,15 +60,15 @@ export function Shell({ places, who, line, children }: ShellProps) {
           <Brand />
         </Group>
         <Stack gap={2} flex={1}>
-          {places.map(place => (
+          {menu.map(entry => (
             <Link
-              key={place.href}
-              href={place.href}
+              key={entry.href}
+              href={entry.href}
               className="nav-link"
-              aria-current={isHere(place) ? 'page' : undefined}
+              aria-current={isHere(entry) ? 'page' : undefined}
             >
-              <place.icon size={17} aria-hidden />
-              {place.name}
+              <entry.icon size={17} aria-hidden />
+              {entry.name}
             </Link>
           ))}
         </Stack>

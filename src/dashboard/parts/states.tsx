@@ -28,7 +28,7 @@ export function Empty({ icon, title, children }: { icon?: ReactNode; title: stri
 }
 
 /** A refusal in words: what happened, what to do, and the code for those who look it up. */
-export function Failure({ error, onRetry }: { error: unknown; onRetry?: () => void }) {
+export function FailureNotice({ error, onRetry }: { error: unknown; onRetry?: () => void }) {
   const { message, remedy, code } =
     error instanceof Refusal ? error : { message: String(error), remedy: undefined, code: undefined }
   const Icon = isAway(error) ? CloudOff : isForbidden(error) ? Ban : TriangleAlert
@@ -64,7 +64,7 @@ export class Mishaps extends Component<{ readonly children: ReactNode }> {
   override render(): ReactNode {
     if (!('error' in this.state)) return this.props.children
     return (
-      <Failure
+      <FailureNotice
         error={new Refusal('this page could not be shown', 'NS_E_INTERNAL', remedyOf(String(this.state.error)))}
         onRetry={() => location.reload()}
       />
@@ -96,7 +96,7 @@ export function Waiting({ what = 'Loading' }: { what?: string }) {
 /** The answer when it is there, and until then why not. */
 export function Answer<T>({ of, children }: { of: UseQueryResult<T>; children: (data: T) => ReactNode }) {
   if (of.data !== undefined) return <>{children(of.data)}</>
-  return of.error === null ? <Waiting /> : <Failure error={of.error} onRetry={() => void of.refetch()} />
+  return of.error === null ? <Waiting /> : <FailureNotice error={of.error} onRetry={() => void of.refetch()} />
 }
 
 /** A message of the node begins small and without a full stop, as in a terminal. */

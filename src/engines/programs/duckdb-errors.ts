@@ -13,7 +13,7 @@ const CAUSES: readonly (readonly [words: RegExp, what: string, remedy: string])[
 ]
 
 /** DuckDB explains itself, then lists options of its own, which people cannot set here. */
-export function explained({ message }: Error): ReportedFailure {
+export function explainDuckdbError({ message }: Error): ReportedFailure {
   const [, path = 'a table'] = /^\s*file ?= ?(.*)$/m.exec(message) ?? []
   const file = withoutFolders(path)
   for (const [words, what, remedy] of CAUSES)

@@ -33,11 +33,11 @@ export async function ffmpeg(
   try {
     await call('ffmpeg', ['-hide_banner', '-nostdin', '-nostats', '-y', '-v', level, ...args], onLine)
   } catch (error) {
-    throw explained(error, file)
+    throw explainFfmpegError(error, file)
   }
 }
 
-export function explained(error: unknown, { name }: ProgramFile): unknown {
+export function explainFfmpegError(error: unknown, { name }: ProgramFile): unknown {
   if (!(error instanceof CallFailure)) return error
   const why = error.lines.filter(line => line.trim() !== '').slice(-2)
   return new ReportedFailure(
@@ -60,7 +60,7 @@ export async function probe(file: ProgramFile): Promise<Media> {
       video: streams.find(stream => stream.codec_type === 'video' && stream.disposition?.attached_pic !== 1)
     }
   } catch (error) {
-    throw explained(error, file)
+    throw explainFfmpegError(error, file)
   }
 }
 

@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseSeconds } from '../quantities.ts'
 import { cutsAtSilence, pieces, silences, soundContainer } from './cutting.ts'
-import { explained, ffmpeg, local, probe, type Stream } from './ffmpeg.ts'
+import { explainFfmpegError, ffmpeg, local, probe, type Stream } from './ffmpeg.ts'
 import { HEARD_S, Listener, RATE } from './hearing.ts'
-import { call, cutSources, paramsOf, type ProgramFile, ReportedFailure, runEngine } from './program.ts'
+import { call, cutSources, paramsOf, type ProgramFile, ReportedFailure, engineMain } from './program.ts'
 
 // Cuts recordings where another language begins.
 
@@ -51,7 +51,7 @@ async function audioLanguage(): Promise<void> {
 async function tracksOf(file: ProgramFile): Promise<readonly Track[]> {
   const args = ['-v', 'error', '-select_streams', 'a', '-show_streams', '-of', 'json', local(file.path)]
   const answer = await call('ffprobe', args).catch((error: unknown) => {
-    throw explained(error, file)
+    throw explainFfmpegError(error, file)
   })
   const { streams = [] } = JSON.parse(answer) as { streams?: Track[] }
   if (streams.length === 0) throw new ReportedFailure(`${file.name} has no sound`, 'leave it out of the input')
@@ -98,4 +98,4 @@ async function samplesOf(file: ProgramFile, track: number, start: number, second
   return new Float32Array(bytes.buffer, 0, Math.floor(bytes.length / 4))
 }
 
-await runEngine({ 'audio-language': audioLanguage })
+await engineMain({ 'audio-language': audioLanguage })

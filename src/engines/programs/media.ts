@@ -16,7 +16,7 @@ import {
   paramsOf,
   type ProgramFile,
   resultsByFile,
-  runEngine,
+  engineMain,
   selection,
   variable
 } from './program.ts'
@@ -226,7 +226,7 @@ async function countFrames(piece: ProgramFile): Promise<number> {
   return Number.parseInt(await ask(piece, ['-count_packets', '-show_entries', 'stream=nb_read_packets']), 10)
 }
 
-await runEngine({
+await engineMain({
   'audio-time': audioTime,
   'audio-silence': audioSilence,
   'video-time': videoTime,

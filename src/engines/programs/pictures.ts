@@ -14,7 +14,7 @@ import {
   type ProgramFile,
   ReportedFailure,
   resultsByFile,
-  runEngine,
+  engineMain,
   selection
 } from './program.ts'
 
@@ -164,4 +164,4 @@ async function pixelsOf(
   }
 }
 
-await runEngine({ tiles, mosaic })
+await engineMain({ tiles, mosaic })

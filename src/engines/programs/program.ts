@@ -36,7 +36,7 @@ export function paramsOf(kind: 'PARTITIONER' | 'ASSEMBLER'): Readonly<Record<str
 }
 
 /** Runs an engine by its name, and reports a failure. */
-export async function runEngine(engines: Readonly<Record<string, () => Promise<void>>>): Promise<void> {
+export async function engineMain(engines: Readonly<Record<string, () => Promise<void>>>): Promise<void> {
   try {
     const engine = engines[variable('ENGINE')]
     if (engine === undefined) throw new Error(`this program has no engine ${variable('ENGINE')}`)

@@ -6,7 +6,7 @@ import { Ajv, type ValidateFunction } from 'ajv'
 import addFormats from 'ajv-formats'
 import Papa from 'papaparse'
 import { textLines } from '../../util/files/text-lines.ts'
-import { listedResults, outputPath, paramsOf, type ProgramFile, ReportedFailure, runEngine } from './program.ts'
+import { listedResults, outputPath, paramsOf, type ProgramFile, ReportedFailure, engineMain } from './program.ts'
 
 // Checks every record of the results against a JSON Schema, in the sandbox: schemas may hold slow patterns.
 
@@ -140,4 +140,4 @@ class Output {
   }
 }
 
-await runEngine({ schema })
+await engineMain({ schema })

@@ -5,7 +5,7 @@ import { type DuckDBConnection, DuckDBInstance } from '@duckdb/node-api'
 import Papa from 'papaparse'
 import { checkUtf8, delimiterOf, HEAD_BYTES, tableHead } from '../heads.ts'
 import { parseSize } from '../quantities.ts'
-import { explained } from './duckdb-errors.ts'
+import { explainDuckdbError } from './duckdb-errors.ts'
 import {
   Chunks,
   listedResults,
@@ -13,7 +13,7 @@ import {
   paramsOf,
   type ProgramFile,
   ReportedFailure,
-  runEngine,
+  engineMain,
   sourceFiles
 } from './program.ts'
 
@@ -60,7 +60,7 @@ async function query(db: DuckDBConnection, sql: string): Promise<readonly (reado
   try {
     return (await db.runAndReadAll(sql)).getRowsJson()
   } catch (error) {
-    throw explained(error as Error)
+    throw explainDuckdbError(error as Error)
   }
 }
 
@@ -439,4 +439,4 @@ async function write(
   await query(db, `copy (select * from ${reader}(${quoted(between)}${sample})) to ${quoted(target)} (${options})`)
 }
 
-await runEngine({ rows, key, range, sorted, merge })
+await engineMain({ rows, key, range, sorted, merge })

@@ -6,7 +6,7 @@ import { type MachineTools, missingTools } from '../../model/machine-tools.ts'
 import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cacheFolder, privateFolders } from '../../util/paths.ts'
 import { removeTree } from '../../util/files/remove-tree.ts'
-import { MACHINE } from '../../util/files/work-folder.ts'
+import { HOST_TAG } from '../../util/files/work-folder.ts'
 import { appFailure, cancelledFailure, type Failure, sandboxFailure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { isAlive, processMark } from '../processes.ts'
@@ -42,11 +42,11 @@ export interface HostExecutorOptions extends SandboxedOptions {
 export async function createHostExecutor(options: HostExecutorOptions): Promise<Executor> {
   const mark = processMark() ?? `${process.pid}-0`
   const root = options.scratchDir ?? join(cacheFolder(), 'host')
-  const dir = join(root, `${mark}.${++opened}.${MACHINE}`)
+  const dir = join(root, `${mark}.${++opened}.${HOST_TAG}`)
   await mkdir(root, { recursive: true, mode: 0o700 })
   for (const name of await readdir(root)) {
     const [owner = '', , machine] = name.split('.')
-    if (machine === MACHINE && !isAlive(owner)) await removeTree(join(root, name))
+    if (machine === HOST_TAG && !isAlive(owner)) await removeTree(join(root, name))
   }
   for (const name of ['inputs', 'results', 'tmp']) await mkdir(join(dir, name), { recursive: true, mode: 0o700 })
   await writeOwnSettings(join(dir, 'settings'))

@@ -1,5 +1,5 @@
 import type { RunnerLimits } from './messages.ts'
-import { collectFiles, type Results } from './results.ts'
+import { collectFiles, type RunnerResults } from './results.ts'
 
 /** The part of Emscripten's in-memory file system that is used here. */
 interface FsNode {
@@ -124,7 +124,7 @@ function treeBytes(root: FsNode): number {
 }
 
 /** The results of a task. Links and devices are not allowed among them. */
-export function resultFiles(fs: EmscriptenFs, dir: string, limits: RunnerLimits): Results {
+export function resultFiles(fs: EmscriptenFs, dir: string, limits: RunnerLimits): RunnerResults {
   const folder = fs.lookupPath(dir, { follow: false }).node
   return collectFiles(
     Object.entries<FsNode>(folder.contents),

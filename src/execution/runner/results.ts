@@ -6,7 +6,7 @@ import { process } from './own-process.ts'
 export type Files = ReadonlyArray<readonly [path: string, bytes: Uint8Array]>
 
 /** Result files in path order, or why they may not leave the sandbox. */
-export type Results = { readonly files: Files } | { readonly stop: StopKind; readonly message: string }
+export type RunnerResults = { readonly files: Files } | { readonly stop: StopKind; readonly message: string }
 
 /** Names and nodes in a folder of an in-memory file system. */
 type Entries<Node> = Iterable<readonly [name: string, node: Node]>
@@ -19,7 +19,7 @@ export function collectFiles<Node>(
   folder: Entries<Node>,
   read: (node: Node) => Entries<Node> | Uint8Array | undefined,
   limits: RunnerLimits
-): Results {
+): RunnerResults {
   const files: Array<readonly [string, Uint8Array]> = []
   let bytes = 0
   const folders: Array<readonly [prefix: string, Entries<Node>]> = [['', folder]]
@@ -45,7 +45,7 @@ export function collectFiles<Node>(
   return { files: files.sort((a, b) => comparePaths(a[0], b[0])) }
 }
 
-function invalid(message: string): Results {
+function invalid(message: string): RunnerResults {
   return { stop: 'output-invalid', message }
 }
 

@@ -8,7 +8,7 @@ import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
 import { TokenBucket } from '../../util/token-bucket.ts'
 import {
-  addressOf,
+  multiaddrText,
   type DialAddress,
   endpointOf,
   hostNetwork,
@@ -137,11 +137,11 @@ export function planDials(
   const ports = [
     ...new Set(endpoints.flatMap(({ endpoint }) => (endpoint === undefined ? [] : [endpoint.port])))
   ].slice(0, most)
-  const dials = ports.map(port => addressOf({ ip, port }))
+  const dials = ports.map(port => multiaddrText({ ip, port }))
   return {
     dials,
     refused: endpoints.flatMap(({ claim, endpoint }) =>
-      endpoint !== undefined && dials.includes(addressOf(endpoint))
+      endpoint !== undefined && dials.includes(multiaddrText(endpoint))
         ? []
         : [{ address: claim, outcome: 'NOT_YOURS' as const }]
     )

@@ -1,7 +1,7 @@
 import type { PeerId } from '@libp2p/interface'
 import type { AddressManager, TransportManager } from '@libp2p/interface-internal'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import { endpointOf, isRelayed, placeOf } from '../addresses.ts'
+import { endpointOf, isRelayed, dialTargetOf } from '../addresses.ts'
 
 interface Components {
   readonly peerId: PeerId
@@ -56,13 +56,13 @@ export class OwnAddresses {
 
   /** No longer tells peers these addresses, which could not be dialled; replaces the list of the call before. */
   withdraw(addresses: readonly string[]): void {
-    this.#disproven = new Set(addresses.map(address => placeOf(multiaddr(address))))
+    this.#disproven = new Set(addresses.map(address => dialTargetOf(multiaddr(address))))
     for (const address of addresses) this.#components.addressManager.removeObservedAddr(multiaddr(address))
   }
 
   /** libp2p's filter for the addresses it tells peers. */
   announced(addresses: Multiaddr[]): Multiaddr[] {
-    return addresses.filter(address => isRelayed(address) || !this.#disproven.has(placeOf(address)))
+    return addresses.filter(address => isRelayed(address) || !this.#disproven.has(dialTargetOf(address)))
   }
 
   #known(): Multiaddr[] {

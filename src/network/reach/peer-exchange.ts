@@ -9,7 +9,7 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { endpointOf, scopeOf } from '../addresses.ts'
 import type { DialPolicy } from '../dial-policy.ts'
-import { answerQuestions, ask } from '../questions.ts'
+import { answerQuestions, askPeer } from '../questions.ts'
 
 /** peers in one list */
 const MAX_PEERS = 16
@@ -85,7 +85,7 @@ export class PeerExchange {
     if (this.#stop.signal.aborted || !mayNow(this.#asked, peer, clock.now(), missed ? ASK_AGAIN_MS : ASK_EVERY_MS))
       return
     try {
-      const { records } = await ask(connection, PEERS, {}, this.#stop.signal)
+      const { records } = await askPeer(connection, PEERS, {}, this.#stop.signal)
       for (const { id, multiaddrs } of await readPeers(records)) {
         if (id.equals(this.#init.node.peerId)) continue
         for (const address of multiaddrs)

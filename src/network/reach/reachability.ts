@@ -5,8 +5,8 @@ import type { AddressReach, Reachability } from '../../model/machine.ts'
 import type { Clock, Random } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
-import { addressOf, endpointOf, isRelayed, parsedAddress, publicNetwork, scopeOf } from '../addresses.ts'
-import { ask } from '../questions.ts'
+import { multiaddrText, endpointOf, isRelayed, parsedAddress, publicNetwork, scopeOf } from '../addresses.ts'
+import { askPeer } from '../questions.ts'
 import { DIAL_BACK, type DialBackResult, MAX_CLAIMS, OUTCOMES } from './dial-back.ts'
 import type { OwnAddresses } from './own-addresses.ts'
 
@@ -112,7 +112,7 @@ export class ReachabilityCheck {
   #ownAddresses(): string[] {
     const endpoints = this.#init.own.listening().flatMap(address => endpointOf(address) ?? [])
     const counted = endpoints.filter(({ ip }) => this.#init.local || scopeOf(ip) !== 'loopback')
-    return [...new Set(counted.map(addressOf))].sort().slice(0, MAX_CLAIMS)
+    return [...new Set(counted.map(multiaddrText))].sort().slice(0, MAX_CLAIMS)
   }
 
   async #ask(connection: Connection, claims: readonly string[]): Promise<void> {
@@ -121,7 +121,7 @@ export class ReachabilityCheck {
     this.#asking = true
     let wait = RETRY_MS * (1 - random.fraction() / 2)
     try {
-      const { results } = await ask(connection, DIAL_BACK, { addresses: [...claims] }, this.#stop.signal)
+      const { results } = await askPeer(connection, DIAL_BACK, { addresses: [...claims] }, this.#stop.signal)
       if (claims === this.#claims) {
         const plausible = plausibleResults(results, claims, this.#init.local)
         this.#testimonies.set(hostOf(connection), { by: peer, at: clock.now(), results: plausible })
@@ -197,7 +197,7 @@ export function plausibleResults(
     const found = parsed === undefined ? undefined : endpointOf(parsed)
     if (
       found === undefined ||
-      addressOf(found) !== address ||
+      multiaddrText(found) !== address ||
       !ports.includes(found.port) ||
       (!local && scopeOf(found.ip) === 'loopback')
     )

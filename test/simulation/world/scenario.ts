@@ -169,7 +169,7 @@ function jobOf(dice: Dice, coordinator: string, faultsForMs: number, honest: num
 }
 
 /**
- * Some apps bring a script that judges their results, where the coordinator can run it. Drawn from what is drawn
+ * Some apps bring a script that checks their results, where the coordinator can run it. Drawn from what is drawn
  * already, so that a seed keeps the rest of its network.
  */
 function withJudge(job: PlannedJob, runsReference: boolean): PlannedJob {

@@ -1,12 +1,12 @@
 import { Anchor, Drawer, Group, SegmentedControl, Stack, Text, Title } from '@mantine/core'
 import { useMemo, useState } from 'react'
 import type { ChunkView } from '../../../coordinator/access/chunks.ts'
-import { attemptStateText } from '../../../model/state-words.ts'
+import { attemptStateText } from '../../../model/words.ts'
 import { CHUNK_STEPS } from '../../../model/states.ts'
-import { type Job, useAnswer } from '../../data.ts'
+import { type ListedJob, useAnswer } from '../../data.ts'
 import { useChunkSteps } from '../../live.ts'
 import { Command } from '../../parts/command.tsx'
-import { MACHINE } from '../../parts/houses.tsx'
+import { MACHINE_COLUMN } from '../../parts/houses.tsx'
 import { State } from '../../parts/job-state.tsx'
 import { totalsOf } from '../../parts/mosaic.tsx'
 import { Rows } from '../../parts/rows.tsx'
@@ -31,7 +31,7 @@ function ChunkState({ steps, chunk }: { steps: Uint8Array; chunk: number }) {
 }
 
 /** All chunks as a table: the mosaic for the keyboard, and for those who look for one. */
-export function ChunkList({ job, onOpen }: { job: Job; onOpen: (chunk: number) => void }) {
+export function ChunkList({ job, onOpen }: { job: ListedJob; onOpen: (chunk: number) => void }) {
   const { steps, version, job: followed } = useChunkSteps()
   const [chosen, choose] = useState<string>()
   const totals = totalsOf(steps)
@@ -89,7 +89,7 @@ export function ChunkList({ job, onOpen }: { job: Job; onOpen: (chunk: number) =
 }
 
 interface ChunkDrawerProps {
-  readonly job: Job
+  readonly job: ListedJob
   readonly chunk: number | undefined
   readonly onClose: () => void
 }
@@ -109,7 +109,7 @@ export function ChunkDrawer({ job, chunk, onClose }: ChunkDrawerProps) {
   )
 }
 
-function ChunkPage({ job, chunk }: { job: Job; chunk: number }) {
+function ChunkPage({ job, chunk }: { job: ListedJob; chunk: number }) {
   const asked = useAnswer<ChunkView>(`/v1/computing/jobs/${job.id}/chunks/${chunk}`, 2000)
   const { steps } = useChunkSteps()
   return (
@@ -166,7 +166,7 @@ function Attempts({ attempts }: Pick<ChunkView, 'attempts'>) {
       rows={attempts}
       idOf={({ epoch }) => epoch}
       columns={[
-        MACHINE,
+        MACHINE_COLUMN,
         {
           title: 'Came to',
           show: ({ state, reason }) => (

@@ -1,16 +1,16 @@
 import { Anchor, Stack } from '@mantine/core'
 import type { JobCosts } from '../../../coordinator/reports/costs.ts'
 import type { Explanation } from '../../../coordinator/reports/explain.ts'
-import { save } from '../../connection.ts'
-import { type Job, useAnswer } from '../../data.ts'
-import { MACHINE } from '../../parts/houses.tsx'
+import { saveAnswer } from '../../connection.ts'
+import { type ListedJob, useAnswer } from '../../data.ts'
+import { MACHINE_COLUMN } from '../../parts/houses.tsx'
 import { Rows } from '../../parts/rows.tsx'
 import { Facts, Section } from '../../parts/shell.tsx'
 import { Answer, sentence } from '../../parts/states.tsx'
-import { byc, count, counted, duration, hasEnded, moment, short, shortId } from '../../words.ts'
+import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../words.ts'
 
 /** What the job was made of, how it was checked, and where its time and money went. */
-export function JobDetails({ job }: { job: Job }) {
+export function JobDetails({ job }: { job: ListedJob }) {
   const { run } = job
   const destination = job.dataDestination
   return (
@@ -26,7 +26,7 @@ export function JobDetails({ job }: { job: Job }) {
                 'Cut with': run.partitioner,
                 'Joined with': run.assembler,
                 'Sure to': `${run.verification.confidence} %${run.verification.achieved === undefined ? '' : `, reached ${short(run.verification.achieved)} %`}`,
-                Ran: `${counted(run.executions, 'time')}, ${counted(run.disputes, 'dispute')}`
+                Ran: `${countOf(run.executions, 'time')}, ${countOf(run.disputes, 'dispute')}`
               }),
           ...(run?.removedAt === undefined ? {} : { 'Kept until': moment(run.removedAt) }),
           ...(destination === null ? {} : { 'Sent to': destination.dataSourceDescriptor }),
@@ -39,7 +39,9 @@ export function JobDetails({ job }: { job: Job }) {
                     type="button"
                     fz="inherit"
                     ta="left"
-                    onClick={() => void save(`/v1/computing/jobs/${job.id}/receipt`, `receipt-${shortId(job.id)}.json`)}
+                    onClick={() =>
+                      void saveAnswer(`/v1/computing/jobs/${job.id}/receipt`, `receipt-${shortId(job.id)}.json`)
+                    }
                   >
                     Save the signed record
                   </Anchor>
@@ -58,7 +60,7 @@ export function JobDetails({ job }: { job: Job }) {
 }
 
 /** What was set, a line for each parameter. */
-function paramsOf({ params }: Job): string {
+function paramsOf({ params }: ListedJob): string {
   const lines = Object.entries(params).flatMap(([of, values]) =>
     typeof values === 'object'
       ? Object.entries(values).map(([key, value]) => `${of}.${key} = ${JSON.stringify(value)}`)
@@ -70,7 +72,7 @@ function paramsOf({ params }: Job): string {
 const sum = (counts: Readonly<Record<string, number>>): number =>
   Object.values(counts).reduce((total, value) => total + value, 0)
 
-function Explained({ job }: { job: Job }) {
+function Explained({ job }: { job: ListedJob }) {
   const explained = useAnswer<Explanation & { readonly costs: JobCosts }>(
     `/v1/computing/jobs/${job.id}/explain`,
     hasEnded(job) ? undefined : 3000
@@ -86,7 +88,7 @@ function Explained({ job }: { job: Job }) {
                 rows={costs.workers}
                 idOf={({ worker }) => worker}
                 columns={[
-                  MACHINE,
+                  MACHINE_COLUMN,
                   { title: 'Runs', isNumber: true, show: ({ executions }) => count(executions) },
                   { title: 'Worked', isNumber: true, show: ({ runMs }) => duration(runMs) },
                   { title: 'Came to nothing', isNumber: true, isExtra: true, show: ({ lost }) => count(sum(lost)) },
@@ -102,7 +104,7 @@ function Explained({ job }: { job: Job }) {
                 rows={awarded}
                 idOf={({ worker }) => worker}
                 columns={[
-                  MACHINE,
+                  MACHINE_COLUMN,
                   { title: 'Time a chunk', isNumber: true, show: ({ expectedMs }) => duration(expectedMs) },
                   { title: 'Price a chunk', isNumber: true, show: ({ price }) => byc(price) }
                 ]}
@@ -116,7 +118,7 @@ function Explained({ job }: { job: Job }) {
                 rows={refused}
                 idOf={({ worker }) => worker}
                 columns={[
-                  { ...MACHINE, width: '35%' },
+                  { ...MACHINE_COLUMN, width: '35%' },
                   { title: 'Why', show: ({ reasons }) => reasons.map(({ text }) => sentence(text)).join(' ') }
                 ]}
               />

@@ -3,31 +3,31 @@ import { Ellipsis, Play, Square, Trash2 } from 'lucide-react'
 import { useState } from 'react'
 import { useLocation } from 'wouter'
 import { isUnknown } from '../../connection.ts'
-import { type Job, useAnswer } from '../../data.ts'
+import { type ListedJob, useAnswer } from '../../data.ts'
 import { useChunkSteps, useLiveJob } from '../../live.ts'
 import { act } from '../../parts/act.ts'
-import { JobState } from '../../parts/job-state.tsx'
+import { JobStateBadge } from '../../parts/job-state.tsx'
 import { Mosaic } from '../../parts/mosaic.tsx'
 import { Figure, NotThere, PageHead, Panel } from '../../parts/shell.tsx'
-import { Failure, Notice, sentence, Waiting } from '../../parts/states.tsx'
+import { FailureNotice, Notice, sentence, Waiting } from '../../parts/states.tsx'
 import { byc, count, duration, hasEnded, isRunning, short, shortId, since, stateOf } from '../../words.ts'
 import { commandOfJob } from '../new-job/command-app.ts'
 import { ChunkDrawer, ChunkList } from './chunks.tsx'
 import { JobDetails } from './details.tsx'
 import { JobLog } from './log.tsx'
 import { RetryButton } from './retry.tsx'
-import { Results } from './results.tsx'
+import { ResultsPanel } from './results.tsx'
 import { Stages } from './stages.tsx'
 
 export function JobPage({ id }: { id: string }) {
-  const asked = useAnswer<{ job: Job }>(`/v1/computing/jobs/${encodeURIComponent(id)}`)
+  const asked = useAnswer<{ job: ListedJob }>(`/v1/computing/jobs/${encodeURIComponent(id)}`)
   const job = useLiveJob(asked.data?.job)
   if (isUnknown(asked.error)) return <NotThere what="job" href="/jobs" place="All jobs" />
-  if (job === undefined) return asked.error === null ? <Waiting /> : <Failure error={asked.error} />
+  if (job === undefined) return asked.error === null ? <Waiting /> : <FailureNotice error={asked.error} />
   return <JobView job={job} />
 }
 
-function JobView({ job }: { job: Job }) {
+function JobView({ job }: { job: ListedJob }) {
   const chunks = useChunkSteps()
   const [chunk, setChunk] = useState<number>()
   const { run } = job
@@ -50,7 +50,7 @@ function JobView({ job }: { job: Job }) {
           <Tabs.Tab value="details">Details</Tabs.Tab>
         </Tabs.List>
         <Tabs.Panel value="results">
-          <Results job={job} />
+          <ResultsPanel job={job} />
         </Tabs.Panel>
         <Tabs.Panel value="chunks">
           <ChunkList job={job} onOpen={setChunk} />
@@ -70,7 +70,7 @@ function JobView({ job }: { job: Job }) {
         title={job.name}
         about={
           <Group gap="xs">
-            <JobState job={job} />
+            <JobStateBadge job={job} />
             <Text size="sm" className="numbers">
               {commandOfJob(job) === undefined ? (run?.app ?? job.appId) : 'a command'} ·{' '}
               {since(job.startedAt ?? job.createdAt)}
@@ -114,7 +114,7 @@ function JobView({ job }: { job: Job }) {
 }
 
 /** Why a job waits, or failed, and what to do. */
-function Why({ job }: { job: Job }) {
+function Why({ job }: { job: ListedJob }) {
   const { run } = job
   if (run === null)
     return (
@@ -146,7 +146,7 @@ function Why({ job }: { job: Job }) {
   )
 }
 
-function Actions({ job }: { job: Job }) {
+function Actions({ job }: { job: ListedJob }) {
   const [, go] = useLocation()
   const path = `/v1/computing/jobs/${job.id}`
   return (

@@ -3,16 +3,18 @@ import { useQuery, type UseQueryResult } from '@tanstack/react-query'
 import { ListChecks, Plus, Search } from 'lucide-react'
 import { useDeferredValue, useState } from 'react'
 import { Link } from 'wouter'
+import type { UserView } from '../../../api/routes/accounts.ts'
+import type { JobView } from '../../../model/job.ts'
 import { ask } from '../../connection.ts'
-import { type Job, type JobRun, type User, useAnswer, useMe } from '../../data.ts'
+import { type ListedJob, useAnswer, useMe } from '../../data.ts'
 import { useSeen } from '../../live.ts'
-import { JobState } from '../../parts/job-state.tsx'
+import { JobStateBadge } from '../../parts/job-state.tsx'
 import { type Column, Rows } from '../../parts/rows.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { Answer, Empty, Quiet } from '../../parts/states.tsx'
-import { chips, count, counted, duration, hasEnded, isRunning, since, stateOf } from '../../words.ts'
+import { chips, count, countOf, duration, hasEnded, isRunning, since, stateOf } from '../../words.ts'
 
-const KINDS: Readonly<Record<string, (job: Job) => boolean>> = {
+const KINDS: Readonly<Record<string, (job: ListedJob) => boolean>> = {
   All: () => true,
   Running: isRunning,
   Done: job => stateOf(job) === 'COMPLETED',
@@ -24,28 +26,28 @@ const KINDS: Readonly<Record<string, (job: Job) => boolean>> = {
 const MOST = 1000
 
 /** Jobs with this text in their name, app or id; without a text the newest. */
-function useJobs(text: string): UseQueryResult<JobList> {
-  const newest = useAnswer<JobList>(`/v1/computing/jobs?limit=${MOST}`)
+function useJobs(text: string): UseQueryResult<JobListAnswer> {
+  const newest = useAnswer<JobListAnswer>(`/v1/computing/jobs?limit=${MOST}`)
   const isWhole = text === '' || (newest.data?.pagination.total ?? 0) <= MOST
   const found = useFoundJobs(isWhole ? undefined : { text, pagination: { limit: MOST } })
   return isWhole || found.isPending ? newest : found
 }
 
 /** Jobs that a filter of the API lets through. */
-export const useFoundJobs = (filter: object | undefined): UseQueryResult<JobList> =>
+export const useFoundJobs = (filter: object | undefined): UseQueryResult<JobListAnswer> =>
   useQuery({
     queryKey: ['/v1/computing/jobs/filter', filter],
     enabled: filter !== undefined,
     placeholderData: before => before,
-    queryFn: async ({ signal }) => await ask<JobList>('POST', '/v1/computing/jobs/filter', filter, signal)
+    queryFn: async ({ signal }) => await ask<JobListAnswer>('POST', '/v1/computing/jobs/filter', filter, signal)
   })
 
-export interface JobList {
+export interface JobListAnswer {
   readonly pagination: { readonly total: number }
-  readonly data: readonly Job[]
+  readonly data: readonly ListedJob[]
 }
 
-const COLUMNS: readonly Column<Job>[] = [
+const COLUMNS: readonly Column<ListedJob>[] = [
   {
     title: 'Job',
     show: job => (
@@ -55,7 +57,7 @@ const COLUMNS: readonly Column<Job>[] = [
     ),
     width: '100%'
   },
-  { title: 'State', show: job => <JobState job={job} />, width: 120 },
+  { title: 'State', show: job => <JobStateBadge job={job} />, width: 120 },
   { title: 'Chunks', show: ({ run }) => chunksOf(run), isNumber: true, isExtra: true },
   { title: 'Started', show: job => since(job.startedAt ?? job.createdAt), isNumber: true, isExtra: true },
   { title: 'Took', show: job => (job.run === null ? '' : duration(job.duration * 1000)), isNumber: true },
@@ -63,17 +65,17 @@ const COLUMNS: readonly Column<Job>[] = [
 ]
 
 /** `25`, or `9 of 25` as long as some are missing. */
-function chunksOf(run: JobRun | null): string {
+function chunksOf(run: JobView | null): string {
   const { done, total } = run?.chunks ?? { done: 0, total: 0 }
   return total === 0 ? '' : done === total ? count(total) : `${count(done)} of ${count(total)}`
 }
 
 /** What a table says of jobs. Who made them is said to those who see other people's. */
-export function useJobColumns(): readonly Column<Job>[] {
+export function useJobColumns(): readonly Column<ListedJob>[] {
   const { isAdmin } = useMe()
-  const { data: people } = useAnswer<{ users: readonly User[] }>(isAdmin ? '/v1/auth/users' : undefined)
+  const { data: people } = useAnswer<{ users: readonly UserView[] }>(isAdmin ? '/v1/auth/users' : undefined)
   const names = new Map(people?.users.map(({ id, displayName }) => [id, id === 'local' ? 'You' : displayName]))
-  const who: Column<Job> = {
+  const who: Column<ListedJob> = {
     title: 'Who',
     show: ({ templateInfo: { owner } }) => (
       <Text size="sm" maw={120} truncate title={names.get(owner)}>
@@ -150,7 +152,7 @@ export function JobsPage() {
                 )}
                 {pagination.total > MOST && (
                   <Quiet mt="md">
-                    The newest {counted(MOST, 'job')} of {count(pagination.total)}.
+                    The newest {countOf(MOST, 'job')} of {count(pagination.total)}.
                   </Quiet>
                 )}
               </>

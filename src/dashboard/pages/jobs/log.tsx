@@ -2,19 +2,19 @@ import { TextInput } from '@mantine/core'
 import { useEffect, useRef, useState } from 'react'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import { lines } from '../../connection.ts'
-import type { Job } from '../../data.ts'
-import { Failure, Quiet } from '../../parts/states.tsx'
+import type { ListedJob } from '../../data.ts'
+import { FailureNotice, Quiet } from '../../parts/states.tsx'
 import { count, hasEnded } from '../../words.ts'
 
 /** Newest lines that are shown; the command has all. */
 const MOST_LINES = 2000
 
-export function JobLog({ job }: { job: Job }) {
+export function JobLog({ job }: { job: ListedJob }) {
   return <LogOf job={job} hasSearch />
 }
 
 /** What apps print, as it comes. */
-export function LogOf({ job, chunk, hasSearch = false }: { job: Job; chunk?: number; hasSearch?: boolean }) {
+export function LogOf({ job, chunk, hasSearch = false }: { job: ListedJob; chunk?: number; hasSearch?: boolean }) {
   const [log, setLog] = useState<readonly LogLine[]>([])
   const [error, setError] = useState<unknown>()
   const [wanted, setWanted] = useState('')
@@ -35,7 +35,7 @@ export function LogOf({ job, chunk, hasSearch = false }: { job: Job; chunk?: num
     if (current !== null && current.scrollHeight - current.scrollTop - current.clientHeight < 80)
       current.scrollTop = current.scrollHeight
   }, [shown])
-  if (error !== undefined) return <Failure error={error} />
+  if (error !== undefined) return <FailureNotice error={error} />
   return (
     <>
       {hasSearch && (

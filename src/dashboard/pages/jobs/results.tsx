@@ -1,14 +1,14 @@
 import { Anchor, Button, Group, Stack, Text } from '@mantine/core'
 import { Download, FolderDown, PackageOpen } from 'lucide-react'
 import { useState } from 'react'
-import { type Job, type Result, useAnswer } from '../../data.ts'
-import { kindOf, Preview } from '../../parts/preview.tsx'
+import { type ListedJob, type Result, useAnswer } from '../../data.ts'
+import { previewKindOf, Preview } from '../../parts/preview.tsx'
 import { Rows } from '../../parts/rows.tsx'
 import { Answer, Empty, Quiet, sentence } from '../../parts/states.tsx'
-import { bytes, counted, hasEnded, stateOf } from '../../words.ts'
+import { bytes, countOf, hasEnded, stateOf } from '../../words.ts'
 
 /** The output of a job, shown where it can be shown. */
-export function Results({ job }: { job: Job }) {
+export function ResultsPanel({ job }: { job: ListedJob }) {
   const isDone = stateOf(job) === 'COMPLETED'
   const results = useAnswer<Output>(isDone ? `/v1/computing/jobs/${job.id}/results` : undefined)
   if (!isDone)
@@ -30,7 +30,8 @@ interface Output {
 
 function Files({ results: files, archive }: Output) {
   const [name, setName] = useState<string>()
-  const shown = files.find(file => file.name === name) ?? files.find(file => kindOf(file) !== undefined) ?? files[0]
+  const shown =
+    files.find(file => file.name === name) ?? files.find(file => previewKindOf(file) !== undefined) ?? files[0]
   if (shown === undefined)
     return <Empty title="The result is empty">The app wrote no files, or they were sent elsewhere.</Empty>
   return (
@@ -51,7 +52,7 @@ function Files({ results: files, archive }: Output) {
         <>
           <Group justify="space-between">
             <Quiet>
-              {counted(files.length, 'file')}, {bytes(files.reduce((sum, { size }) => sum + Number(size), 0))}
+              {countOf(files.length, 'file')}, {bytes(files.reduce((sum, { size }) => sum + Number(size), 0))}
             </Quiet>
             <Button
               component="a"

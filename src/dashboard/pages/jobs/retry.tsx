@@ -1,15 +1,15 @@
 import { Button, Group, Select, Stack, Text, Textarea } from '@mantine/core'
 import { RotateCcw } from 'lucide-react'
 import { useState } from 'react'
-import { type Block, type Job, useAnswer } from '../../data.ts'
-import { act, say } from '../../parts/act.ts'
+import { type CatalogItem, type ListedJob, useAnswer } from '../../data.ts'
+import { act, showError } from '../../parts/act.ts'
 import { count, shortId } from '../../words.ts'
 import { Command } from '../../parts/command.tsx'
 import { DialogButton } from '../../parts/dialog.tsx'
 import { commandOfJob, pushCommand } from '../new-job/command-app.ts'
 
 /** Runs again what failed: with the same app, or with one that was mended. What succeeded is kept. */
-export function RetryButton({ job }: { job: Job }) {
+export function RetryButton({ job }: { job: ListedJob }) {
   return (
     <DialogButton label="Retry what failed" leftSection={<RotateCcw size={16} />}>
       {close => <Retry job={job} onDone={close} />}
@@ -17,12 +17,14 @@ export function RetryButton({ job }: { job: Job }) {
   )
 }
 
-function Retry({ job, onDone }: { job: Job; onDone: () => void }) {
+function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
   const earlier = commandOfJob(job)
   const [command, setCommand] = useState(earlier ?? '')
   const [app, setApp] = useState<string | null>(job.run?.app ?? null)
   const [isSending, setIsSending] = useState(false)
-  const apps = useAnswer<{ apps: readonly Block[] }>(earlier === undefined ? '/v1/dev/apps?limit=1000' : undefined)
+  const apps = useAnswer<{ apps: readonly CatalogItem[] }>(
+    earlier === undefined ? '/v1/dev/apps?limit=1000' : undefined
+  )
   const name = (job.run?.app ?? '').split('@', 1)[0]
   const versions = (apps.data?.apps ?? []).filter(block => block.name === name).map(({ id }) => id)
   const { done = 0, total = 0 } = job.run?.chunks ?? {}
@@ -36,7 +38,7 @@ function Retry({ job, onDone }: { job: Job; onDone: () => void }) {
       if ((await act('POST', `/v1/computing/jobs/${job.id}/retry`, 'What failed runs again', body)) !== undefined)
         onDone()
     } catch (error) {
-      say(error)
+      showError(error)
     }
     setIsSending(false)
   }

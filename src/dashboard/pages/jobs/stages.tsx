@@ -1,5 +1,5 @@
 import type { Explanation } from '../../../coordinator/reports/explain.ts'
-import { type Job, useAnswer } from '../../data.ts'
+import { type ListedJob, useAnswer } from '../../data.ts'
 import { duration, stateOf } from '../../words.ts'
 
 /** What a job goes through, with the states of each stage. */
@@ -12,7 +12,7 @@ const STAGES = [
 ] as const
 
 /** The way of a job as a line, with the time each stage took. */
-export function Stages({ job }: { job: Job }) {
+export function Stages({ job }: { job: ListedJob }) {
   const state = stateOf(job)
   const explained = useAnswer<Explanation>(`/v1/computing/jobs/${job.id}/explain`)
   const times: Readonly<Record<string, number>> = explained.data?.times ?? {}

@@ -1,7 +1,7 @@
 import { useDebouncedValue } from '@mantine/hooks'
 import { useQuery } from '@tanstack/react-query'
 import { ask, sendFile } from '../../connection.ts'
-import type { Job } from '../../data.ts'
+import type { ListedJob } from '../../data.ts'
 import { programsOf } from './programs.ts'
 
 /** How the app of a typed command is called in lists. */
@@ -63,7 +63,7 @@ export const commandOfJob = ({
   appId,
   templateId,
   templateInfo
-}: Pick<Job, 'description' | 'appId' | 'templateId' | 'templateInfo'> & {
+}: Pick<ListedJob, 'description' | 'appId' | 'templateId' | 'templateInfo'> & {
   readonly run: { readonly app: string } | null
 }): string | undefined =>
   templateInfo.owner === 'local' &&

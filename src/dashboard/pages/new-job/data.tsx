@@ -6,8 +6,8 @@ import { locationOf } from '../../../model/address.ts'
 import { ask } from '../../connection.ts'
 import { useAnswer } from '../../data.ts'
 import { DropFiles } from '../../parts/drop-files.tsx'
-import { Failure, Quiet } from '../../parts/states.tsx'
-import { bytes, counted } from '../../words.ts'
+import { FailureNotice, Quiet } from '../../parts/states.tsx'
+import { bytes, countOf } from '../../words.ts'
 import { type Draft, isAddress } from './draft.ts'
 import type { SentFiles } from './sent-files.ts'
 
@@ -53,7 +53,7 @@ const Here = ({ input, onFiles }: Pick<DataProps, 'input' | 'onFiles'>) => (
         </Text>
       </div>
     )}
-    {input.error !== undefined && <Failure error={input.error} />}
+    {input.error !== undefined && <FailureNotice error={input.error} />}
   </>
 )
 
@@ -104,12 +104,12 @@ function Found({ address, secret }: DataProps['draft']) {
         signal
       )
   })
-  if (found.error !== null) return <Failure error={found.error} />
+  if (found.error !== null) return <FailureNotice error={found.error} />
   return (
     <Quiet role="status">
       {found.data === undefined
         ? 'Having a look …'
-        : `${counted(Number(found.data.properties.files), 'file')} with ${bytes(Number(found.data.size))}, the first is ${found.data.filename}`}
+        : `${countOf(Number(found.data.properties.files), 'file')} with ${bytes(Number(found.data.size))}, the first is ${found.data.filename}`}
     </Quiet>
   )
 }

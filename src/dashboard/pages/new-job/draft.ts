@@ -1,8 +1,8 @@
 import { addressOf, locationOf } from '../../../model/address.ts'
 import type { DataLocation } from '../../../model/block.ts'
 import type { SentFile } from '../../connection.ts'
-import type { Job, JsonSchema } from '../../data.ts'
-import { quoted } from '../../parts/command.tsx'
+import type { ListedJob, JsonSchema } from '../../data.ts'
+import { quotedForPasting } from '../../parts/command.tsx'
 import type { Values } from '../../parts/schema-form.tsx'
 import { commandOfJob } from './command-app.ts'
 
@@ -40,7 +40,7 @@ export const EMPTY: Draft = {
 }
 
 /** @param userId who fills it in: a place that another user named is shown no key of theirs */
-export function draftOf(job: Job, userId: string | undefined): Draft {
+export function draftOf(job: ListedJob, userId: string | undefined): Draft {
   const { name, appId, templateId: template, params, config, run, dataSource } = job
   const command = commandOfJob(job)
   return {
@@ -78,7 +78,7 @@ export function usualCut(files: readonly File[]): Pick<Draft, 'partitioner' | 'a
   return { partitioner: 'lines', assembler: 'concat', cut: { size } }
 }
 
-export const LIMITS: JsonSchema = {
+export const JOB_LIMITS_FORM: JsonSchema = {
   properties: {
     budget: { type: 'string', title: 'Most it may cost', description: 'ByteChips; what is left comes back' },
     trust: {
@@ -118,25 +118,26 @@ export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, fi
 /** The same job for a terminal. */
 export function commandOf(draft: Draft, files: readonly File[]): string {
   const { name, kind, command, app, partitioner, assembler, params, config, address, secret } = draft
-  const input = address === '' ? files.map(file => quoted(file.name)) : [quoted(address)]
+  const input = address === '' ? files.map(file => quotedForPasting(file.name)) : [quotedForPasting(address)]
   if (kind === 'command')
-    return `nightshift map ${input.length === 0 ? 'FILE' : input.join(' ')} -- ${quoted(`(${command}) < {}`)}`
+    return `nightshift map ${input.length === 0 ? 'FILE' : input.join(' ')} -- ${quotedForPasting(`(${command}) < {}`)}`
   const option = (key: string, value: unknown): string =>
-    `--param ${quoted(`${key}=${typeof value === 'string' ? value : JSON.stringify(value)}`)}`
+    `--param ${quotedForPasting(`${key}=${typeof value === 'string' ? value : JSON.stringify(value)}`)}`
   // settings, too, come from templates and jobs of others
-  const flag = (key: string): string => quoted(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
+  const flag = (key: string): string =>
+    quotedForPasting(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
   return [
-    `nightshift job run --app ${quoted(app === '' ? 'APP' : app)}`,
-    ...(name === '' ? [] : [`--name ${quoted(name)}`]),
-    ...(partitioner === 'passthrough' ? [] : [`--partitioner ${quoted(partitioner)}`]),
-    ...(assembler === 'passthrough' ? [] : [`--assembler ${quoted(assembler)}`]),
+    `nightshift job run --app ${quotedForPasting(app === '' ? 'APP' : app)}`,
+    ...(name === '' ? [] : [`--name ${quotedForPasting(name)}`]),
+    ...(partitioner === 'passthrough' ? [] : [`--partitioner ${quotedForPasting(partitioner)}`]),
+    ...(assembler === 'passthrough' ? [] : [`--assembler ${quotedForPasting(assembler)}`]),
     ...Object.entries(params.app).map(([key, value]) => option(key, value)),
     ...Object.entries(params.partitioner).map(([key, value]) => option(`partitioner.${key}`, value)),
     ...Object.entries(params.assembler).map(([key, value]) => option(`assembler.${key}`, value)),
     ...Object.entries(config).flatMap(([key, value]) =>
-      value === false ? [] : [value === true ? flag(key) : `${flag(key)} ${quoted(String(value))}`]
+      value === false ? [] : [value === true ? flag(key) : `${flag(key)} ${quotedForPasting(String(value))}`]
     ),
     ...input.map(file => `--input ${file}`),
-    ...(address === '' || secret === '' ? [] : [`--secret ${quoted(secret)}`])
+    ...(address === '' || secret === '' ? [] : [`--secret ${quotedForPasting(secret)}`])
   ].join(' \\\n  ')
 }

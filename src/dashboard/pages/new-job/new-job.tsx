@@ -4,12 +4,22 @@ import { useState } from 'react'
 import { Link, useLocation, useSearchParams } from 'wouter'
 import type { DataLocation } from '../../../model/block.ts'
 import { ask } from '../../connection.ts'
-import { type Block, type Job, type JsonSchema, useAnswer, useMe } from '../../data.ts'
+import { type CatalogItem, type ListedJob, type JsonSchema, useAnswer, useMe } from '../../data.ts'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
-import { Answer, Failure, Quiet } from '../../parts/states.tsx'
+import { Answer, FailureNotice, Quiet } from '../../parts/states.tsx'
 import { useCommandApp } from './command-app.ts'
-import { bodyOf, commandOf, type Draft, draftOf, EMPTY, isAddress, LIMITS, usualCut, whereIs } from './draft.ts'
+import {
+  bodyOf,
+  commandOf,
+  type Draft,
+  draftOf,
+  EMPTY,
+  isAddress,
+  JOB_LIMITS_FORM,
+  usualCut,
+  whereIs
+} from './draft.ts'
 import { DataInput } from './data.tsx'
 import { PlanOf } from './plan.tsx'
 import { SaveTemplate } from './save-template.tsx'
@@ -32,9 +42,11 @@ export function NewJobPage() {
   const like = query.get('like')
   const wanted = query.get('app') ?? ''
   // anybody can have written the address: what it names must be a job, and not a file that looks like one
-  const earlier = useAnswer<{ job: Job }>(like === null ? undefined : `/v1/computing/jobs/${encodeURIComponent(like)}`)
-  const apps = useAnswer<{ apps: readonly Block[] }>('/v1/dev/apps?limit=1000')
-  const engines = useAnswer<{ engines: readonly Block[] }>('/v1/dev/engines?limit=1000')
+  const earlier = useAnswer<{ job: ListedJob }>(
+    like === null ? undefined : `/v1/computing/jobs/${encodeURIComponent(like)}`
+  )
+  const apps = useAnswer<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
+  const engines = useAnswer<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
   const templates = useAnswer<{ templates: readonly Template[] }>('/v1/dev/templates?limit=1000')
   return (
     <Answer of={apps}>
@@ -63,8 +75,8 @@ export function NewJobPage() {
 }
 
 interface FormProps {
-  readonly apps: readonly Block[]
-  readonly engines: readonly Block[]
+  readonly apps: readonly CatalogItem[]
+  readonly engines: readonly CatalogItem[]
   readonly templates: readonly Template[]
   readonly first: Draft
 }
@@ -115,7 +127,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
   const submit = async (isStarted: boolean): Promise<void> => {
     setIsStarting(true)
     setError(undefined)
-    await ask<{ job: Job }>('POST', '/v1/computing/jobs', { ...body, run: isStarted }).then(
+    await ask<{ job: ListedJob }>('POST', '/v1/computing/jobs', { ...body, run: isStarted }).then(
       ({ job }) => go(`/jobs/${job.id}`),
       setError
     )
@@ -163,7 +175,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
                 ) : (
                   <ChooseApp apps={apps} templates={templates} value={draft.app} onChange={choose} />
                 )}
-                {typed.error !== undefined && <Failure error={typed.error} />}
+                {typed.error !== undefined && <FailureNotice error={typed.error} />}
                 {draft.kind === 'app' && (
                   <SchemaForm
                     schema={app.data?.block.paramsSchema}
@@ -201,7 +213,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
                     onChange={event => change({ name: event.currentTarget.value })}
                   />
                   <SchemaForm
-                    schema={LIMITS}
+                    schema={JOB_LIMITS_FORM}
                     values={draft.config}
                     onChange={config => {
                       // what the template sets would come back
@@ -221,7 +233,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
                 ) : (
                   <Quiet>Say what to run, and see here how long it takes and what it costs.</Quiet>
                 )}
-                {error !== undefined && <Failure error={error} />}
+                {error !== undefined && <FailureNotice error={error} />}
                 <Group grow>
                   <Button type="submit" leftSection={<Play size={16} />} disabled={!isReady} loading={isStarting}>
                     Start
@@ -241,7 +253,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
 }
 
 interface ChooseAppProps {
-  readonly apps: readonly Block[]
+  readonly apps: readonly CatalogItem[]
   readonly templates: readonly Template[]
   readonly value: string
   readonly onChange: (value: string | null) => void
@@ -280,7 +292,7 @@ const shortly = (values: Values): string =>
 
 interface EngineChoiceProps {
   readonly kind: 'partitioner' | 'assembler'
-  readonly engines: readonly Block[]
+  readonly engines: readonly CatalogItem[]
   readonly name: string
   readonly values: Values
   readonly onChange: (name: string, values: Values) => void

@@ -4,7 +4,7 @@ import type { JobPlan } from '../../../coordinator/reports/plan.ts'
 import { ask, isWithoutChunks } from '../../connection.ts'
 import { Figure } from '../../parts/shell.tsx'
 import { Answer, Quiet, sentence } from '../../parts/states.tsx'
-import { byc, count, counted, duration } from '../../words.ts'
+import { byc, count, countOf, duration } from '../../words.ts'
 
 /** Time without a change before the price is asked for again, milliseconds. */
 const SETTLED_MS = 500
@@ -37,7 +37,7 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
           </div>
           <Quiet>
             {placed
-              ? `${counted(workers.matching, 'machine')} can run it. ${SOURCES[chunk.source]}`
+              ? `${countOf(workers.matching, 'machine')} can run it. ${SOURCES[chunk.source]}`
               : missing === undefined
                 ? 'No machine can run it now.'
                 : `${sentence(missing.reason.text)} ${sentence(missing.remedy)}`}

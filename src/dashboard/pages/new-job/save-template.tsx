@@ -1,7 +1,7 @@
 import { TextInput } from '@mantine/core'
 import { useState } from 'react'
 import { act } from '../../parts/act.ts'
-import { Command, quoted } from '../../parts/command.tsx'
+import { Command, quotedForPasting } from '../../parts/command.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import type { Draft } from './draft.ts'
 
@@ -34,7 +34,7 @@ function Save({ draft, onDone }: { draft: Draft; onDone: () => void }) {
       />
       <Command
         label="Then it also runs in a terminal"
-        text={`nightshift job run --template ${quoted(id === '' ? 'NAME' : id)} --input FILE`}
+        text={`nightshift job run --template ${quotedForPasting(id === '' ? 'NAME' : id)} --input FILE`}
       />
     </DialogForm>
   )

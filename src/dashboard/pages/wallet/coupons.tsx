@@ -4,7 +4,7 @@ import { useState } from 'react'
 import type { CouponView } from '../../../api/routes/wallet.ts'
 import { useAnswer } from '../../data.ts'
 import { act } from '../../parts/act.ts'
-import { Command, quoted } from '../../parts/command.tsx'
+import { Command, quotedForPasting } from '../../parts/command.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import { Rows } from '../../parts/rows.tsx'
 import { Panel } from '../../parts/shell.tsx'
@@ -37,14 +37,14 @@ function Redeem({ onDone }: { onDone: () => void }) {
       />
       <Command
         label="The same in a terminal"
-        text={`nightshift wallet coupon redeem ${quoted(couponCode === '' ? 'CODE' : couponCode)}`}
+        text={`nightshift wallet coupon redeem ${quotedForPasting(couponCode === '' ? 'CODE' : couponCode)}`}
       />
     </DialogForm>
   )
 }
 
 /** ByteChips as a present, for administrators. A code is shown only once. */
-export function Coupons() {
+export function CouponsPanel() {
   const coupons = useAnswer<{ coupons: readonly CouponView[] }>('/v1/wallet/coupons')
   const [amount, setAmount] = useState<number | string>(100)
   const [code, setCode] = useState<string>()

@@ -4,15 +4,15 @@ import type { ReactNode } from 'react'
 import { Link } from 'wouter'
 import type { TransactionView } from '../../../api/routes/transactions.ts'
 import type { BalanceView } from '../../../api/routes/wallet.ts'
-import { save } from '../../connection.ts'
-import { type Job, useAnswer, useMe } from '../../data.ts'
+import { saveAnswer } from '../../connection.ts'
+import { type ListedJob, useAnswer, useMe } from '../../data.ts'
 import { Bars, lastDays } from '../../parts/bars.tsx'
 import { Rows } from '../../parts/rows.tsx'
 import { Figure, PageHead, Panel } from '../../parts/shell.tsx'
 import { Answer, Empty } from '../../parts/states.tsx'
 import { byc, chips, count, isRunning, moment } from '../../words.ts'
-import { Coupons, RedeemButton } from './coupons.tsx'
-import type { JobList } from '../jobs/jobs.tsx'
+import { CouponsPanel, RedeemButton } from './coupons.tsx'
+import type { JobListAnswer } from '../jobs/jobs.tsx'
 
 const MOST = 1000
 const DAYS = 14
@@ -20,7 +20,7 @@ const DAYS = 14
 export function WalletPage() {
   const { user, isAdmin } = useMe()
   const balance = useAnswer<BalanceView>('/v1/wallet/balance', 5000)
-  const jobs = useAnswer<JobList>('/v1/computing/jobs?limit=1000')
+  const jobs = useAnswer<JobListAnswer>('/v1/computing/jobs?limit=1000')
   const transactions = useAnswer<{ data: readonly TransactionView[] }>(`/v1/wallet/transactions?limit=${MOST}`, 10_000)
   const month = new Date().toISOString().slice(0, 7)
   const ownWork = (jobs.data?.data ?? []).reduce((sum, { run }) => sum + Number(run?.ownWork ?? 0), 0)
@@ -42,7 +42,7 @@ export function WalletPage() {
           variant="default"
           className="short-on-phones"
           leftSection={<Download size={16} />}
-          onClick={() => void save('/v1/wallet/transactions/csv', 'transactions.csv')}
+          onClick={() => void saveAnswer('/v1/wallet/transactions/csv', 'transactions.csv')}
         >
           Save as CSV
         </Button>
@@ -81,7 +81,7 @@ export function WalletPage() {
             )
           }}
         </Answer>
-        {isAdmin && <Coupons />}
+        {isAdmin && <CouponsPanel />}
       </Stack>
     </>
   )
@@ -99,7 +99,7 @@ interface Move {
 }
 
 /** What a job set aside and got back is one move: what it cost. The newest come first, as in `all`. */
-function movesOf(all: readonly TransactionView[], account: string, jobs: readonly Job[]): readonly Move[] {
+function movesOf(all: readonly TransactionView[], account: string, jobs: readonly ListedJob[]): readonly Move[] {
   const known = new Map(jobs.map(job => [job.id, job]))
   const moves = new Map<string, Move>()
   for (const { id, createdAt, accountFrom, accountTo, amount, relatedEntity, notes } of all) {
@@ -138,7 +138,7 @@ interface Kind {
 }
 
 /** What jobs cost by the template they were made from; those without one by their app. */
-function ByTemplate({ jobs }: { jobs: readonly Job[] }) {
+function ByTemplate({ jobs }: { jobs: readonly ListedJob[] }) {
   const kinds = new Map<string, Kind>()
   for (const { templateId, run } of jobs) {
     if (run === null) continue

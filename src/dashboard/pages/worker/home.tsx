@@ -1,5 +1,6 @@
 import { Button, Group, Menu, Stack, Text } from '@mantine/core'
 import { Moon, Pause, Play } from 'lucide-react'
+import { shortPeer } from '../../../model/words.ts'
 import type { CoordinatorAccount, DayOfWork, WorkerStatus } from '../../../worker/reports.ts'
 import { useAnswer } from '../../data.ts'
 import { act } from '../../parts/act.ts'
@@ -8,7 +9,7 @@ import { State } from '../../parts/job-state.tsx'
 import { Rows } from '../../parts/rows.tsx'
 import { Figure, PageHead, Panel } from '../../parts/shell.tsx'
 import { Answer, Empty, Quiet, sentence } from '../../parts/states.tsx'
-import { byc, count, counted, duration, memory, moment, short, shortId, shortPeer, type Tone } from '../../words.ts'
+import { byc, count, countOf, duration, memory, moment, short, shortId, type Tone } from '../../words.ts'
 
 const DAYS = 14
 
@@ -157,7 +158,7 @@ function Use({ status: { allowance, capacity, seen, rules } }: { status: WorkerS
       name: 'Processor',
       used: allowance.cores,
       most: capacity.cores,
-      text: `up to ${counted(allowance.cores, 'core')} of ${capacity.cores}`
+      text: `up to ${countOf(allowance.cores, 'core')} of ${capacity.cores}`
     },
     {
       name: 'Memory',

@@ -1,10 +1,10 @@
 import { Button, Group, Text } from '@mantine/core'
 import { useState } from 'react'
-import { WEEKDAYS } from '../../../model/owner-rules.ts'
-import { quoted } from '../../parts/command.tsx'
+import { WEEKDAYS, type OwnerSettings } from '../../../model/owner-rules.ts'
+import { quotedForPasting } from '../../parts/command.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { Answer, Quiet } from '../../parts/states.tsx'
-import { type Schedule, type Settings, useOwnerSettings } from './settings.ts'
+import { type Schedule, useOwnerSettings } from './settings.ts'
 
 const HOURS = Array.from({ length: 24 }, (_, hour) => hour)
 type Week = readonly (readonly boolean[])[]
@@ -28,7 +28,7 @@ export function WorkerHoursPage() {
         title="Hours"
         about="When this machine may work for others. Press and draw over the hours."
         commands={{
-          'Nights only': `nightshift config set schedule ${quoted('every night from 22 to 6')}`,
+          'Nights only': `nightshift config set schedule ${quotedForPasting('every night from 22 to 6')}`,
           Always: 'nightshift config set schedule always'
         }}
       />
@@ -50,8 +50,8 @@ export function WorkerHoursPage() {
 
 interface PainterProps {
   readonly first: Week
-  readonly settings: Settings
-  readonly save: (settings: Settings, done: string) => Promise<void>
+  readonly settings: OwnerSettings
+  readonly save: (settings: OwnerSettings, done: string) => Promise<void>
 }
 
 function Painter({ first, settings, save }: PainterProps) {
@@ -120,7 +120,7 @@ function Painter({ first, settings, save }: PainterProps) {
       <Group mt="lg">
         <Button
           disabled={!isChanged}
-          onClick={() => void save({ ...settings, schedule: scheduleOf(hours) }, 'It keeps to these hours now')}
+          onClick={() => void save({ ...settings, schedule: scheduleOfWeek(hours) }, 'It keeps to these hours now')}
         >
           Keep these hours
         </Button>
@@ -155,7 +155,7 @@ export function weekOf(schedule: Schedule): Week {
 }
 
 /** Whole hours as a schedule; null when it is always. */
-export function scheduleOf(hours: Week): Schedule {
+export function scheduleOfWeek(hours: Week): Schedule {
   if (hours.every(row => row.every(Boolean))) return null
   const two = (hour: number): string => `${String(hour).padStart(2, '0')}:00`
   const spansOf = (row: readonly boolean[]): string[] =>

@@ -1,9 +1,9 @@
 import { Button, Group, NumberInput, SegmentedControl, Slider, Stack, Switch, Text, Textarea } from '@mantine/core'
 import { type ReactNode, useState } from 'react'
-import type { OwnerRules } from '../../../model/owner-rules.ts'
+import type { OwnerRules, OwnerSettings } from '../../../model/owner-rules.ts'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { Answer } from '../../parts/states.tsx'
-import { type Settings, useOwnerSettings } from './settings.ts'
+import { useOwnerSettings } from './settings.ts'
 
 /** How much of the machine may be lent, and to whom. */
 export function WorkerLimitsPage() {
@@ -26,15 +26,15 @@ export function WorkerLimitsPage() {
 }
 
 interface LimitsProps {
-  readonly settings: Settings
+  readonly settings: OwnerSettings
   readonly rules: OwnerRules
-  readonly save: (settings: Settings, done: string) => Promise<void>
+  readonly save: (settings: OwnerSettings, done: string) => Promise<void>
 }
 
 function Limits({ settings, rules, save }: LimitsProps) {
-  const [changed, setChanged] = useState<Settings>({})
+  const [changed, setChanged] = useState<OwnerSettings>({})
   const now = { ...rules, ...changed } as OwnerRules
-  const change = (part: Settings): void => setChanged({ ...changed, ...part })
+  const change = (part: OwnerSettings): void => setChanged({ ...changed, ...part })
   const share = (group: 'inUse' | 'idle', what: 'cpu' | 'memory', label: string): ReactNode => (
     <div>
       <Group justify="space-between" mb={6}>

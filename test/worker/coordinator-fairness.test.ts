@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { EXCUSED, unfairTo } from '../../src/worker/coordinator-conduct.ts'
+import { EXCUSED, unfairTo } from '../../src/worker/coordinator-fairness.ts'
 import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 

@@ -41,3 +41,13 @@ export function attemptStateText(state: string): string {
 export function attemptStateOf(text: string): string {
   return Object.entries(ATTEMPT).find(([, shown]) => shown === text.toLowerCase())?.[0] ?? text
 }
+
+/** "1 worker", "2 workers". */
+export function counted(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? '' : 's'}`
+}
+
+/** The last characters of a peer id, because the first are the same for all. Logs name the coordinator by its role. */
+export function shortPeer(peer: string): string {
+  return peer === 'coordinator' ? peer : peer.slice(-8)
+}
