@@ -1,6 +1,7 @@
-import { readFile, rename, writeFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
+import { replaceFile } from '../util/files/replace-file.ts'
 import type { Logger } from '../util/logger.ts'
 import { type CoordinatorAccount, coordinatorAccounts, type DayOfWork, daysOfWork } from '../worker/reports.ts'
 import type { WorkerState } from '../worker/state.ts'
@@ -20,7 +21,7 @@ interface WorkerWallet {
 
 /**
  * What a worker keeps of its accounts, whether it runs or not; undefined where none has run.
- * @throws NS_E_DATA_CORRUPT when a crash of the machine has damaged the file
+ * @throws NS_E_DATA_CORRUPT when the file is damaged
  */
 export async function readWallet(dataDir: string): Promise<WorkerWallet | undefined> {
   const file = join(dataDir, WALLET_FILE)
@@ -68,8 +69,7 @@ export class WalletFile {
     const text = JSON.stringify(wallet)
     if (text === this.#written) return
     try {
-      await writeFile(`${this.#file}.new`, text, { mode: 0o600 })
-      await rename(`${this.#file}.new`, this.#file)
+      await replaceFile(this.#file, text)
       this.#written = text
     } catch (err) {
       this.#log.warn({ err }, 'the file that "wallet peers" shows could not be written')
