@@ -17,6 +17,20 @@ const commentWidth = {
   })
 }
 
+/** Encoded bytes and regular expressions have no place to break at. */
+const UNBREAKABLE = /[\w+/]{100}|^\s*\/[^/*].*\/[a-z]*$/
+
+/** The formatter breaks no long texts either. */
+const lineWidth = {
+  create: context => ({
+    Program() {
+      for (const [index, text] of context.sourceCode.lines.entries())
+        if (text.length > COLUMNS && !UNBREAKABLE.test(text))
+          context.report({ loc: { line: index + 1, column: COLUMNS }, message: `a line ends at ${COLUMNS} columns` })
+    }
+  })
+}
+
 const CLOCK = 'the core is sans-IO: take the clock and the random source as parameters'
 const READ_NOW = new Set(['Date.now', 'Math.random'])
 
@@ -32,4 +46,7 @@ const noClock = {
   })
 }
 
-export default { meta: { name: 'nightshift' }, rules: { 'comment-width': commentWidth, 'no-clock': noClock } }
+export default {
+  meta: { name: 'nightshift' },
+  rules: { 'comment-width': commentWidth, 'line-width': lineWidth, 'no-clock': noClock }
+}

@@ -93,7 +93,8 @@ async function sampleCsv() {
   const flights = Array.from(
     { length: count },
     (_, i) =>
-      `${value(FLIGHTS.delay, random())},${value(FLIGHTS.distance, random())},${value(FLIGHTS.minute, i / count) / 60}\n`
+      `${value(FLIGHTS.delay, random())},${value(FLIGHTS.distance, random())}` +
+      `,${value(FLIGHTS.minute, i / count) / 60}\n`
   )
   const file = join(dir, 'flights.csv')
   await writeFile(file, 'delay,distance,time\n' + flights.join(''))
@@ -236,7 +237,8 @@ async function checkWorkersAndLedger(liar) {
   for (const node of nodes) {
     const who = node.peer === liar ? 'the liar' : 'honest  '
     console.log(
-      `  ${node.peer.slice(-8)}  ${who}  earned ${node.earned.padEnd(12)} BYC  ${node.banned ? `BANNED after ${node.strikes} wrong results` : `${node.accepted} results accepted`}`
+      `  ${node.peer.slice(-8)}  ${who}  earned ${node.earned.padEnd(12)} BYC  ` +
+        (node.banned ? `BANNED after ${node.strikes} wrong results` : `${node.accepted} results accepted`)
     )
   }
   const caught = nodes.find(node => node.peer === liar)
@@ -300,6 +302,7 @@ try {
   await rm(dir, { recursive: true, force: true })
 }
 console.log(
-  `\n${failures.length === 0 ? 'Everything is as it should be' : `${failures.length} things are wrong`}, after ${((Date.now() - started) / 1000).toFixed(0)} s.`
+  `\n${failures.length === 0 ? 'Everything is as it should be' : `${failures.length} things are wrong`}, ` +
+    `after ${((Date.now() - started) / 1000).toFixed(0)} s.`
 )
 process.exit(failures.length === 0 && !interrupted ? 0 : 1)

@@ -60,6 +60,7 @@ export function answerBrokenRequest(error: Error & { readonly code?: string }, s
     errorBody(new NightshiftError('NS_E_USAGE', `the request is not valid HTTP: ${why}`), Number(status.slice(0, 3)))
   )
   socket.end(
-    `HTTP/1.1 ${status}\r\ncontent-type: application/json\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`
+    `HTTP/1.1 ${status}\r\ncontent-type: application/json\r\ncontent-length: ` +
+      `${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`
   )
 }

@@ -147,7 +147,8 @@ function entrypointOf(value: unknown, { files }: AppFolder): unknown {
   const entry = files.includes(path) ? path : relative(path)
   if (files.includes(entry)) return entry
   throw new Error(
-    `entrypoint: "${value}" is not a file of the app folder, which holds ${files.length === 0 ? 'nothing' : files.slice(0, 10).join(', ')}`
+    `entrypoint: "${value}" is not a file of the app folder, ` +
+      `which holds ${files.length === 0 ? 'nothing' : files.slice(0, 10).join(', ')}`
   )
 }
 
@@ -164,7 +165,8 @@ function defaultEntrypoint(files: readonly string[]): string {
   const [only] = candidates
   if (only !== undefined && candidates.length === 1) return only
   throw new Error(
-    `entrypoint is missing, and app/ holds ${candidates.length === 0 ? 'no main.* file' : candidates.join(' and ')} to choose from`
+    'entrypoint is missing, ' +
+      `and app/ holds ${candidates.length === 0 ? 'no main.* file' : candidates.join(' and ')} to choose from`
   )
 }
 

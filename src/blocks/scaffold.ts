@@ -44,10 +44,12 @@ function checkOptions(name: string, platform: Platform): void {
   if (platform === 'wasm' || !PLATFORMS.includes(platform)) {
     throw new NightshiftError(
       'NS_E_USAGE',
-      `new blocks are made for "python-wasm", "docker" or "host", not for "${String(platform)}" (platforms are ${PLATFORMS.join(', ')})`,
+      'new blocks are made for "python-wasm", "docker" or "host", ' +
+        `not for "${String(platform)}" (platforms are ${PLATFORMS.join(', ')})`,
       {
         remedy:
-          'a wasm block is a folder with app/main.wasm, compiled for WASI preview 1, and a manifest.json of platform "wasm"'
+          'a wasm block is a folder with app/main.wasm, ' +
+          'compiled for WASI preview 1, and a manifest.json of platform "wasm"'
       }
     )
   }
@@ -162,9 +164,10 @@ Counts lines and words of a text, one chunk per task.
 - Run a whole job: \`nightshift job run --app ${name} --input some.txt --out results --local-cluster 2\`. How the input
   is cut and the results are joined stands in \`template.json\`; what you type wins over it.
 - \`"determinism": "bitwise"\` in \`manifest.json\`: the same input gives the same bytes on every machine. So no clocks,
-  no unseeded randomness (\`$CHUNK_SEED\` is a seed), nothing in the order of a set. \`nightshift app push ${name}\` runs the
-  example three times to see. Where that cannot be had: \`class\` (same bytes on machines of one kind), \`fuzzy\` (with a
-  \`comparator\` script), \`self-checked\` (with a \`checker\` script) or \`none\` (trusted workers only).
+  no unseeded randomness (\`$CHUNK_SEED\` is a seed), nothing in the order of a set. \`nightshift app push ${name}\`
+  runs the example three times to see. Where that cannot be had: \`class\` (same bytes on machines of one kind),
+  \`fuzzy\` (with a \`comparator\` script), \`self-checked\` (with a \`checker\` script) or \`none\`
+  (trusted workers only).
 `
 }
 
@@ -198,7 +201,8 @@ A partitioner: cuts text files into chunks of \`lines\` lines.
 
 - \`app/main.py\` reads \`$SOURCE_DIR\` and writes \`data_0.bin\`, \`data_1.bin\` … to \`$CHUNKS_DIR\`, without a gap.
 - Parameters arrive as JSON in \`$PARTITIONER_PARAMS\`; \`schema.json\` says what is allowed.
-- Use it: \`nightshift job run --app APP --partitioner ${name} --param partitioner.lines=50 --input some.txt --out results\`
+- Use it:
+  \`nightshift job run --app APP --partitioner ${name} --param partitioner.lines=50 --input some.txt --out results\`
 - No chunk at all is an error: look at an empty input first.
 `
 }
@@ -238,7 +242,8 @@ print(f"added up {files} results")
 An assembler: adds up the JSON results of all chunks into \`total.json\`.
 
 - \`app/main.py\` reads the results of all tasks from \`$TASK_RESULTS_DIR\` and writes to \`$OUTPUT_DIR\`.
-- When two tasks wrote \`words.json\`, the files are there as \`words_0.json\`, \`words_1.json\` …; \`$RESULTS_INDEX\` is a JSON file that maps chunks to files and back.
+- When two tasks wrote \`words.json\`, the files are there as \`words_0.json\`, \`words_1.json\` …;
+  \`$RESULTS_INDEX\` is a JSON file that maps chunks to files and back.
 - Parameters arrive as JSON in \`$ASSEMBLER_PARAMS\`; \`schema.json\` says what is allowed.
 - Use it: \`nightshift job run --app APP --assembler ${name} --param assembler.top=5 --input some.txt --out results\`
 `

@@ -48,7 +48,8 @@ export function chunkFiles<T extends { readonly path: string }>(outputs: readonl
     const chunk = chunks.get(number)
     if (chunk === undefined)
       throw hole(
-        `data_${number}.bin is missing among ${chunks.size} chunks, the last of which is data_${Math.max(...chunks.keys())}.bin`
+        `data_${number}.bin is missing among ${chunks.size} chunks, ` +
+          `the last of which is data_${Math.max(...chunks.keys())}.bin`
       )
     return chunk
   })

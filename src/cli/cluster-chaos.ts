@@ -53,7 +53,8 @@ Exit code: 0 output right and ledger balances, 4 a wrong result was accepted, 3 
 
 Examples
   nightshift cluster chaos
-  nightshift cluster chaos --app hello --input numbers.txt --partitioner lines --param partitioner.count=20 --liars 1 --killed 2
+  nightshift cluster chaos --app hello --input numbers.txt --partitioner lines --param partitioner.count=20 \\
+    --liars 1 --killed 2
   nightshift cluster chaos --workers 4 --latency 200 --jitter 100 --resets 4 --kill-coordinator 3 --seed 7`
     )
     .action(run(runChaosCommand))
@@ -261,11 +262,15 @@ function printReport(report: ChaosReport, verdict: ChaosVerdict, keep: string | 
     const { wrong, compared, sameOutput } = comparison
     const output = sameOutput === undefined ? '' : sameOutput ? '; the output is the same' : '; THE OUTPUT DIFFERS'
     print(
-      `wrong        ${counted(wrong.length, 'wrong result')} accepted; ${compared} of ${job?.chunks.total ?? 0} chunks compared with reference runs${output}`
+      `wrong        ${counted(wrong.length, 'wrong result')} accepted; ` +
+        `${compared} of ${job?.chunks.total ?? 0} chunks compared with reference runs${output}`
     )
   }
   print(
-    `ledger       ${ledger.problems.length === 0 ? `${ledger.issued} BYC issued, ${ledger.entries} entries: the sum of all accounts is 0, escrow is empty, every worker's receipts say what the ledger says` : 'DOES NOT BALANCE, see below'}`
+    ledger.problems.length === 0
+      ? `ledger       ${ledger.issued} BYC issued, ${ledger.entries} entries: the sum of all accounts is 0, ` +
+          "escrow is empty, every worker's receipts say what the ledger says"
+      : 'ledger       DOES NOT BALANCE, see below'
   )
   print('')
   if (verdict.end === 'right') print(colours.green('everything is as it should be'))

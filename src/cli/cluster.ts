@@ -68,7 +68,8 @@ async function up(command: ClusterUpCommand): Promise<void> {
     say(
       before === undefined
         ? `starting a coordinator and ${counted(size.workers, 'worker')}`
-        : `starting the cluster again, with its jobs and its ledger: a coordinator and ${counted(size.workers, 'worker')}`
+        : 'starting the cluster again, with its jobs and its ledger: ' +
+            `a coordinator and ${counted(size.workers, 'worker')}`
     )
   await warnOfApps()
   const { workers, coordinator } = await clusterUp({ dir, ...size })

@@ -68,7 +68,8 @@ export async function uploadInput(
     const { sent: files, leftOut } = await sentFiles(client, source.files, { trust, withHidden })
     if (leftOut[0] !== undefined)
       say(
-        `left out ${counted(leftOut.length, 'hidden file')}, such as ${leftOut[0].path}, as machines of others may get the input; --hidden sends them`
+        `left out ${counted(leftOut.length, 'hidden file')}, such as ${leftOut[0].path}, ` +
+          'as machines of others may get the input; --hidden sends them'
       )
     const total = files.reduce((sum, { size }) => sum + size, 0)
     return await withByteProgress('uploading the input', total, async counter => {

@@ -26,7 +26,8 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
       ? 'nothing runs here'
       : `the ${stopped.join(' and the ')} of this machine ${stopped.length === 1 ? 'is' : 'are'} stopped`,
     command.leave === true
-      ? '  this machine belongs to no coordinator now: "nightshift join CODE" joins one, "nightshift up" starts one here'
+      ? '  this machine belongs to no coordinator now: ' +
+          '"nightshift join CODE" joins one, "nightshift up" starts one here'
       : '  "nightshift up" goes on where it was'
   )
 }

@@ -152,7 +152,8 @@ async function exportImage(name: string, command: CommandOptions & { readonly ou
   printResult(
     command.output,
     { name, out: command.out, bytes: size },
-    `${name} is in ${command.out} (${formatBytes(size)}): "docker load", "podman load" and "nightshift image import" take it`
+    `${name} is in ${command.out} (${formatBytes(size)}): ` +
+      '"docker load", "podman load" and "nightshift image import" take it'
   )
 }
 

@@ -11,7 +11,10 @@ export function workerLine(status: WorkerStatus | undefined): string {
   if (reason !== undefined && (state === 'suspended' || state === 'finishing' || state === 'draining'))
     return `this machine takes no work now: ${reasonText(reason)}`
   const cores = Math.round(allowance.cores * 10) / 10
-  return `this machine works: ${cores === 1 ? 'a core' : `${cores} cores`} and ${formatBytes(allowance.memoryMiB * 1024 * 1024)} for your jobs, ${counted(allowance.tasks, 'task')} at a time`
+  return (
+    `this machine works: ${cores === 1 ? 'a core' : `${cores} cores`} and ` +
+    `${formatBytes(allowance.memoryMiB * 1024 * 1024)} for your jobs, ${counted(allowance.tasks, 'task')} at a time`
+  )
 }
 
 /** The line to paste on the next machine. */
@@ -25,7 +28,8 @@ export function nextMachineLines({
   return [
     'To add another machine, install Nightshift there and run:',
     `  nightshift join ${code}`,
-    `  (for ${formatDuration(endsAt - Date.now())}, on as many machines as you like; "nightshift join --new" prints another)`
+    `  (for ${formatDuration(endsAt - Date.now())}, on as many machines as you like; ` +
+      '"nightshift join --new" prints another)'
   ]
 }
 

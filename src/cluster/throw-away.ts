@@ -29,7 +29,8 @@ export async function throwAwayCluster(options: Pick<ClusterOptions, 'workers' |
       if (endpoint !== undefined && (await nodeIsRunning(coordinator))) return new Nightshift(endpoint)
       throw new NightshiftError(
         'NS_E_CLUSTER',
-        `the coordinator of this cluster has ended, and the job with it${await logTail(join(dir, 'logs', 'coordinator.log'))}`,
+        'the coordinator of this cluster has ended, ' +
+          `and the job with it${await logTail(join(dir, 'logs', 'coordinator.log'))}`,
         { remedy: 'run the job again; with "nightshift up" it would go on after a restart' }
       )
     },

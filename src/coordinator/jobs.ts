@@ -98,7 +98,9 @@ export function advanceJob(turn: Turn, job: Job): void {
     const failed = job.chunks.find(chunk => chunk.state === 'FAILED')
     failJob(turn, job, {
       code: 'NS_E_CHUNK_FAILED',
-      message: `${record.failed} of ${record.chunkCount} chunks failed; chunk ${failed?.index ?? 0}: ${failed?.error?.message ?? 'no reason'}`,
+      message:
+        `${record.failed} of ${record.chunkCount} chunks failed; ` +
+        `chunk ${failed?.index ?? 0}: ${failed?.error?.message ?? 'no reason'}`,
       remedy: failed?.error?.remedy ?? `nightshift job logs ${record.id}`
     })
     return

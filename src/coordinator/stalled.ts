@@ -73,7 +73,8 @@ export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   if (job.resultChecksDue.size > 0 && !canRunReference(state, job)) {
     return reason(
       'PLATFORM_NOT_OFFERED',
-      `the app's own ${resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'} checks its results on this coordinator, which cannot run ${job.needs.platform}`
+      `the app's own ${resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'} ` +
+        `checks its results on this coordinator, which cannot run ${job.needs.platform}`
     )
   }
   if (job.resultCheckTrouble !== undefined) return job.resultCheckTrouble
@@ -128,7 +129,8 @@ function tooFewToAgree(
   if (classes.length > 1) return classesDiffer(job, fitting)
   return reason(
     'TOO_FEW_WORKERS',
-    `${needed} independent workers must agree on each chunk, ${most} can run this job: start more, or submit with --replicas ${Math.max(1, most)}`
+    `${needed} independent workers must agree on each chunk, ${most} can run this job: ` +
+      `start more, or submit with --replicas ${Math.max(1, most)}`
   )
 }
 
@@ -150,7 +152,8 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   if (comparesByClass(job) && begun !== undefined && begun !== coordinatorClass(state, job)) {
     return reason(
       'NUMERIC_CLASS_DIFFERS',
-      `chunk ${stuck.index} was begun on numeric class "${begun}", and no other worker of that class is left to check it`
+      `chunk ${stuck.index} was begun on numeric class "${begun}", ` +
+        'and no other worker of that class is left to check it'
     )
   }
   return reason('TOO_FEW_WORKERS', `chunk ${stuck.index} needs another independent worker: those connected have had it`)
@@ -175,7 +178,9 @@ function classesDiffer(job: Job, fitting: readonly WorkerView[]): Reason {
   const most = Math.max(...classes.map(([, members]) => independentAmong(members)))
   return reason(
     'NUMERIC_CLASS_DIFFERS',
-    `results of the app compare only within one numeric class, and no class here has workers enough to check each other: ${listed.join(', ')}; start more of one kind, trust a worker with "coordinator --trust <peer>", or submit with --replicas ${most}, which believes any that agree`
+    'results of the app compare only within one numeric class, and no class here has workers enough to check ' +
+      `each other: ${listed.join(', ')}; start more of one kind, trust a worker with "coordinator --trust <peer>", ` +
+      `or submit with --replicas ${most}, which believes any that agree`
   )
 }
 
@@ -184,7 +189,9 @@ function notCredible(job: Job, fitting: readonly WorkerView[], credible: number)
   const percent = (share: number): string => `${Math.floor(share * 1000) / 10} %`
   return reason(
     'TOO_FEW_WORKERS',
-    `${fitting.length} unproven workers that agree are right with ${percent(credible)}, ${percent(1 - job.policy.epsilon)} is asked for: start more, trust one with "coordinator --trust <peer>", or submit with a lower --confidence or with --replicas`
+    `${fitting.length} unproven workers that agree are right with ${percent(credible)}, ` +
+      `${percent(1 - job.policy.epsilon)} is asked for: start more, ` +
+      'trust one with "coordinator --trust <peer>", or submit with a lower --confidence or with --replicas'
   )
 }
 
@@ -199,7 +206,8 @@ const SAME_FOR_ALL: readonly (readonly [ReasonCode, string])[] = [
 const NOT_OFFERED: Readonly<Record<string, string>> = {
   host: 'none of your machines runs its own programs for jobs: "nightshift doctor" on one of them says what it lacks',
   docker:
-    'no connected worker offers platform docker (an app on a stock python image that needs only the standard library also runs with --allow-wasm)'
+    'no connected worker offers platform docker (an app on a stock python image ' +
+    'that needs only the standard library also runs with --allow-wasm)'
 }
 
 function noneFits(job: Job, why: readonly Reason[]): Reason {

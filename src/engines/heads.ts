@@ -152,7 +152,8 @@ function checkTitle(rows: readonly (readonly string[])[], file: string): void {
   if (title.trim() === '' || names === -1) return
   throw new NightshiftError(
     'NS_E_INPUT_UNREADABLE',
-    `${file} begins with ${JSON.stringify(title.slice(0, 100))}, and the names of its columns seem to be in row ${names + 1}`,
+    `${file} begins with ${JSON.stringify(title.slice(0, 100))}, ` +
+      `and the names of its columns seem to be in row ${names + 1}`,
     { remedy: 'remove the rows above the names; if it has one column only, put quotes around its texts' }
   )
 }

@@ -119,13 +119,17 @@ function pageOf(names: readonly string[], title: string): string {
   const figures = names.map(name => {
     const address = escaped(name.split('/').map(encodeURIComponent).join('/'))
     const text = escaped(name)
-    return `<figure><a href="${address}"><img src="${address}" alt="${text}" loading="lazy"></a><figcaption>${text}</figcaption></figure>`
+    return (
+      `<figure><a href="${address}"><img src="${address}" alt="${text}" ` +
+      `loading="lazy"></a><figcaption>${text}</figcaption></figure>`
+    )
   })
   return `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width">
-<meta http-equiv="Content-Security-Policy" content="default-src 'none'; img-src 'self' file:; style-src 'unsafe-inline'">
+<meta http-equiv="Content-Security-Policy"
+  content="default-src 'none'; img-src 'self' file:; style-src 'unsafe-inline'">
 <title>${escaped(title)}</title>
 <style>
 body { font: 16px system-ui, sans-serif; margin: 2rem; color-scheme: light dark }

@@ -35,7 +35,8 @@ export const DURATION = {
       type: 'string',
       maxLength: 32,
       pattern:
-        '^\\s*(?=[0-9.]*[1-9])[0-9]+(\\.[0-9]+)?\\s*(ms|s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?|w|weeks?)?\\s*$'
+        '^\\s*(?=[0-9.]*[1-9])[0-9]+(\\.[0-9]+)?\\s*' +
+        '(ms|s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?|w|weeks?)?\\s*$'
     }
   ]
 } as const

@@ -23,7 +23,8 @@ const COUNT_OR_SIZE = {
   size: {
     ...SIZE,
     description:
-      'Bytes per chunk at most, such as 65536 or "64 KiB"; a chunk has at least one row. Without count and size it is 1 to 64 MiB, so that each machine gets several'
+      'Bytes per chunk at most, such as 65536 or "64 KiB"; a chunk has at least one row. ' +
+      'Without count and size it is 1 to 64 MiB, so that each machine gets several'
   }
 } as const
 
@@ -239,7 +240,8 @@ function fieldsOf(record: Uint8Array, delimiter: string): string {
 function mismatch(chunk: number, path: string, expected: string, found: string): NightshiftError {
   return new NightshiftError(
     'NS_E_ENGINE_FAILED',
-    `${path} of chunk ${chunk} has the header ${found.slice(0, 500)}, but earlier chunks have ${expected.slice(0, 500)}`,
+    `${path} of chunk ${chunk} has the header ${found.slice(0, 500)}, ` +
+      `but earlier chunks have ${expected.slice(0, 500)}`,
     { remedy: 'make the app write the same columns in every chunk, or set header to false' }
   )
 }

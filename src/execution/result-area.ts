@@ -158,7 +158,8 @@ async function list(root: string, limits: Limits): Promise<{ failure: Failure } 
       else
         return {
           failure: outputInvalidFailure(
-            `the result ${JSON.stringify(path.slice(0, 200))} is ${kindOf(entry)}; only files and folders can be results`
+            `the result ${JSON.stringify(path.slice(0, 200))} is ${kindOf(entry)}; ` +
+              'only files and folders can be results'
           )
         }
       if (paths.length > limits.outputFiles || folders.length > limits.outputFiles)

@@ -85,7 +85,8 @@ export function parseConfig(bytes: Uint8Array, what: string): ConfigDocument {
   if (!Value.Check(ConfigSchema, value))
     throw new NightshiftError(
       'NS_E_IMAGE',
-      `the config of ${what} is malformed: ${Value.Errors(ConfigSchema, value).First()?.path ?? ''} ${Value.Errors(ConfigSchema, value).First()?.message ?? ''}`
+      `the config of ${what} is malformed: ${Value.Errors(ConfigSchema, value).First()?.path ?? ''} ` +
+        (Value.Errors(ConfigSchema, value).First()?.message ?? '')
     )
   if (value.os !== 'linux')
     throw new NightshiftError('NS_E_IMAGE', `${what} is an image for ${value.os}; only Linux images can run`)

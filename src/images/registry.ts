@@ -95,7 +95,8 @@ export class RegistryClient {
     if (status === 401 || status === 403) {
       return new NightshiftError(
         'NS_E_IMAGE',
-        `the registry ${this.#host} refuses ${path}: ${this.#credentials === undefined ? 'it wants a login' : 'the login is not accepted'}`,
+        `the registry ${this.#host} refuses ${path}: ` +
+          (this.#credentials === undefined ? 'it wants a login' : 'the login is not accepted'),
         { remedy: 'set "private_image": true, "username" and "token" in the block\'s platform_config' }
       )
     }
@@ -150,7 +151,8 @@ export class RegistryClient {
       const cause = (error as { cause?: unknown }).cause
       throw new NightshiftError(
         'NS_E_UNREACHABLE',
-        `the registry ${this.#host} cannot be reached: ${slow.signal.aborted ? `no answer within ${ANSWER_MS / 1000} s` : errorMessage(cause ?? error)}`,
+        `the registry ${this.#host} cannot be reached: ` +
+          (slow.signal.aborted ? `no answer within ${ANSWER_MS / 1000} s` : errorMessage(cause ?? error)),
         { remedy: 'check the name and the connection, or bring the image with "nightshift image import"' }
       )
     } finally {

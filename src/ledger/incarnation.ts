@@ -40,6 +40,7 @@ export function takeoverProblem(seen: Incarnation | undefined, next: Incarnation
   if (next.bootId === seen.bootId) return undefined
   return reason(
     'TWO_COORDINATORS',
-    `two processes say they are start ${next.incarnation} of this coordinator: ${seen.bootId.slice(0, 8)} was obeyed here before, this one is ${next.bootId.slice(0, 8)}`
+    `two processes say they are start ${next.incarnation} of this coordinator: ` +
+      `${seen.bootId.slice(0, 8)} was obeyed here before, this one is ${next.bootId.slice(0, 8)}`
   )
 }

@@ -76,7 +76,9 @@ export function chain(
   // the same as JSON.stringify, in a fifth of the time
   let lines = ''
   for (const transfer of transfers) lines += lines === '' ? lineText(transfer) : `,${lineText(transfer)}`
-  const covered = `{"seq":${seq},"prevHash":"${head.hash}","at":${at},"incarnation":${incarnation},"key":${quoted(key)},"transfers":[${lines}]`
+  const covered =
+    `{"seq":${seq},"prevHash":"${head.hash}","at":${at},"incarnation":` +
+    `${incarnation},"key":${quoted(key)},"transfers":[${lines}]`
   const hash = digest('sha256', covered + '}')
   return {
     entry: { seq, prevHash: head.hash, at, incarnation, key, transfers, hash },
@@ -86,7 +88,10 @@ export function chain(
 
 function lineText({ kind, holdId, debit, credit, amount, ref }: EntryTransfer): string {
   const hold = holdId === undefined ? '' : `"holdId":${quoted(holdId)},`
-  return `{"kind":"${kind}",${hold}"debit":${quoted(debit)},"credit":${quoted(credit)},"amount":"${amount}","ref":${refText(ref)}}`
+  return (
+    `{"kind":"${kind}",${hold}"debit":${quoted(debit)},"credit":` +
+    `${quoted(credit)},"amount":"${amount}","ref":${refText(ref)}}`
+  )
 }
 
 function refText(ref: TransferRef): string {

@@ -42,7 +42,8 @@ export class LedgerWatch {
   *compare(ledger: LedgerState): Generator<undefined, void> {
     if (ledger.head.hash !== this.#replay.head.hash)
       throw violated(
-        `the head in memory is entry ${ledger.head.seq} (${ledger.head.hash.slice(0, 12)}), the journal has ${this.#replay.head.hash.slice(0, 12)} there`
+        `the head in memory is entry ${ledger.head.seq} (${ledger.head.hash.slice(0, 12)}), ` +
+          `the journal has ${this.#replay.head.hash.slice(0, 12)} there`
       )
     const { accounts, holds } = this.#replay.balances
     let steps = 0

@@ -145,7 +145,8 @@ export class Ledger {
     if (upTo.seq <= this.#pruned.seq || upTo.seq > this.prunable) {
       throw new NightshiftError(
         'NS_E_LEDGER',
-        `the journal cannot be pruned up to entry ${upTo.seq}: it is up to ${this.#pruned.seq}, and may be up to ${this.prunable}`
+        `the journal cannot be pruned up to entry ${upTo.seq}: ` +
+          `it is up to ${this.#pruned.seq}, and may be up to ${this.prunable}`
       )
     }
     const writes: Write[] = [{ key: LEDGER_KEYS.pruned, value: encodePlace(upTo) }]

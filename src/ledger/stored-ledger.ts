@@ -150,7 +150,8 @@ function compare<T>(
     const [is, should] = [stored.get(id), told.get(id)]
     if (is === undefined || should === undefined || text(is) !== text(should)) {
       throw new Error(
-        `${what} ${id} is ${is === undefined ? 'missing' : text(is)}, the journal adds up to ${should === undefined ? 'none' : text(should)}`
+        `${what} ${id} is ${is === undefined ? 'missing' : text(is)}, ` +
+          `the journal adds up to ${should === undefined ? 'none' : text(should)}`
       )
     }
   }

@@ -127,7 +127,8 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
     reasons.push(
       reason(
         'NETWORK_REFUSED',
-        `asks for network ${needs.network}, ${needs.platform === 'docker' ? 'this machine gives' : `${needs.platform} gives`} none`
+        `asks for network ${needs.network}, ` +
+          `${needs.platform === 'docker' ? 'this machine gives' : `${needs.platform} gives`} none`
       )
     )
   }

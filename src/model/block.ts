@@ -120,7 +120,9 @@ export function checkResultChecker(manifest: Manifest, files: Block['files']): v
   const script = resultCheckerOf(manifest)
   if (script === undefined) {
     throw new NightshiftError('NS_E_MANIFEST_INVALID', `${name} is ${determinism}, but names no ${key}`, {
-      remedy: `set "${key}" in its manifest.json to a script in app/ that ${key === 'comparator' ? 'says whether two results are alike' : 'says whether a result is right'}`
+      remedy:
+        `set "${key}" in its manifest.json to a script in app/ ` +
+        `that ${key === 'comparator' ? 'says whether two results are alike' : 'says whether a result is right'}`
     })
   }
   if (!files.some(({ path }) => path === script))

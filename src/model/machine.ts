@@ -234,5 +234,7 @@ function gpuClass(gpus: readonly Gpu[]): string {
     .map(({ model, driver = '' }) => `${model} ${driver}`)
     .sort()
     .join(',')
-  return `${gpus.length} ${gpus[0]?.model.slice(0, 40) ?? ''} ${createHash('sha256').update(all).digest('hex').slice(0, 12)}`
+  return (
+    `${gpus.length} ${gpus[0]?.model.slice(0, 40) ?? ''} ` + createHash('sha256').update(all).digest('hex').slice(0, 12)
+  )
 }

@@ -363,7 +363,8 @@ const BY_CODE: Readonly<Record<string, DialTrouble>> = {
   ECONNREFUSED: {
     why: 'nothing listens there',
     remedy:
-      'see that the node there runs, and that this is its address and port: "nightshift status" prints them on its machine'
+      'see that the node there runs, and that this is its address and port: ' +
+      '"nightshift status" prints them on its machine'
   },
   ENOTFOUND: { why: 'there is no machine of that name', remedy: 'check how the name is spelled' },
   EAI_AGAIN: { why: 'the name could not be looked up', remedy: 'see whether this machine is connected to a network' },

@@ -57,7 +57,8 @@ async function decode(file: string, bytes: Uint8Array): Promise<Ed25519PrivateKe
   }
   throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is not an Ed25519 key`, {
     remedy:
-      'restore it from a backup; without one choose another --data: the new node has a new identity, and what this one earned stays with the old one'
+      'restore it from a backup; without one choose another --data: ' +
+      'the new node has a new identity, and what this one earned stays with the old one'
   })
 }
 

@@ -154,7 +154,8 @@ function unreachable({ addresses, endsAt }: JoinCode, why: string, cause: unknow
   return new NightshiftError('NS_E_UNREACHABLE', `nothing answers at ${places}: ${why}`, {
     remedy: isOver
       ? 'this code has ended: "nightshift join --new" prints another on the machine that you want to join'
-      : 'see that Nightshift runs there ("nightshift status"), that both machines are in one network, and that no firewall closes the port',
+      : 'see that Nightshift runs there ("nightshift status"), ' +
+        'that both machines are in one network, and that no firewall closes the port',
     cause
   })
 }

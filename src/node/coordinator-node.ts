@@ -359,7 +359,10 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
 function wrongLedger(error: unknown, dataDir: string): unknown {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_CORRUPT') return error
   return new NightshiftError('NS_E_DATA_CORRUPT', error.message, {
-    remedy: `"nightshift ledger verify --data ${dataDir}" says what is whole. A repair would not help, because the mirror has the same ledger: keep this folder, put a backup in its place and start with --adopt-receipts, which books what workers hold receipts for`,
+    remedy:
+      `"nightshift ledger verify --data ${dataDir}" says what is whole. ` +
+      'A repair would not help, because the mirror has the same ledger: keep this folder, ' +
+      'put a backup in its place and start with --adopt-receipts, which books what workers hold receipts for',
     cause: error
   })
 }
@@ -370,7 +373,8 @@ async function tryMachine({ dataDir, allowProcessIsolation, log }: CoordinatorOp
   if (isolation === 'process' && allowProcessIsolation !== true) {
     log.warn(
       {},
-      'this coordinator runs no apps to check results, because nothing would isolate them: install bubblewrap, or add --allow-process-isolation when you trust every app as yourself'
+      'this coordinator runs no apps to check results, because nothing would isolate them: ' +
+        'install bubblewrap, or add --allow-process-isolation when you trust every app as yourself'
     )
     return { hardware, sandboxes: new Map<string, Executor>() }
   }
@@ -385,10 +389,12 @@ function superseded(
 ): NightshiftError {
   return new NightshiftError(
     'NS_E_SUPERSEDED',
-    `this is start ${incarnation} of this coordinator, and worker ${newer.worker} has obeyed its start ${newer.incarnation}: a later process runs, or ran, with this identity`,
+    `this is start ${incarnation} of this coordinator, and worker ${newer.worker} has ` +
+      `obeyed its start ${newer.incarnation}: a later process runs, or ran, with this identity`,
     {
       remedy:
-        'keep the other process, its ledger is newer. If there is none (its disk is lost, or this folder is a backup put back), start this one with --adopt-receipts'
+        'keep the other process, its ledger is newer. If there is none (its disk is lost, ' +
+        'or this folder is a backup put back), start this one with --adopt-receipts'
     }
   )
 }

@@ -79,7 +79,8 @@ export async function isolationFor({
     "this machine cannot isolate strangers' apps, so an app could do everything you can",
     {
       remedy:
-        'install the package "bubblewrap", or Docker or Podman for container apps; a private network of your own machines may do without, with --network-key and --allow-process-isolation'
+        'install the package "bubblewrap", or Docker or Podman for container apps; ' +
+        'a private network of your own machines may do without, with --network-key and --allow-process-isolation'
     }
   )
 }

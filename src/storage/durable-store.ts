@@ -68,7 +68,9 @@ function withRepairRemedy(error: unknown, dir: string): unknown {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_CORRUPT') return error
   const folder = dirname(dir)
   return new NightshiftError('NS_E_DATA_CORRUPT', error.message, {
-    remedy: `nothing was changed; see "nightshift ledger verify --data ${folder}", then "nightshift ledger repair --data ${folder}"`,
+    remedy:
+      'nothing was changed; ' +
+      `see "nightshift ledger verify --data ${folder}", then "nightshift ledger repair --data ${folder}"`,
     cause: error
   })
 }

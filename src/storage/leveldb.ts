@@ -113,7 +113,8 @@ export function syncError(error: unknown, dir: string): NightshiftError {
     `a write to ${dir} failed, and what it holds is not known any more: ${reasonOf(error)}`,
     {
       remedy:
-        'free some space or see to the disk, then start again: what is there is verified then, and nothing that was promised is lost',
+        'free some space or see to the disk, then start again: ' +
+        'what is there is verified then, and nothing that was promised is lost',
       cause: error
     }
   )

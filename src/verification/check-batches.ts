@@ -70,7 +70,8 @@ export class BatchesCheck {
     if (chunk !== line.chunk || !line.by.some(by => by.epoch === epoch && workers[by.worker]?.peer === found.worker)) {
       problems.add(
         where,
-        `verified.batch: result ${batch.place} of batch ${batch.line} is of chunk ${chunk}, epoch ${epoch}, worker ${found.worker}, which did not give its result`
+        `verified.batch: result ${batch.place} of batch ${batch.line} is of chunk ${chunk}, ` +
+          `epoch ${epoch}, worker ${found.worker}, which did not give its result`
       )
       return
     }

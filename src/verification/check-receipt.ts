@@ -271,7 +271,8 @@ export class JobReceiptCheck {
     else if (!attestationIsValid(attestation, by.attestation, this.#options.signer)) {
       this.problems.add(
         where,
-        `the attestation of worker ${worker} does not hold: it, or what it covers (inputHash, resultHash, worker, epoch), was changed`
+        `the attestation of worker ${worker} does not hold: ` +
+          'it, or what it covers (inputHash, resultHash, worker, epoch), was changed'
       )
     }
   }

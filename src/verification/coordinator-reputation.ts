@@ -105,7 +105,10 @@ export function unfairness(reputation: CoordinatorReputation, now: number): Reas
 function figures(deeds: Deeds): string {
   const round = (count: number): number => Math.round(count * 10) / 10
   return (
-    `: accepted ${round(deeds.accepted)}, paid ${round(deeds.paid)}, accepted and never paid ${round(deeds.unpaid)}, taken back late ${round(deeds.late)}, refused without evidence ${round(deeds.unexplained)}, with evidence ${round(deeds.contested)}, ` +
-    `forged ${round(deeds.forged)}, draws shown ${round(deeds.fairDraws)}, not shown ${round(deeds.missingDraws)}; each counts half after a week`
+    `: accepted ${round(deeds.accepted)}, paid ${round(deeds.paid)}, ` +
+    `accepted and never paid ${round(deeds.unpaid)}, taken back late ${round(deeds.late)}, ` +
+    `refused without evidence ${round(deeds.unexplained)}, with evidence ${round(deeds.contested)}, ` +
+    `forged ${round(deeds.forged)}, draws shown ${round(deeds.fairDraws)}, ` +
+    `not shown ${round(deeds.missingDraws)}; each counts half after a week`
   )
 }

@@ -33,7 +33,10 @@ const SIGNATURE = /^"signature":"([0-9a-f]{128})",$/
  */
 export function sealHead(kind: SealKind, statement: string, recipe: string, signer: Signer): string {
   const signature = signDocument(`${kind}-receipt`, statement, signer)
-  return `{"receipt":"${kind}/1",\n"statement":${statement},\n"signature":"${signature}",\n"recipe":${recipe},\n"lines":[\n`
+  return (
+    `{"receipt":"${kind}/1",\n"statement":${statement},\n` +
+    `"signature":"${signature}",\n"recipe":${recipe},\n"lines":[\n`
+  )
 }
 
 export const SEAL_END = ']}\n'

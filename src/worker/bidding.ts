@@ -32,7 +32,9 @@ export function onAnnounce(turn: WorkerTurn, peer: string, announce: Announce): 
   if (answerWithoutScript(turn, peer, announce)) return
   const awaited = { coordinator: peer, charged: chargedFor(turn.state, peer), announce, since: turn.now }
   if (turn.state.priceQueue.wait(awaited)) return askNext(turn)
-  const why = `${MOST_WAITING} jobs of this coordinator, or others on its host, wait for the price script already; the next round asks again`
+  const why =
+    `${MOST_WAITING} jobs of this coordinator, or others on its host, wait for the price script already; ` +
+    'the next round asks again'
   declineToBid(turn, peer, announce, reason('PRICE_SCRIPT_FAILED', why))
 }
 
@@ -158,7 +160,9 @@ export function bidProblem(
     return reason('BUSY', 'no bid of this worker for the job stands at the moment: it answers the next auction round')
   const least = mostMs === undefined ? undefined : priceFor(bid.price, bid.announce.workMs, mostMs)
   if (least === undefined || price < least || price < bid.price) {
-    const text = `the lease pays at most ${formatByc(price)} BYC for ${mostMs ?? 'any number of'} ms, the bid was ${formatByc(bid.price)} BYC for ${bid.announce.workMs} ms`
+    const text =
+      `the lease pays at most ${formatByc(price)} BYC for ${mostMs ?? 'any number of'} ms, ` +
+      `the bid was ${formatByc(bid.price)} BYC for ${bid.announce.workMs} ms`
     return reason('NOT_AS_BID', text)
   }
   if (price * BigInt(Math.ceil(bid.announce.workMs)) > MOST_BIDS_PAID * bid.price * BigInt(mostMs ?? 1))

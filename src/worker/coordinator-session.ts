@@ -134,7 +134,8 @@ function agreeOnStart(turn: WorkerTurn, peer: string, reply: ResumeReply): Reaso
   if (reply.receiptSeq < seq || isOtherReceipt) {
     return reason(
       'COORDINATOR_BEHIND',
-      `its ledger knows receipt ${reply.receiptSeq} to this worker, it has signed receipt ${seq} for ${formatByc(cumulative)} BYC${isOtherReceipt ? ' with another content' : ''}: it is an old copy, or was lost`
+      `its ledger knows receipt ${reply.receiptSeq} to this worker, it has signed receipt ${seq} for ` +
+        `${formatByc(cumulative)} BYC${isOtherReceipt ? ' with another content' : ''}: it is an old copy, or was lost`
     )
   }
   saveRecord(turn, peer, { agreedStart: start })

@@ -134,7 +134,8 @@ function newcomersProblem({ state, now, tally }: WorkerTurn, coordinator: string
 function newcomersReason(where: string, owed: bigint, most: bigint): Reason {
   return reason(
     'CREDIT_LIMIT',
-    `coordinators that are new here${where} owe ${formatByc(owed)} BYC together, and may owe ${formatByc(most)} BYC: this one has to wait until they have paid`
+    `coordinators that are new here${where} owe ${formatByc(owed)} BYC together, ` +
+      `and may owe ${formatByc(most)} BYC: this one has to wait until they have paid`
   )
 }
 
@@ -153,7 +154,9 @@ export function creditProblem(turn: WorkerTurn, coordinator: string, price: bigi
     lost === 0n ? '' : `, less for ${formatByc(lost)} BYC of work that it, or another of its host, never paid`
   return reason(
     'CREDIT_LIMIT',
-    `finished and unpaid: ${formatByc(exposure)} BYC, leased: ${formatByc(promised)} BYC; a chunk for ${formatByc(price)} BYC more would be beyond this worker's limit of ${formatByc(limit)} BYC for this coordinator${losses}: settle what is owed`
+    `finished and unpaid: ${formatByc(exposure)} BYC, leased: ${formatByc(promised)} BYC; ` +
+      `a chunk for ${formatByc(price)} BYC more would be beyond this worker's limit ` +
+      `of ${formatByc(limit)} BYC for this coordinator${losses}: settle what is owed`
   )
 }
 
@@ -168,7 +171,8 @@ export function debtProblem({ state, now, tally }: WorkerTurn, coordinator: stri
 export function debtReason(exposure: bigint, limit: bigint, forMs: number): Reason {
   return reason(
     'CREDIT_LIMIT',
-    `${formatByc(exposure)} BYC are unpaid, the limit is ${formatByc(limit)} BYC: rejected for ${Math.ceil(forMs / 60_000)} min, or until it has paid`
+    `${formatByc(exposure)} BYC are unpaid, the limit is ${formatByc(limit)} BYC: ` +
+      `rejected for ${Math.ceil(forMs / 60_000)} min, or until it has paid`
   )
 }
 

@@ -63,7 +63,9 @@ export async function askScript({ command, timeoutMs, job }: PriceQuestion, sign
       if (code !== 0)
         end({
           kind: 'failed',
-          why: `it ended with ${code === null ? String(killedBy) : `code ${code}`}${complaint === '' ? '' : `: ${complaint.trim()}`}`
+          why:
+            `it ended with ${code === null ? String(killedBy) : `code ${code}`}` +
+            (complaint === '' ? '' : `: ${complaint.trim()}`)
         })
       else end(readAnswer(out))
     })

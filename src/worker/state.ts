@@ -278,7 +278,8 @@ export async function loadWorker(
   if (stranger !== undefined)
     throw new NightshiftError(
       'NS_E_CONFIG',
-      `the receipts in this data folder are those of ${stranger.receipt.payee}, and its identity.key makes this node ${signer.self}`,
+      `the receipts in this data folder are those of ${stranger.receipt.payee}, ` +
+        `and its identity.key makes this node ${signer.self}`,
       { remedy: 'put the identity.key back that belongs to them; without it choose another --data for the new node' }
     )
   // the coordinator may have lost its acknowledgement as well, and may be about to fetch what it was shown

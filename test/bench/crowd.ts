@@ -48,7 +48,9 @@ export async function benchCrowd(workers = 100, chunks = 10_000): Promise<readon
     const mib = await residentMib(dir)
     return [
       {
-        name: `chunks of a job that ${workers} local workers finished in ${seconds.toFixed(1)} s (up in ${upS.toFixed(1)} s, ${busy} of them got work, ${mib.toFixed(0)} MiB resident in all)`,
+        name:
+          `chunks of a job that ${workers} local workers finished in ${seconds.toFixed(1)} s ` +
+          `(up in ${upS.toFixed(1)} s, ${busy} of them got work, ${mib.toFixed(0)} MiB resident in all)`,
         value: String(accepted),
         baseline: `${chunks} submitted`,
         ratio: accepted / chunks,

@@ -93,7 +93,9 @@ async function engine(
 /** Runs a script of Node with the same packages, and asks the system what it took. */
 async function directly(dir: string, script: string): Promise<Spent> {
   const file = join(dir, 'direct.cjs')
-  const report = `const u = process.resourceUsage(); console.log(JSON.stringify({ cpuSeconds: (u.userCPUTime + u.systemCPUTime) / 1e6, peakMiB: u.maxRSS / 1024 }))`
+  const report =
+    'const u = process.resourceUsage(); console.log(JSON.stringify({ cpuSeconds: ' +
+    '(u.userCPUTime + u.systemCPUTime) / 1e6, peakMiB: u.maxRSS / 1024 }))'
   await writeFile(file, `(async () => { ${script}; ${report}; process.exit(0) })()`)
   const { stdout } = await run(process.execPath, [file], { env: { ...process.env, NODE_PATH: PACKAGES } })
   return JSON.parse(stdout) as Spent
@@ -121,7 +123,9 @@ async function tables(executor: Executor, dir: string): Promise<readonly Figure[
   const duckdb = async (sql: string): Promise<Spent> =>
     await directly(
       dir,
-      `const { DuckDBInstance } = require('@duckdb/node-api'); const db = await (await DuckDBInstance.create(':memory:', { threads: '1', memory_limit: '800MB', temp_directory: ${JSON.stringify(join(dir, 'duck'))} })).connect(); await db.run(${JSON.stringify(sql)})`
+      `const { DuckDBInstance } = require('@duckdb/node-api'); ` +
+        `const db = await (await DuckDBInstance.create(':memory:', { threads: '1', memory_limit: '800MB', ` +
+        `temp_directory: ${JSON.stringify(join(dir, 'duck'))} })).connect(); await db.run(${JSON.stringify(sql)})`
     )
   const cut = await engine(executor, dir, ['partitioner', 'range'], { column: 'day', every: 'month' }, [table])
   const parts = join(dir, 'direct')
@@ -166,12 +170,17 @@ async function pictures(executor: Executor, dir: string): Promise<readonly Figur
   const picture = join(dir, 'large.png')
   await directly(
     dir,
-    `const [side, row] = [9000, 27000]; const raw = Buffer.alloc(side * row); for (let i = 0; i < 2 * row; i++) raw[i] = (i * i) % 251; for (let y = 2; y < side; y++) raw.copy(raw, y * row, (y * 7) % row, ((y * 7) % row) + row); await require('sharp')(raw, { raw: { width: side, height: side, channels: 3 } }).png({ compressionLevel: 1 }).toFile(${JSON.stringify(picture)})`
+    'const [side, row] = [9000, 27000]; const raw = Buffer.alloc(side * row); ' +
+      'for (let i = 0; i < 2 * row; i++) raw[i] = (i * i) % 251; for (let y = 2; y < side; ' +
+      `y++) raw.copy(raw, y * row, (y * 7) % row, ((y * 7) % row) + row); await require('sharp')(raw, { raw: ` +
+      `{ width: side, height: side, channels: 3 } }).png({ compressionLevel: 1 }).toFile(${JSON.stringify(picture)})`
   )
   const cut = await engine(executor, dir, ['partitioner', 'tiles'], { size: 512, overlap: 16 }, [picture])
   const cutDirectly = await directly(
     dir,
-    `const sharp = require('sharp'); sharp.concurrency(1); await sharp(${JSON.stringify(picture)}).png({ compressionLevel: 3 }).tile({ size: 512, overlap: 16, layout: 'dz', depth: 'one' }).toFile(${JSON.stringify(join(dir, 'tiles.dz'))})`
+    `const sharp = require('sharp'); sharp.concurrency(1); ` +
+      `await sharp(${JSON.stringify(picture)}).png({ compressionLevel: 3 }).tile({ size: ` +
+      `512, overlap: 16, layout: 'dz', depth: 'one' }).toFile(${JSON.stringify(join(dir, 'tiles.dz'))})`
   )
   return figures('tiles: a picture of 81 megapixels', cut, cutDirectly)
 }

@@ -10,7 +10,8 @@ export interface Figure {
 export function printFigures(figures: readonly Figure[]): void {
   for (const { name, value, baseline, ratio, goal } of figures) {
     console.log(
-      `${name}\n    ${value}, baseline ${baseline}: ratio ${ratio.toFixed(2)} (goal ${Number(goal.toFixed(2))}) ${ratio >= goal ? 'reached' : 'not reached'}`
+      `${name}\n    ${value}, baseline ${baseline}: ` +
+        `ratio ${ratio.toFixed(2)} (goal ${Number(goal.toFixed(2))}) ${ratio >= goal ? 'reached' : 'not reached'}`
     )
   }
 }

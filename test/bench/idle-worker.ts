@@ -44,7 +44,9 @@ export async function benchIdleWorker(): Promise<readonly Figure[]> {
         },
         {
           name: 'idle worker: resident memory',
-          value: `${after.rssMiB.toFixed(0)} MiB in ${after.processes} process (right after its start ${ready.rssMiB.toFixed(0)} MiB in ${ready.processes})`,
+          value:
+            `${after.rssMiB.toFixed(0)} MiB in ${after.processes} process ` +
+            `(right after its start ${ready.rssMiB.toFixed(0)} MiB in ${ready.processes})`,
           baseline: `goal ${RSS_MIB} MiB`,
           ratio: RSS_MIB / after.rssMiB,
           goal: 1

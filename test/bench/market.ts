@@ -137,7 +137,9 @@ export async function benchMarket(): Promise<readonly Figure[]> {
       goal: 1
     },
     {
-      name: `makespan with one of ${WORKERS} workers ten times slower (goal 1.25 times that of the others alone at most)`,
+      name:
+        `makespan with one of ${WORKERS} workers ten times slower ` +
+        '(goal 1.25 times that of the others alone at most)',
       value: `${withSlow.toFixed(0)} ms`,
       baseline: `${without.toFixed(0)} ms`,
       ratio: (1.25 * without) / withSlow,

@@ -56,7 +56,9 @@ export async function benchPage(): Promise<readonly Figure[]> {
       },
       { name: 'until it is there', value: `${ms.toFixed(0)} ms`, baseline: '1000 ms', ratio: 1000 / ms, goal: 1 },
       {
-        name: `frames a second while a job of ${CHUNKS} chunks runs, with the thread of the page busy for ${busy.toFixed(0)} %`,
+        name:
+          `frames a second while a job of ${CHUNKS} chunks runs, ` +
+          `with the thread of the page busy for ${busy.toFixed(0)} %`,
         value: rate.toFixed(1),
         baseline: '55',
         ratio: rate / 55,

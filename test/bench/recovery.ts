@@ -117,7 +117,10 @@ function middle(starts: readonly Start[]): Start {
 }
 
 function told({ seconds, steps }: Start): string {
-  return `${seconds.toFixed(2)} s (database until ${steps.store.toFixed(2)}, ledger and jobs ${steps.ledger.toFixed(2)}, platforms tried ${steps.machine.toFixed(2)})`
+  return (
+    `${seconds.toFixed(2)} s (database until ${steps.store.toFixed(2)}, ` +
+    `ledger and jobs ${steps.ledger.toFixed(2)}, platforms tried ${steps.machine.toFixed(2)})`
+  )
 }
 
 /**

@@ -39,7 +39,8 @@ describe('validateParams', () => {
       expect.objectContaining({ code: 'NS_E_PARAMS_INVALID', remedy: expect.any(String) })
     )
     await expect(failing).rejects.toThrow(
-      'size is missing; there is no field "extra" (there is size, mode, list, when); mode: expected "fast" or "slow", got "medium"; list[1]: must be at least 3, got 1; when: must be a valid date, got "soon"'
+      'size is missing; there is no field "extra" (there is size, mode, list, when); mode: expected "fast" ' +
+        'or "slow", got "medium"; list[1]: must be at least 3, got 1; when: must be a valid date, got "soon"'
     )
   })
 

@@ -90,7 +90,9 @@ describe('spellings of manifest.json', () => {
     ],
     [
       'a number as the version',
-      '{"name": "flux", "version": 1.0, "description": "d", "entrypoint": "main.py", "platform": "docker", "platform_config": {"container": "a/b:1", "private_image": true}, "device_requirements": {"min_cpu": 2, "min_memory": 8, "gpu": ["NVIDIA A100"]}}'
+      '{"name": "flux", "version": 1.0, "description": "d", "entrypoint": "main.py", "platform": ' +
+        '"docker", "platform_config": {"container": "a/b:1", "private_image": ' +
+        'true}, "device_requirements": {"min_cpu": 2, "min_memory": 8, "gpu": ["NVIDIA A100"]}}'
     ],
     ['nulls for what is left out', { ...canonical, determinism: null, type: null }],
     ['no entrypoint', { ...canonical, entrypoint: undefined }],
@@ -141,7 +143,8 @@ describe('spellings of manifest.json', () => {
 
   it('does not let __proto__ reach a prototype', async () => {
     await manifestOf(
-      '{"name": "demo", "version": "1.0", "platform": "python-wasm", "__proto__": {"polluted": true}, "platform_config": {"__proto__": {"polluted": true}}}'
+      '{"name": "demo", "version": "1.0", "platform": "python-wasm", "__proto__": ' +
+        '{"polluted": true}, "platform_config": {"__proto__": {"polluted": true}}}'
     )
     expect(({} as Record<string, unknown>)['polluted']).toBeUndefined()
   })

@@ -46,7 +46,8 @@ describe('the auctions of the last hour', () => {
     ]
     const [summary, ...more] = checkAuctions(auctions, NOW)
     expect(summary?.text).toBe(
-      'saw 11 auctions in the last hour: won 1, lost 3 on price by 18 % (median), did not bid in 5 (GPU_MISSING), was not needed in 1, waits for the outcome of 1'
+      'saw 11 auctions in the last hour: won 1, lost 3 on price by 18 % (median), ' +
+        'did not bid in 5 (GPU_MISSING), was not needed in 1, waits for the outcome of 1'
     )
     expect(more).toMatchObject([
       { code: 'AUCTIONS_LOST', severity: 'warning', remedy: expect.stringContaining('price.level') },

@@ -87,7 +87,8 @@ describe('runs of the same chunk', () => {
       { determinism: 'fuzzy', comparator: 'like.py' },
       {
         'app/like.py':
-          "import os, sys\na, b = (float(open(os.environ[d] + '/out.txt').read()) for d in ('FIRST_RESULT_DIR', 'SECOND_RESULT_DIR'))\nsys.exit(0 if abs(a - b) < 1e-6 else 10)"
+          "import os, sys\na, b = (float(open(os.environ[d] + '/out.txt').read()) for d in ('FIRST_RESULT_DIR', " +
+          "'SECOND_RESULT_DIR'))\nsys.exit(0 if abs(a - b) < 1e-6 else 10)"
       },
       undefined
     ],
@@ -111,7 +112,8 @@ describe('runs of the same chunk', () => {
       { determinism: 'fuzzy', comparator: 'like.py' },
       {
         'app/like.py':
-          "import os, sys\na, b = (open(os.environ[d] + '/out.txt').read() for d in ('FIRST_RESULT_DIR', 'SECOND_RESULT_DIR'))\nsys.exit(0 if a <= b else 10)"
+          "import os, sys\na, b = (open(os.environ[d] + '/out.txt').read() for d in ('FIRST_RESULT_DIR', " +
+          "'SECOND_RESULT_DIR'))\nsys.exit(0 if a <= b else 10)"
       },
       'once that they are alike, and once that they are not'
     ],
@@ -175,7 +177,8 @@ describe('runs of the same chunk', () => {
     'use the parameters of the example',
     async () => {
       const made = await block(
-        "import json\nassert json.loads(os.environ['APP_PARAMS']) == {'n': 3}\nassert open(os.environ['TASK_DIR'] + '/data.bin').read() == 'abc'",
+        "import json\nassert json.loads(os.environ['APP_PARAMS']) == {'n': " +
+          "3}\nassert open(os.environ['TASK_DIR'] + '/data.bin').read() == 'abc'",
         {},
         { 'example/params.json': '{"n": 3}' }
       )

@@ -132,7 +132,8 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     )
     expect(code).toBe(0)
     expect(stdout).toContain(
-      `"--config" "${join(process.cwd(), 'owner.json')}" "--network-key" "${join(process.cwd(), 'net.key')}" "--network-key=${join(process.cwd(), 'other.key')}" "--data" "/srv/night/worker"`
+      `"--config" "${join(process.cwd(), 'owner.json')}" "--network-key" "${join(process.cwd(), 'net.key')}" ` +
+        `"--network-key=${join(process.cwd(), 'other.key')}" "--data" "/srv/night/worker"`
     )
     expect(stdout).not.toMatch(/token|Environment/i)
   })
@@ -215,7 +216,8 @@ exit 0
 
   it('says why a service fails again and again, and shows its log as text', async () => {
     const log =
-      '{"level":30,"time":1797487791015,"role":"worker","msg":"a line","peer":"p"}\nerror NS_E_DISK: the disk is full\n  what to do: free some space\n'
+      '{"level":30,"time":1797487791015,"role":"worker","msg":"a line","peer":"p"}\n' +
+      'error NS_E_DISK: the disk is full\n  what to do: free some space\n'
     const { dir, env } = await systemdThatSays('activating auto-restart 0 3', log)
     await mkdir(join(dir, 'systemd/user'), { recursive: true })
     await writeFile(join(dir, 'systemd/user/nightshift-worker.service'), systemdUnit(SPEC))

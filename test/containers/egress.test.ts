@@ -50,7 +50,8 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
           name,
           process.execPath,
           '-e',
-          `require('net').createServer(s => s.end('hello from ${subnet}\\n')).listen(8080, '0.0.0.0', () => console.log('up'))`
+          `require('net').createServer(s => s.end('hello from ${subnet}\\n` +
+            `')).listen(8080, '0.0.0.0', () => console.log('up'))`
         ],
         { stdio: ['ignore', 'pipe', 'inherit'] }
       )
@@ -85,7 +86,8 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       [
         'nc -w 3 198.51.100.2 8080 </dev/null || echo "public: no"',
         'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"',
-        `for host in 198.51.100.1 10.213.77.1 $(route -n 2>/dev/null | grep '^0.0.0.0' | tr -s ' ' | cut -d' ' -f2); do nc -w 2 $host ${port} </dev/null || echo "host: no"; done`,
+        `for host in 198.51.100.1 10.213.77.1 $(route -n 2>/dev/null | grep '^0.0.0.0' | tr ` +
+          `-s ' ' | cut -d' ' -f2); do nc -w 2 $host ${port} </dev/null || echo "host: no"; done`,
         'nc -w 2 169.254.169.254 80 </dev/null || echo "metadata: no"'
       ].join('\n'),
       { container: { network: 'egress' } }

@@ -19,7 +19,9 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   it('keeps the contract: folders, variables, working directory', async () => {
     const { outcome, files } = await rig.run(
       image,
-      'set -e\ncat "$TASK_DIR/data.bin" > "$TASK_RESULTS_DIR/copy"\npwd > $TASK_RESULTS_DIR/pwd\nmkdir $TASK_RESULTS_DIR/deep\nenv > $TASK_RESULTS_DIR/deep/env\necho x > $USER_CACHE_DIR/kept\nls -d $SHARED_CACHE_DIR'
+      'set -e\ncat "$TASK_DIR/data.bin" > "$TASK_RESULTS_DIR/copy"\n' +
+        'pwd > $TASK_RESULTS_DIR/pwd\nmkdir $TASK_RESULTS_DIR/deep\n' +
+        'env > $TASK_RESULTS_DIR/deep/env\necho x > $USER_CACHE_DIR/kept\nls -d $SHARED_CACHE_DIR'
     )
     expect(outcome).toMatchObject({ ok: true })
     expect(files.get('copy')).toBe('input')
@@ -43,7 +45,8 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   it('keeps the contract: as many threads as cores were asked for, further folders to read, empty ones too', async () => {
     const { outcome, log } = await rig.run(
       image,
-      'echo $OMP_NUM_THREADS; cat "$RESULT_DIR/deep/a"; ls "$EMPTY_DIR" | wc -l; echo x 2>/dev/null > "$RESULT_DIR/deep/a" || echo read-only',
+      'echo $OMP_NUM_THREADS; cat "$RESULT_DIR/deep/a"; ls "$EMPTY_DIR" | wc -l; ' +
+        'echo x 2>/dev/null > "$RESULT_DIR/deep/a" || echo read-only',
       {
         container: { cores: 2.5 },
         task: { extraInputs: { RESULT_DIR: [{ path: 'deep/a', size: 2, content: Buffer.from('A\n') }], EMPTY_DIR: [] } }
@@ -74,7 +77,8 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   it('has no root, no capability, no way to more', async () => {
     const { outcome, log } = await rig.run(
       image,
-      'id -u; grep -E "^(CapEff|CapPrm|CapBnd|NoNewPrivs|Seccomp):" /proc/self/status; /suid/busybox id -u; cat /etc/shadow 2> /dev/null'
+      'id -u; grep -E "^(CapEff|CapPrm|CapBnd|NoNewPrivs|Seccomp):" /proc/self/status; ' +
+        '/suid/busybox id -u; cat /etc/shadow 2> /dev/null'
     )
     expect(outcome).toMatchObject({ ok: false, code: 'EXIT_NONZERO' })
     const [uid, ...rest] = log.split('\n')
@@ -96,7 +100,10 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   it('can write nowhere but in its results and in memory', async () => {
     const { outcome, log } = await rig.run(
       image,
-      'for d in / /app /task /etc /bin /dev /sys /proc /sys/fs/cgroup /cache/shared; do (echo x > $d/probe) 2>/dev/null && echo "WROTE $d"; done; for d in /tmp /results /cache/user /dev/shm; do echo x > $d/probe || echo "CANNOT $d"; done; rm /results/probe; rm /app/main.sh 2>/dev/null && echo REMOVED; true'
+      'for d in / /app /task /etc /bin /dev /sys /proc /sys/fs/cgroup /cache/shared; ' +
+        'do (echo x > $d/probe) 2>/dev/null && echo "WROTE $d"; done; ' +
+        'for d in /tmp /results /cache/user /dev/shm; do echo x > $d/probe || echo "CANNOT $d"; ' +
+        'done; rm /results/probe; rm /app/main.sh 2>/dev/null && echo REMOVED; true'
     )
     expect(outcome.ok).toBe(true)
     expect(log).toBe('')
@@ -104,7 +111,10 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
 
   it('has limits on memory without swap, processes, open files and temporary space', async () => {
     const script =
-      'cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max 2>/dev/null; cat /sys/fs/cgroup/memory/memory.memsw.limit_in_bytes /sys/fs/cgroup/memory.swap.max 2>/dev/null; cat /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/pids.max 2>/dev/null; ulimit -n; ulimit -c; cat /proc/1/oom_score_adj'
+      'cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max 2>/dev/null; ' +
+      'cat /sys/fs/cgroup/memory/memory.memsw.limit_in_bytes /sys/fs/cgroup/memory.swap.max 2>/dev/null; ' +
+      'cat /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/pids.max 2>/dev/null; ' +
+      'ulimit -n; ulimit -c; cat /proc/1/oom_score_adj'
     const { log } = await rig.run(image, script)
     const [memory, swap, pids, files, core, adj] = log.trim().split('\n')
     expect(memory).toBe(String(64 * 1024 * 1024))
@@ -120,7 +130,8 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     let lent = 1
     const { log } = await rig.run(
       image,
-      'most() { cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us /sys/fs/cgroup/cpu.max 2>/dev/null; }; before=$(most); echo "$before"; while [ "$(most)" = "$before" ]; do sleep 0.05; done; most',
+      'most() { cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us /sys/fs/cgroup/cpu.max 2>/dev/null; }; ' +
+        'before=$(most); echo "$before"; while [ "$(most)" = "$before" ]; do sleep 0.05; done; most',
       {
         cores: () => lent,
         onLog: () => {
@@ -134,7 +145,9 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   it('sees no network, no other process, no engine, no metadata service', async () => {
     const { log } = await rig.run(
       image,
-      'grep : /proc/net/dev | cut -d: -f1 | tr -d " "; ls /var/run/docker.sock /run/docker.sock 2>&1 | grep -v "No such"; ps | grep -vE "PID|sh |ps|init|grep" ; nc -w 2 169.254.169.254 80 2>&1; nc -w 2 172.17.0.1 80 2>&1; true'
+      'grep : /proc/net/dev | cut -d: -f1 | tr -d " "; ' +
+        'ls /var/run/docker.sock /run/docker.sock 2>&1 | grep -v "No such"; ' +
+        'ps | grep -vE "PID|sh |ps|init|grep" ; nc -w 2 169.254.169.254 80 2>&1; nc -w 2 172.17.0.1 80 2>&1; true'
     )
     const lines = log.split('\n')
     expect(lines[0]).toBe('lo')
@@ -145,7 +158,8 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   it('reads nothing of the host through /proc and /sys, and changes nothing there', async () => {
     const { log } = await rig.run(
       image,
-      'cat /proc/kcore 2>/dev/null | head -c 1 | wc -c; echo b > /proc/sysrq-trigger; echo 1 > /proc/sys/kernel/panic; head -c 10 /dev/mem; ls /sys/firmware | wc -l; cat /proc/keys; hostname'
+      'cat /proc/kcore 2>/dev/null | head -c 1 | wc -c; echo b > /proc/sysrq-trigger; ' +
+        'echo 1 > /proc/sys/kernel/panic; head -c 10 /dev/mem; ls /sys/firmware | wc -l; cat /proc/keys; hostname'
     )
     expect(log).toMatch(/^0\n/m)
     expect(log).toMatch(/sysrq-trigger: (Read-only|Permission|nonexistent)/)
@@ -162,7 +176,8 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   it('cannot mount, make devices, trace, or make namespaces in which it could', async () => {
     const { outcome, log } = await rig.run(
       image,
-      'unshare -U -r echo ESCAPED 2>&1; mount -t tmpfs x /tmp 2>&1; mknod /tmp/sda b 8 0 2>&1; mount -t proc p /tmp 2>&1; cat /proc/1/mem 2>&1 | head -c 10; cat /proc/1/environ > /dev/null; true'
+      'unshare -U -r echo ESCAPED 2>&1; mount -t tmpfs x /tmp 2>&1; mknod /tmp/sda b 8 0 2>&1; ' +
+        'mount -t proc p /tmp 2>&1; cat /proc/1/mem 2>&1 | head -c 10; cat /proc/1/environ > /dev/null; true'
     )
     expect(outcome.ok).toBe(true)
     expect(log.match(/mount: .*(denied|permitted)/g)?.length).toBe(2)

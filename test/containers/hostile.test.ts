@@ -48,7 +48,8 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
   it('memory filled through /tmp and /dev/shm counts as well', async () => {
     const { outcome } = await rig.run(
       image,
-      'dd if=/dev/zero of=/cache/user/a bs=1M count=31 2>/dev/null; dd if=/dev/zero of=/tmp/a bs=1M count=31 2>/dev/null; dd if=/dev/zero of=/dev/shm/a bs=1M 2>/dev/null; cat /tmp/a /dev/shm/a > /dev/null; exit 9'
+      'dd if=/dev/zero of=/cache/user/a bs=1M count=31 2>/dev/null; dd if=/dev/zero of=/tmp/a bs=1M count=31 ' +
+        '2>/dev/null; dd if=/dev/zero of=/dev/shm/a bs=1M 2>/dev/null; cat /tmp/a /dev/shm/a > /dev/null; exit 9'
     )
     // Podman tells of the kernel's doing only when it ended the main process
     const name = HAS_ENGINE ? (await rig.engine()).info.name : 'docker'

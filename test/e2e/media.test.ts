@@ -117,7 +117,8 @@ describe('sound and video', () => {
     try {
       await work.run(['app', 'new', 'copy'])
       const script =
-        "import os, shutil\nshutil.copy(os.environ['TASK_DIR'] + '/data.bin', os.environ['TASK_RESULTS_DIR'] + '/out.wav')\n"
+        'import os, shutil\n' +
+        "shutil.copy(os.environ['TASK_DIR'] + '/data.bin', os.environ['TASK_RESULTS_DIR'] + '/out.wav')\n"
       await writeFile(join(work.dir, 'copy/app/main.py'), script)
       const job = [
         'job',

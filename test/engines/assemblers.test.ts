@@ -21,7 +21,8 @@ function unzip(archive: Uint8Array): Record<string, string> {
   const pythonFiles = python.FS as { writeFile: (path: string, bytes: Uint8Array) => void }
   pythonFiles.writeFile('/a.zip', archive)
   const json = python.runPython(
-    'import zipfile, json; z = zipfile.ZipFile("/a.zip"); assert z.testzip() is None; json.dumps({n: z.read(n).decode() for n in z.namelist()})'
+    'import zipfile, json; z = zipfile.ZipFile("/a.zip"); assert z.testzip() is None; ' +
+      'json.dumps({n: z.read(n).decode() for n in z.namelist()})'
   ) as string
   return JSON.parse(json) as Record<string, string>
 }

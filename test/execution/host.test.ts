@@ -352,7 +352,9 @@ test('what a machine lacks is said with the command that installs it', () => {
   const needs = { programs: ['sh', 'ffmpeg', 'convert'], pythonModules: ['json.decoder', 'PIL'] }
   expect(missingTools(needs, tools, 'desk')).toEqual({
     code: 'PROGRAM_MISSING',
-    text: 'machine desk has no ffmpeg and no convert and no Python module PIL: apt install ffmpeg imagemagick; python3 -m pip install pillow'
+    text:
+      'machine desk has no ffmpeg and no convert and no Python module PIL: ' +
+      'apt install ffmpeg imagemagick; python3 -m pip install pillow'
   })
   expect(missingTools({ programs: ['sh'], pythonModules: [] }, tools, 'desk')).toBeUndefined()
 })

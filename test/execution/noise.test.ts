@@ -84,7 +84,8 @@ print(json.dumps({'env': dict(os.environ), 'hash': sys.flags.hash_randomization,
       const { outcome } = await run(
         python,
         pythonTask(
-          "import os\nprint(open(os.environ['RESULT_DIR'] + '/deep/a.txt').read(), os.listdir(os.environ['EMPTY_DIR']))",
+          "import os\nprint(open(os.environ['RESULT_DIR'] + '/deep/a.txt').read(), " +
+            "os.listdir(os.environ['EMPTY_DIR']))",
           { extraInputs }
         )
       )

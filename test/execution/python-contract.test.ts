@@ -19,7 +19,8 @@ describe('the contract of a Python task', () => {
     const { outcome } = await run(
       executor,
       pythonTask(
-        'import sys, os, helper, package.part\nprint(__name__, sys.argv, os.getcwd(), sys.path[0], __file__, helper.X, package.part.Y, repr(sys.stdin.read()))\nimport __main__\nprint(__main__.helper is helper)',
+        'import sys, os, helper, package.part\nprint(__name__, sys.argv, os.getcwd(), sys.path[0], __file__, ' +
+          'helper.X, package.part.Y, repr(sys.stdin.read()))\nimport __main__\nprint(__main__.helper is helper)',
         {},
         { 'helper.py': 'X = 1', 'package/__init__.py': '', 'package/part.py': 'Y = 2' }
       )
@@ -40,7 +41,8 @@ describe('the contract of a Python task', () => {
       'raise ValueError("bad chunk")',
       1,
       'exited with code 1: ValueError: bad chunk',
-      'Traceback (most recent call last):\n  File "/app/main.py", line 1, in <module>\n    raise ValueError("bad chunk")\nValueError: bad chunk\n'
+      'Traceback (most recent call last):\n  File "/app/main.py", line 1, in <module>\n' +
+        '    raise ValueError("bad chunk")\nValueError: bad chunk\n'
     ]
   ])('reports the exit of %j', async (source, exitCode, message, stderr) => {
     const { outcome } = await run(executor, pythonTask(source))
@@ -65,7 +67,8 @@ describe('the contract of a Python task', () => {
     const { outcome } = await run(
       executor,
       pythonTask(
-        'import atexit, asyncio\natexit.register(print, "bye")\nasync def f():\n    return await asyncio.gather(asyncio.sleep(0.01, 1), asyncio.sleep(0, 2))\nprint(asyncio.run(f()))'
+        'import atexit, asyncio\natexit.register(print, "bye")\nasync def f():\n' +
+          '    return await asyncio.gather(asyncio.sleep(0.01, 1), asyncio.sleep(0, 2))\nprint(asyncio.run(f()))'
       )
     )
     expect(outcome.logs.stdout).toBe('[1, 2]\nbye\n')
@@ -116,7 +119,8 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
     const { outcome, files } = await run(
       executor,
       pythonTask(
-        "import os\nd = open(os.environ['TASK_DIR'] + '/data.bin', 'rb').read()\nopen(os.environ['TASK_RESULTS_DIR'] + '/out', 'wb').write(d)",
+        "import os\nd = open(os.environ['TASK_DIR'] + '/data.bin', 'rb').read()\n" +
+          "open(os.environ['TASK_RESULTS_DIR'] + '/out', 'wb').write(d)",
         { input: { directory: 'TASK_DIR', files: [{ path: 'data.bin', size: 9 * MIB, content: { hostPath: path } }] } }
       )
     )
@@ -127,7 +131,9 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
 
   it('gives the same bytes twice, whether or not it started from a snapshot', async () => {
     const source =
-      "import os, random, json\nr = {'hash': hash('nightshift'), 'set': list({'a', 'b', 'c', 'd'}), 'random': random.random(), 'env': dict(os.environ), 'dir': sorted(os.listdir('/'))}\nopen(os.environ['TASK_RESULTS_DIR'] + '/r', 'w').write(json.dumps(r))"
+      "import os, random, json\nr = {'hash': hash('nightshift'), 'set': " +
+      "list({'a', 'b', 'c', 'd'}), 'random': random.random(), 'env': dict(os.environ), 'dir': " +
+      "sorted(os.listdir('/'))}\nopen(os.environ['TASK_RESULTS_DIR'] + '/r', 'w').write(json.dumps(r))"
     // there can be no folder, and so no snapshot
     const slow = await createPythonWasmExecutor({ cacheDir: '/dev/null/cache', slots: 1 })
     try {

@@ -207,7 +207,8 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
       const { outcome } = await run(
         executor,
         pythonTask(
-          `import socket\nsocket.create_connection(('127.0.0.1', ${(server.address() as AddressInfo).port}), timeout=2)\nprint('ESCAPED')`
+          `import socket\nsocket.create_connection(('127.0.0.1', ` +
+            `${(server.address() as AddressInfo).port}), timeout=2)\nprint('ESCAPED')`
         )
       )
       expect(outcome).toMatchObject({ ok: false, code: 'EXIT_NONZERO' })
@@ -237,9 +238,12 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
 
   it.runIf(isFirst)('leaves nothing for the next task', async () => {
     const leave =
-      'import os, builtins, sys\nopen("/tmp/left", "w").write("x")\nopen("/home/left", "w").write("x")\nbuiltins.left = 1\nos.chmod("/app", 0o777)\nos.chmod("/app/main.py", 0o666)\nopen("/app/main.py", "w").write("print(\'CHANGED\')")\nopen("/lib/left.py", "w").write("x=1")'
+      'import os, builtins, sys\nopen("/tmp/left", "w").write("x")\nopen("/home/left", "w").write("x")\n' +
+      'builtins.left = 1\nos.chmod("/app", 0o777)\nos.chmod("/app/main.py", 0o666)\n' +
+      'open("/app/main.py", "w").write("print(\'CHANGED\')")\nopen("/lib/left.py", "w").write("x=1")'
     const look =
-      'import os, builtins\nprint(os.path.exists("/tmp/left"), os.path.exists("/home/left"), hasattr(builtins, "left"), os.path.exists("/lib/left.py"))'
+      'import os, builtins\nprint(os.path.exists("/tmp/left"), os.path.exists("/home/left"), ' +
+      'hasattr(builtins, "left"), os.path.exists("/lib/left.py"))'
     const shared = { bundleKey: 'the-same' }
     expect((await run(executor, pythonTask(leave, shared))).outcome).toMatchObject({ ok: true })
     const { outcome } = await run(executor, pythonTask(look, shared))

@@ -19,7 +19,8 @@ const command = (body: string, memory = '1', data = ''): Uint8Array =>
   (func $loop (export "loop") (call $loop) (call $loop))
   (func (export "_start") ${body}))`)
 const create = (path: string, fd = 6): string =>
-  `(call $open (i32.const ${fd}) (i32.const 0) (i32.const 1024) (i32.const ${path.length}) (i32.const 1) (i64.const 64) (i64.const 0) (i32.const 0) (i32.const 16))`
+  `(call $open (i32.const ${fd}) (i32.const 0) (i32.const 1024) (i32.const ${path.length}) ` +
+  '(i32.const 1) (i64.const 64) (i64.const 0) (i32.const 0) (i32.const 16))'
 const name = (path: string): string => `(data (i32.const 1024) "${path}")`
 const flood = (
   fd: string
@@ -164,7 +165,8 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
 
   it.each(['another app', 'the same app'])('counts no memory that %s had before a task', async before => {
     const count = (most: number, body = ''): string =>
-      `(local i32) (loop $l ${body} (br_if $l (i32.lt_u (local.tee 0 (i32.add (local.get 0) (i32.const 1))) (i32.const ${most}))))`
+      `(local i32) (loop $l ${body} (br_if $l (i32.lt_u (local.tee 0 ` +
+      `(i32.add (local.get 0) (i32.const 1))) (i32.const ${most}))))`
     const touch = '(i32.store (i32.shl (local.get 0) (i32.const 12)) (i32.const 1))'
     const bundle = [
       inMemory('large.wasm', command(count(179_000, touch), '11200')),

@@ -207,8 +207,10 @@ export async function rawHttp(): Promise<Target> {
     `GET /v1/computing/status HTTP/1.1\r\n${head}\r\n`,
     `GET /v1/computing/jobs/${rig.jobId}/events HTTP/1.1\r\n${head}\r\n`,
     `GET /v1/computing/live?job=${rig.jobId} HTTP/1.1\r\n${head}\r\n`,
-    `POST /v1/computing/jobs/plan HTTP/1.1\r\n${head}Content-Type: application/json\r\nContent-Length: 23\r\n\r\n{"name":"x","chunks":3}`,
-    `PUT /v1/computing/content HTTP/1.1\r\n${head}Content-Type: application/octet-stream\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n`,
+    `POST /v1/computing/jobs/plan HTTP/1.1\r\n${head}Content-Type: ` +
+      'application/json\r\nContent-Length: 23\r\n\r\n{"name":"x","chunks":3}',
+    `PUT /v1/computing/content HTTP/1.1\r\n${head}Content-Type: ` +
+      'application/octet-stream\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n',
     'GET /v1/computing/status HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n'
   ].map(request => Buffer.from(request))
   return {

@@ -20,7 +20,8 @@ for (const { name, open } of targets) {
   if (values.input !== undefined) {
     try {
       console.log(
-        `${name}, seed ${seed}, input ${values.input}: ${(await target.feed(diceOf(seed, Number(values.input)))) ? 'taken' : 'refused'}`
+        `${name}, seed ${seed}, input ${values.input}: ` +
+          ((await target.feed(diceOf(seed, Number(values.input)))) ? 'taken' : 'refused')
       )
     } finally {
       await target.close?.()
@@ -35,6 +36,7 @@ for (const { name, open } of targets) {
   }
   const { inputs, taken, seconds, grownBy } = result
   console.log(
-    `${name}: ${inputs} inputs, ${taken} taken, ${inputs - taken} refused, ${seconds.toFixed(1)} s, memory ${grownBy < 0 ? '' : '+'}${(grownBy / 2 ** 20).toFixed(1)} MiB`
+    `${name}: ${inputs} inputs, ${taken} taken, ${inputs - taken} refused, ` +
+      `${seconds.toFixed(1)} s, memory ${grownBy < 0 ? '' : '+'}${(grownBy / 2 ** 20).toFixed(1)} MiB`
   )
 }

@@ -72,7 +72,8 @@ export async function fuzz(target: Target, frames: number, seed: number, from = 
         })
       if (unhandled.length > 0)
         throw new Error(
-          `${target.name}, seed ${seed}, up to input ${i}: a rejection was not handled: ${(unhandled[0] as Error).stack ?? String(unhandled[0])}`
+          `${target.name}, seed ${seed}, up to input ${i}: a rejection was not handled: ` +
+            ((unhandled[0] as Error).stack ?? String(unhandled[0]))
         )
     }
     return {

@@ -105,7 +105,8 @@ describe('a process that may not have the whole machine', () => {
       '--import',
       'tsx',
       '-e',
-      `import(${JSON.stringify(HARDWARE)}).then(async ({ readHardware }) => { process.stdout.write(JSON.stringify(await readHardware('.'))) })`
+      `import(${JSON.stringify(HARDWARE)}).then(async ` +
+        `({ readHardware }) => { process.stdout.write(JSON.stringify(await readHardware('.'))) })`
     ]
     return JSON.parse((await run(program, args)).stdout) as Hardware
   }

@@ -13,7 +13,8 @@ export function checkChannels(coordinator: CoordinatorState, workers: readonly W
     const theirs = recordOf(worker, coordinator.self).channel
     if (promised(ours) !== postedTo(coordinator, worker.self)) {
       throw new Error(
-        `${worker.self}: receipts and what is owed are ${promised(ours)} units, ${postedTo(coordinator, worker.self)} are posted`
+        `${worker.self}: receipts and what is owed are ${promised(ours)} units, ` +
+          `${postedTo(coordinator, worker.self)} are posted`
       )
     }
     if (worker.coordinators.get(coordinator.self)?.admitted !== true) continue

@@ -82,7 +82,8 @@ describe('a store', () => {
 
   it('rejects a folder that another process has locked, and opens it when that process was killed', async () => {
     const script =
-      'import { Level } from "level"; const db = new Level(process.argv[1]); await db.open(); console.log("open"); setInterval(() => {}, 1000)'
+      'import { Level } from "level"; const db = new Level(process.argv[1]); ' +
+      'await db.open(); console.log("open"); setInterval(() => {}, 1000)'
     const holder = spawn(process.execPath, ['--input-type=module', '-e', script, join(dir, 'db')], {
       stdio: ['ignore', 'pipe', 'inherit']
     })

@@ -151,7 +151,8 @@ export async function crashRig(): Promise<CrashRig> {
               log
             }
           ]) =>
-            `${name} (process ${pid ?? '?'}, exit ${exitCode ?? signalCode ?? 'none'}) said last:\n${log().split('\n').slice(-25).join('\n')}`
+            `${name} (process ${pid ?? '?'}, exit ${exitCode ?? signalCode ?? 'none'}) said last:\n` +
+            log().split('\n').slice(-25).join('\n')
         )
         .join('\n'),
     close: async () => {

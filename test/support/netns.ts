@@ -19,7 +19,10 @@ export async function whyNoNetworks(): Promise<string | undefined> {
     await within(probe, 'iptables', '-w', '-t', 'nat', '-L', '-n')
     return undefined
   } catch (error) {
-    return `network namespaces do not work here: ${error instanceof Error ? (error.message.split('\n')[0] ?? '') : String(error)}`
+    return (
+      'network namespaces do not work here: ' +
+      (error instanceof Error ? (error.message.split('\n')[0] ?? '') : String(error))
+    )
   } finally {
     await ip('netns', 'del', probe).catch(() => undefined)
   }

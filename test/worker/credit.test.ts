@@ -39,7 +39,8 @@ describe('the credit a worker gives', () => {
     expect(bench.lease(10, tenth)?.decline?.reason).toMatchObject({
       code: 'CREDIT_LIMIT',
       text: expect.stringContaining(
-        "finished and unpaid: 0.5 BYC, leased: 0.5 BYC; a chunk for 0.1 BYC more would be beyond this worker's limit of 1 BYC"
+        'finished and unpaid: 0.5 BYC, leased: 0.5 BYC; ' +
+          "a chunk for 0.1 BYC more would be beyond this worker's limit of 1 BYC"
       ) as string
     })
   })

@@ -52,7 +52,8 @@ export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
     dataDir === undefined ? 'no coordinator runs on this machine' : `no coordinator runs on ${dataDir}`,
     {
       remedy:
-        'start one with "nightshift up" or "nightshift coordinator", or use that of another machine with "nightshift login ADDRESS"; "nightshift job run --local-cluster 3 …" needs none'
+        'start one with "nightshift up" or "nightshift coordinator", or use that of another machine ' +
+        'with "nightshift login ADDRESS"; "nightshift job run --local-cluster 3 …" needs none'
     }
   )
 }

@@ -59,7 +59,8 @@ async function uploaded(
     const { sent, leftOut } = await sentFiles(client, source.files, options)
     if (leftOut[0] !== undefined)
       process.emitWarning(
-        `${leftOut.length} hidden files of ${input}, such as ${leftOut[0].path}, were not sent, as machines of others may get the input; "hidden: true" sends them`
+        `${leftOut.length} hidden files of ${input}, such as ${leftOut[0].path}, ` +
+          'were not sent, as machines of others may get the input; "hidden: true" sends them'
       )
     for (const file of sent) refs.push(await uploadFile(client, file, undefined))
     return refs

@@ -181,7 +181,8 @@ const Config = Type.Object(
   },
   {
     description:
-      'Limits and wishes. Times are seconds, amounts are ByteChips in decimal text; "nightshift job run --help" explains each'
+      'Limits and wishes. Times are seconds, amounts are ByteChips in decimal text; ' +
+      '"nightshift job run --help" explains each'
   }
 )
 

@@ -68,6 +68,7 @@ async function makeNetworkKey({ out, output }: CommandOptions & { readonly out: 
   printResult(
     output,
     { file: out },
-    `the key of a new private network is in ${out}: copy it to every machine of that network over a safe channel, and start each node with --network-key ${out}`
+    `the key of a new private network is in ${out}: ` +
+      `copy it to every machine of that network over a safe channel, and start each node with --network-key ${out}`
   )
 }

@@ -120,7 +120,10 @@ async function problemsOf(
 function problemOf({ verdict, text = '' }: Opinion, script: string, no: string): string | undefined {
   if (verdict === 'yes') return undefined
   if (verdict === 'no') return `${script} ${no}`
-  return `${script} gives no answer (${text}); it must exit with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
+  return (
+    `${script} gives no answer (${text}); ` +
+    `it must exit with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
+  )
 }
 
 const MOST_PROBLEMS = 10
@@ -137,7 +140,8 @@ async function differencesOf([first, ...others]: readonly KeptRun[]): Promise<re
         path,
         a === undefined || b === undefined
           ? 'is there in some runs only: name result files after CHUNK_NUMBER, not after chance or time'
-          : `differs, probably in ${likelyCause(await beginningOf(first.dir, a), await beginningOf(other.dir, b), Date.now() / 1000)}`
+          : 'differs, probably in ' +
+              likelyCause(await beginningOf(first.dir, a), await beginningOf(other.dir, b), Date.now() / 1000)
       )
     }
   }
@@ -168,10 +172,12 @@ export function notDeterministic(
   const comparesBytes = determinism === 'bitwise' || determinism === 'class'
   return new NightshiftError(
     'NS_E_NOT_DETERMINISTIC',
-    `${name}@${version} says that its determinism is "${determinism}", but ${runs} runs of one chunk do not agree: ${problems.join('; ')}`,
+    `${name}@${version} says that its determinism is "${determinism}", ` +
+      `but ${runs} runs of one chunk do not agree: ${problems.join('; ')}`,
     {
       remedy: comparesBytes
-        ? 'remove the cause; or say in manifest.json how its results are to be checked: "fuzzy" with a comparator, "self-checked" with a checker, or "none" (docs/apps.md). "app push --no-self-test" pushes it as it is'
+        ? 'remove the cause; or say in manifest.json how its results are to be checked: "fuzzy" with a comparator, ' +
+          '"self-checked" with a checker, or "none" (docs/apps.md). "app push --no-self-test" pushes it as it is'
         : 'correct the script that checks its results (docs/apps.md); "app push --no-self-test" pushes it as it is'
     }
   )

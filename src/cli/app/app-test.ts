@@ -108,7 +108,8 @@ async function testOn(
       )
       for (const file of files) print(`  ${file.path}  ${formatBytes(file.size)}`)
       say(
-        `took ${usage.wallMs} ms, ${usage.cpuMs} ms of CPU, ${formatBytes(usage.peakMemoryBytes)} of memory${command.out === undefined && files.length > 0 ? '; keep the files with --out DIR' : ''}`
+        `took ${usage.wallMs} ms, ${usage.cpuMs} ms of CPU, ${formatBytes(usage.peakMemoryBytes)} of memory` +
+          (command.out === undefined && files.length > 0 ? '; keep the files with --out DIR' : '')
       )
     }
     if (failure !== undefined) return EXIT.jobFailed
@@ -210,7 +211,8 @@ export async function testExample(folder: BlockFolder): Promise<void> {
   const example = await readExampleChunk(folder.dir)
   if (example === undefined) {
     say(
-      `${name} has no example (example/data.bin), so it is not tested whether its results are ${manifest.determinism}; "nightshift app test DIR --input FILE --repeat 3" does that`
+      `${name} has no example (example/data.bin), so it is not tested whether its results are ` +
+        `${manifest.determinism}; "nightshift app test DIR --input FILE --repeat 3" does that`
     )
     return
   }

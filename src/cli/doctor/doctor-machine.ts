@@ -121,7 +121,8 @@ export async function checkWatches(
   return [
     note(
       'WATCHES',
-      `an app in a container could end a worker here: with ${formatBytes(most * WATCH_BYTES)} of memory it takes all files that the kernel watches for this user`,
+      'an app in a container could end a worker here: ' +
+        `with ${formatBytes(most * WATCH_BYTES)} of memory it takes all files that the kernel watches for this user`,
       'if the worker takes containers of strangers, "sudo sysctl -w fs.epoll.max_user_watches=1000000000"'
     )
   ]

@@ -77,7 +77,8 @@ export function checkClock(peers: readonly PeerIntroduction[]): Finding {
       'CLOCK_UNKNOWN',
       peers.length === 0 ? 'no peer is connected to compare the clock with' : 'no connected peer tells the time'
     )
-  const whose = `${known.length === 1 ? 'that of the one peer' : `the middle of ${known.length} peers' clocks`} connected`
+  const whose =
+    `${known.length === 1 ? 'that of the one peer' : `the middle of ${known.length} peers' clocks`} ` + 'connected'
   if (Math.abs(aheadMs) <= MOST_DRIFT_MS)
     return ok('CLOCK', `its clock is within ${(Math.abs(aheadMs) / 1000).toFixed(1)} s of ${whose}`)
   return warning(
@@ -112,7 +113,8 @@ export function checkVersions(
     findings.push(
       note(
         'PEERS_NEWER',
-        `${newer.length} of ${versions.length} peers run a newer version, e.g. ${shortPeer(example.peer)} ${example.version}; this node runs ${running}`,
+        `${newer.length} of ${versions.length} peers run a newer version, e.g. ` +
+          `${shortPeer(example.peer)} ${example.version}; this node runs ${running}`,
         'update Nightshift when it suits you'
       )
     )
@@ -228,9 +230,12 @@ const LEAST_AUCTIONS = 3
 /** Remedies by the term of the score on which auctions were lost. */
 const AUCTION_REMEDIES: Readonly<Record<string, string>> = {
   price: 'ask for less with "nightshift config set price.level", if it is worth it to you',
-  time: 'others are expected to finish sooner: more --slots do not help, faster cores and a faster line do; a lower price makes up for it',
+  time:
+    'others are expected to finish sooner: ' +
+    'more --slots do not help, faster cores and a faster line do; a lower price makes up for it',
   failure:
-    'tasks that were begun here often did not end: keep the worker running while it has work, and see its log for what failed',
+    'tasks that were begun here often did not end: ' +
+    'keep the worker running while it has work, and see its log for what failed',
   executions: 'results of others need fewer checks: that improves with every result of this worker that is found right'
 }
 
@@ -242,7 +247,8 @@ export function checkAuctions(all: readonly SeenAuction[], now: number): readonl
       note(
         'NO_AUCTIONS',
         'saw no auction in the last hour',
-        'no connected coordinator had work to sell that fits what this worker offers now; name more coordinators with --peer'
+        'no connected coordinator had work to sell that fits what this worker offers now; ' +
+          'name more coordinators with --peer'
       )
     ]
   const inState = (state: SeenAuction['state']) => seen.filter(auction => auction.state === state)

@@ -91,7 +91,8 @@ async function askNode(dataDir: string): Promise<{ readonly findings: readonly F
         findings: await notRunning(
           dataDir,
           `no node runs on ${dataDir}`,
-          `start it with "nightshift worker --data ${dataDir}", or "nightshift coordinator" if that is what it is, or as a service with "nightshift service install"`
+          `start it with "nightshift worker --data ${dataDir}", ` +
+            'or "nightshift coordinator" if that is what it is, or as a service with "nightshift service install"'
         )
       }
     return { findings: await checkRunning(new ApiClient(endpoint)), pid: endpoint.pid }
@@ -102,7 +103,8 @@ async function askNode(dataDir: string): Promise<{ readonly findings: readonly F
       findings: await notRunning(
         dataDir,
         `the node of ${dataDir} crashed or was killed`,
-        'start it again: it goes on where it was. Its log, or "journalctl --user -u nightshift-worker", says how it ended'
+        'start it again: it goes on where it was. ' +
+          'Its log, or "journalctl --user -u nightshift-worker", says how it ended'
       )
     }
   }
@@ -114,7 +116,8 @@ async function notRunning(dataDir: string, text: string, usualRemedy: string): P
   const remedy =
     service === undefined
       ? usualRemedy
-      : `it is installed as a service: "nightshift service start ${service}"; "nightshift service status" says why it stopped`
+      : `it is installed as a service: "nightshift service start ${service}"; ` +
+        '"nightshift service status" says why it stopped'
   return [broken('NOT_RUNNING', text, remedy), ...(isCoordinator ? [] : await checkOwnerFile(dataDir, Date.now()))]
 }
 

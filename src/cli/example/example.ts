@@ -74,7 +74,8 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
   else {
     await showVerdict(verdict, out)
     print(
-      `${isRight(verdict) ? 'the result is right' : 'the result is WRONG'}; it took ${formatDuration(ranMs)} and lies in ${out}`
+      `${isRight(verdict) ? 'the result is right' : 'the result is WRONG'}; ` +
+        `it took ${formatDuration(ranMs)} and lies in ${out}`
     )
   }
   if (!isRight(verdict))
@@ -168,7 +169,8 @@ async function runCases(example: Example, command: RunCommand): Promise<number> 
   if (command.output === 'json') printJson({ name: example.name, right: wrong.length === 0, cases: results })
   else if (wrong.length === 0)
     print(
-      `the result is right, in ${counted(results.length - left.length, 'case')}${left.length === 0 ? '' : `; left out for want of a tool: ${left.join(', ')}`}`
+      `the result is right, in ${counted(results.length - left.length, 'case')}` +
+        (left.length === 0 ? '' : `; left out for want of a tool: ${left.join(', ')}`)
     )
   if (wrong.length > 0)
     return printError(

@@ -47,15 +47,19 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
   const { chunks, workers, executions, price, missing } = plan
   const lines = [
     plan.placed ? 'the job could be placed now; nothing was started or set aside' : 'the job could NOT be placed now',
-    `  chunks      ${chunks.count}${chunks.exact ? '' : ` (assumed: ${chunks.why ?? ''})`}, ${formatBytes(chunks.inputBytes)} each`,
+    `  chunks      ${chunks.count}${chunks.exact ? '' : ` (assumed: ${chunks.why ?? ''})`}, ` +
+      `${formatBytes(chunks.inputBytes)} each`,
     `  a chunk     ${chunkTime(plan.chunk)}`,
     `  workers     ${workers.matching} of ${workers.connected} connected match, ${workers.slots} chunks at a time`
   ]
   if (workers.matching > 0 || plan.placed)
     lines.push(
       `  executions  ${executions.typical} per chunk with all checks (${executions.low} to ${executions.high})`,
-      `  price       ${roundedAmount(price.chunk.typical)} BYC a run (${roundedAmount(price.chunk.low)} to ${roundedAmount(price.chunk.high)}); in all about ${roundedAmount(price.total.typical)} BYC (${roundedAmount(price.total.low)} to ${roundedAmount(price.total.high)})`,
-      `  limits      at most ${roundedAmount(price.ceiling)} BYC a run, ${roundedAmount(price.budget)} BYC in all${price.withinBudget ? '' : ': NOT ENOUGH for the typical price, raise --budget'}`
+      `  price       ${roundedAmount(price.chunk.typical)} BYC a run (${roundedAmount(price.chunk.low)} ` +
+        `to ${roundedAmount(price.chunk.high)}); in all about ${roundedAmount(price.total.typical)} BYC ` +
+        `(${roundedAmount(price.total.low)} to ${roundedAmount(price.total.high)})`,
+      `  limits      at most ${roundedAmount(price.ceiling)} BYC a run, ${roundedAmount(price.budget)} BYC in all` +
+        (price.withinBudget ? '' : ': NOT ENOUGH for the typical price, raise --budget')
     )
   if (plan.placed) lines.push(`  time        ${wholeTime(plan, uploadMs)}`)
   if (missing === undefined) return lines
@@ -74,7 +78,10 @@ function chunkTime({ source, medianMs, p90Ms, earlierJobs }: JobPlan['chunk']): 
     case 'estimated':
       return `takes ${usual}, as you said with --estimate`
     case 'unknown':
-      return `takes a time not known yet: "nightshift app test" runs one, or say it with --estimate; prices are for ${usual}`
+      return (
+        'takes a time not known yet: ' +
+        `"nightshift app test" runs one, or say it with --estimate; prices are for ${usual}`
+      )
   }
 }
 
@@ -88,7 +95,10 @@ function wholeTime({ eta, chunks }: JobPlan, uploadMs: number): string {
   const before = steps.reduce((sum, [, ms]) => sum + ms, 0)
   const [low, high] = [eta.p50Ms, eta.p90Ms].map(ms => formatDuration(before + ms))
   const told = steps.filter(([, ms]) => ms >= 1000).map(([what, ms]) => `${formatDuration(ms)} ${what}`)
-  return `about ${low === high ? '' : `${low ?? ''} to `}${high ?? ''}${told.length === 0 ? '' : `, of it ${told.join(' and ')}`}`
+  return (
+    `about ${low === high ? '' : `${low ?? ''} to `}${high ?? ''}` +
+    (told.length === 0 ? '' : `, of it ${told.join(' and ')}`)
+  )
 }
 
 /** One line a worker: what a chunk would cost there, by the terms of its score, or why it does not match. */
@@ -117,7 +127,8 @@ function explanationLines({ state, waiting, awarded, refused, times, costs }: Ex
   const phases = Object.entries(times).filter(([, ms]) => ms > 0)
   if (phases.length > 0)
     lines.push(
-      `where its time went: ${phases.map(([phase, ms]) => `${jobStateText(phase)} ${formatShortDuration(ms)}`).join(', ')}`
+      'where its time went: ' +
+        phases.map(([phase, ms]) => `${jobStateText(phase)} ${formatShortDuration(ms)}`).join(', ')
     )
   if (costs !== undefined && costs.executions > 0) lines.push(...costLines(costs))
   return lines
@@ -125,7 +136,9 @@ function explanationLines({ state, waiting, awarded, refused, times, costs }: Ex
 
 function awardedLines({ worker, price, slots, leases, expectedMs, outcome }: AwardedView): string[] {
   const lines = [
-    `  ${shortPeer(worker)}  may run its chunks, ${slots} at a time, for ${roundedAmount(price)} BYC each; the next takes about ${formatShortDuration(expectedMs)}${leases === 0 ? '' : `, as it has ${counted(leases, 'chunk')} now`}`
+    `  ${shortPeer(worker)}  may run its chunks, ${slots} at a time, for ${roundedAmount(price)} BYC each; ` +
+      `the next takes about ${formatShortDuration(expectedMs)}` +
+      (leases === 0 ? '' : `, as it has ${counted(leases, 'chunk')} now`)
   ]
   if (outcome?.reason !== undefined) lines.push(`            comes after others: ${reasonText(outcome.reason)}`)
   return lines
@@ -156,10 +169,14 @@ function costLines(costs: JobCosts): string[] {
     `where its work went: ${counted(executions, 'run')} of chunks: ${nonZero(runs, String)}`,
     `  in all ${nonZero(spans, formatShortDuration)}`,
     paid !== undefined &&
-      `where its money went: ${roundedAmount(paid.total)} BYC for ${counted(paid.results, 'result')}, ${paid.min === paid.max ? '' : `${roundedAmount(paid.min)} to `}${roundedAmount(paid.max)} BYC each`,
+      `where its money went: ${roundedAmount(paid.total)} BYC for ${counted(paid.results, 'result')}, ` +
+        `${paid.min === paid.max ? '' : `${roundedAmount(paid.min)} to `}${roundedAmount(paid.max)} BYC each`,
     ...workers.map(worker => {
       const lost = Object.entries(worker.lost).map(([code, count]) => `${count} ${LOST[code] ?? `ended with ${code}`}`)
-      return `  ${shortPeer(worker.worker)}  ${counted(worker.executions, 'run')}, ${formatShortDuration(worker.runMs)} in all${worker.results === 0 ? '' : `, ${roundedAmount(worker.paid)} BYC for ${counted(worker.results, 'result')}`}${lost.length === 0 ? '' : `; ${lost.join(', ')}`}`
+      const ran = `${counted(worker.executions, 'run')}, ${formatShortDuration(worker.runMs)} in all`
+      const pay =
+        worker.results === 0 ? '' : `, ${roundedAmount(worker.paid)} BYC for ${counted(worker.results, 'result')}`
+      return `  ${shortPeer(worker.worker)}  ${ran}${pay}${lost.length === 0 ? '' : `; ${lost.join(', ')}`}`
     })
   )
 }
@@ -184,7 +201,11 @@ const LOST: Readonly<Record<string, string>> = {
 
 /** What a chunk costs at a worker, and the terms of the score that this cost is made of. */
 function scoreText({ score, expectedMs, kappa, pace }: Pick<AwardedView, 'score' | 'expectedMs' | 'kappa' | 'pace'>) {
-  return `${roundedAmount(score.total)} BYC: price ${roundedAmount(score.price)}, time ${roundedAmount(score.time)} (${formatShortDuration(expectedMs)}; κ ${kappa}, pace ${pace}), failures ${roundedAmount(score.failure)}, further executions ${roundedAmount(score.executions)}`
+  return (
+    `${roundedAmount(score.total)} BYC: price ${roundedAmount(score.price)}, ` +
+    `time ${roundedAmount(score.time)} (${formatShortDuration(expectedMs)}; κ ${kappa}, pace ${pace}), ` +
+    `failures ${roundedAmount(score.failure)}, further executions ${roundedAmount(score.executions)}`
+  )
 }
 
 function reasonTexts(reasons: readonly Reason[]): string {

@@ -36,7 +36,9 @@ async function getOutput(client: Nightshift, id: string, command: GetCommand): P
   const job = await client.jobs.get(id)
   if (!jobEnded(job.state))
     throw new NightshiftError('NS_E_JOB_STATE', `job ${job.id} is ${job.state.toLowerCase()}: it has no result yet`, {
-      remedy: `"nightshift job wait ${job.id} --out DIR" waits for it; "nightshift job logs ${job.id}" shows what its tasks printed so far`
+      remedy:
+        `"nightshift job wait ${job.id} --out DIR" waits for it; ` +
+        `"nightshift job logs ${job.id}" shows what its tasks printed so far`
     })
   const out = command.out ?? `job-${job.id}`
   const [outputs, logFolder] = [await folderBelow(out, 'outputs'), await folderBelow(out, 'logs')]

@@ -42,7 +42,8 @@ export function withJobOptions(command: Command): Command {
     .option('--template <file|id>', 'template.json with blocks and parameters, or a template that was pushed')
     .option(
       '--input <file|dir|address|->',
-      'input data; the coordinator itself reads s3://, gs://, az:// and https://, also with a pattern as in s3://bucket/logs/*.gz; - is standard input'
+      'input data; the coordinator itself reads s3://, gs://, az:// and https://, ' +
+        'also with a pattern as in s3://bucket/logs/*.gz; - is standard input'
     )
     .option('--hidden', 'send hidden files of the input folder to machines of others too')
     .option('--secret <id>', 'the stored secret for these addresses; see "nightshift secret set"')

@@ -245,7 +245,8 @@ async function sayWhichApp(client: Nightshift, typed: string, { block }: BlockFo
   const pushed = (await client.blocks.list('apps')).filter(({ tag }) => tag.startsWith(`${typed}@`)).at(-1)
   if (pushed === undefined || (pushed.hash === block.hash && pushed.active)) return
   say(
-    `the app is the folder ${typed} as it is now, not ${pushed.tag}${pushed.active ? '' : ', which is inactive'}; "--app ${pushed.tag}" means the pushed one`
+    `the app is the folder ${typed} as it is now, not ${pushed.tag}${pushed.active ? '' : ', which is inactive'}; ` +
+      `"--app ${pushed.tag}" means the pushed one`
   )
 }
 

@@ -118,7 +118,8 @@ async function runLocally(
   if (command.detach === true || command.idOnly === true)
     throw new NightshiftError(
       'NS_E_USAGE',
-      `--${command.detach === true ? 'detach' : 'id-only'} does not go with --local-cluster, which ends with this command`,
+      `--${command.detach === true ? 'detach' : 'id-only'} does not go with --local-cluster, ` +
+        'which ends with this command',
       { remedy: 'leave it out, or start a cluster with "nightshift up"' }
     )
   say(`starting a coordinator and ${counted(workers, 'worker')} for this job`)

@@ -155,7 +155,8 @@ function placementRemedy({ id, reason }: JobView): string {
     return `have an administrator raise the limit, and it goes on by itself; or "nightshift job abort ${id}"`
   if (reason?.code === 'BUDGET_EXHAUSTED') return `"nightshift job abort ${id}", and submit it again with more --budget`
   return reason?.code === 'PRICE_TOO_HIGH'
-    ? `wait for cheaper workers, it goes on by itself; or "nightshift job abort ${id}", and submit it again with more --max-price`
+    ? 'wait for cheaper workers, it goes on by itself; ' +
+        `or "nightshift job abort ${id}", and submit it again with more --max-price`
     : `add what is missing and it goes on by itself; or "nightshift job abort ${id}"`
 }
 

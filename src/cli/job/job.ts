@@ -118,7 +118,8 @@ function sayWhatGoesSoon(jobs: readonly JobView[]): void {
   const [first] = soon.sort((a, b) => (a.removedAt ?? 0) - (b.removedAt ?? 0))
   if (first?.removedAt === undefined) return
   say(
-    `${counted(soon.length, 'job')} will be removed within three days, with all output: the first is ${first.id}, on ${formatTime(first.removedAt)}; "nightshift job get" fetches what you want to keep`
+    `${counted(soon.length, 'job')} will be removed within three days, with all output: the first is ${first.id}, ` +
+      `on ${formatTime(first.removedAt)}; "nightshift job get" fetches what you want to keep`
   )
 }
 
@@ -187,7 +188,10 @@ async function strikesOf(client: Nightshift, jobId: string): Promise<string | un
   if (strikes.length === 0) return undefined
   const workers = new Set(strikes.map(({ worker }) => shortPeer(worker)))
   const proven = strikes.filter(({ evidence }) => evidence !== undefined).length
-  return `${[...workers].join(', ')}: ${counted(strikes.length, 'wrong result')}, ${proven} with evidence (nightshift node describe)`
+  return (
+    `${[...workers].join(', ')}: ` +
+    `${counted(strikes.length, 'wrong result')}, ${proven} with evidence (nightshift node describe)`
+  )
 }
 
 async function tasks(

@@ -53,7 +53,8 @@ export async function saveFiles(
   const others = await otherFiles(dir, files)
   if (others.length > 0)
     say(
-      `warning: ${dir} also holds what is not of this job: ${others.slice(0, MOST_NAMES).join(', ')}${others.length > MOST_NAMES ? ` and ${others.length - MOST_NAMES} more` : ''}`
+      `warning: ${dir} also holds what is not of this job: ${others.slice(0, MOST_NAMES).join(', ')}` +
+        (others.length > MOST_NAMES ? ` and ${others.length - MOST_NAMES} more` : '')
     )
   return files
 }
@@ -94,7 +95,8 @@ async function replaceResult(
   const renamed = made.find(({ path }) => nameOf(path) !== path)
   if (renamed !== undefined)
     say(
-      `warning: ${join(dir, renamed.path)} has the ending .off, as git runs what the settings beside it name; if you trust them, remove the ending`
+      `warning: ${join(dir, renamed.path)} has the ending .off, as git runs what the settings beside it name; ` +
+        'if you trust them, remove the ending'
     )
   const removed = await removeEarlier(dir, files)
   await writeRecord(dir, job, files)

@@ -64,6 +64,7 @@ async function rate(price: string | undefined, command: CommandOptions & { reado
   printResult(
     output,
     now,
-    `1 ${now.currency} is ${Number(now.exchangeRate.toPrecision(6))} BYC, and 1 BYC is ${Number((1 / now.exchangeRate).toPrecision(6))} ${now.currency}`
+    `1 ${now.currency} is ${Number(now.exchangeRate.toPrecision(6))} BYC, ` +
+      `and 1 BYC is ${Number((1 / now.exchangeRate).toPrecision(6))} ${now.currency}`
   )
 }

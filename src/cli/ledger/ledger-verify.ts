@@ -31,7 +31,8 @@ export async function verifyFile(file: string, checkpoint: string | undefined, f
     printResult(
       format,
       { ok: true, ...figures },
-      `${file} is whole: ${figures.entries} entries${figures.from > 1 ? ` from entry ${figures.from} on` : ''}, ${figures.issued} BYC issued, every credit has its debit`,
+      `${file} is whole: ${figures.entries} entries${figures.from > 1 ? ` from entry ${figures.from} on` : ''}, ` +
+        `${figures.issued} BYC issued, every credit has its debit`,
       ...figures.signers.map(peer => `  its checkpoints are signed by ${peer}`)
     )
     return EXIT.done
@@ -103,7 +104,8 @@ export async function verifyFolder(folder: string, format: Format): Promise<numb
       mirror: { batch: mirror.position.n, snapshots: mirror.snapshots, damages: mirror.damages }
     },
     `database: ${DATABASE_TEXT[database.state]}${database.state === 'damaged' ? `: ${database.why}` : ''}`,
-    `mirror:   ${wholeUnless(mirror.damages, `${counted(mirror.snapshots, 'snapshot')}, up to batch ${mirror.position.n}`)}`,
+    'mirror: ' +
+      `  ${wholeUnless(mirror.damages, `${counted(mirror.snapshots, 'snapshot')}, up to batch ${mirror.position.n}`)}`,
     ...money.lines
   )
   if (format !== 'json') {
@@ -141,10 +143,13 @@ async function checkCoordinatorLedger(folder: string, peerId: string): Promise<M
   const journal = await checkStoredJournal(folder, peerId)
   const ahead = await receiptsAhead(storeFolders(folder).mirrorDir)
   const lines = [
-    `journal:  ${'error' in journal ? `DAMAGED: ${journal.error}` : `whole, ${journal.entries} entries, ${journal.issued} BYC issued, every credit has its debit`}`,
+    'error' in journal
+      ? `journal:  DAMAGED: ${journal.error}`
+      : `journal:  whole, ${journal.entries} entries, ${journal.issued} BYC issued, every credit has its debit`,
     ...ahead.map(
       ({ worker, seq, receipted }) =>
-        `receipts: BEHIND: worker ${worker} has receipt ${seq} for ${receipted} BYC, signed by this coordinator and missing in this ledger`
+        `receipts: BEHIND: worker ${worker} has receipt ${seq} for ${receipted} BYC, ` +
+        'signed by this coordinator and missing in this ledger'
     )
   ]
   if (archive.files > 0)

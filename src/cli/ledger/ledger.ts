@@ -62,7 +62,8 @@ async function checkpoint(command: CommandOptions & { readonly out?: string }): 
     taken,
     `checkpoint at entry ${taken.seq}: balances ${taken.balancesHash}`,
     out !== undefined &&
-      `  it is in ${out}, with the balances it vouches for; check what comes after it with: nightshift ledger verify FILE --checkpoint ${out}`
+      `  it is in ${out}, with the balances it vouches for; ` +
+        `check what comes after it with: nightshift ledger verify FILE --checkpoint ${out}`
   )
 }
 
@@ -89,7 +90,9 @@ async function adoptReceipts(command: ConfirmedCommand): Promise<number> {
   const client = await findCoordinator(command.data)
   const { condition } = await client.get<{ condition?: { text: string } }>('/v1/computing/status')
   if (condition !== undefined) {
-    const question = `${condition.text}\nBook what the workers hold receipts for? Do so only when no other process runs with this identity.`
+    const question =
+      `${condition.text}\n` +
+      'Book what the workers hold receipts for? Do so only when no other process runs with this identity.'
     if (!(await confirmed(command, question))) return EXIT.error
   }
   const { adopted } = await client.post<{ adopted: readonly { worker: string; seq: number; receipted: string }[] }>(

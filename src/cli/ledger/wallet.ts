@@ -81,7 +81,8 @@ function printEarnings(format: Format, coordinators: readonly CoordinatorAccount
   })
   if (format === 'json' || coordinators.length === 0) return
   print(
-    'This is what the worker of this machine has earned. The operator of each coordinator can let you run jobs there for it: nightshift wallet link'
+    'This is what the worker of this machine has earned. ' +
+      'The operator of each coordinator can let you run jobs there for it: nightshift wallet link'
   )
 }
 
@@ -122,7 +123,8 @@ async function topUp(amount: string, command: CommandOptions & { readonly user?:
   printResult(
     command.output,
     done,
-    `added ${done.added} BYC; ${roundedAmount(done.available)} BYC are there for jobs, and jobs that waited for money go on`
+    `added ${done.added} BYC; ` +
+      `${roundedAmount(done.available)} BYC are there for jobs, and jobs that waited for money go on`
   )
 }
 

@@ -45,7 +45,9 @@ export class FileFinder {
     if (found.size === 0 && this.folders.length > 0) {
       const [folder = ''] = this.folders
       throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${folder} is a folder, and a command gets files`, {
-        remedy: `write '${join(folder, '*')}' for the files in it, or '${join(folder, '**')}' for those of its folders too`
+        remedy:
+          `write '${join(folder, '*')}' for the files in it, ` +
+          `or '${join(folder, '**')}' for those of its folders too`
       })
     }
     return [...found.values()]
@@ -135,7 +137,8 @@ export async function checkForOthers(files: readonly LocalFile[], cwd: string, m
     if (!isSecret && (mayLeave || isWithin(folder, place))) continue
     throw new NightshiftError(
       'NS_E_USAGE',
-      `machines of others would get ${hostPath}, which is ${isSecret ? 'a hidden file' : 'a link that leaves its folder'}`,
+      `machines of others would get ${hostPath}, ` +
+        `which is ${isSecret ? 'a hidden file' : 'a link that leaves its folder'}`,
       {
         remedy:
           'leave it out, or copy it to another name; only a coordinator on this machine, with --trust private, takes it'

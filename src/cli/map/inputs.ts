@@ -180,7 +180,8 @@ function records(content: string, delimiter: string, file: string, skipped = 0):
   throw new NightshiftError(
     'NS_E_INPUT_UNREADABLE',
     error === undefined
-      ? `record ${uneven + 1} of ${file} has ${data[uneven]?.length ?? 0} columns, and the first has ${data[0]?.length ?? 0}`
+      ? `record ${uneven + 1} of ${file} has ${data[uneven]?.length ?? 0} columns, ` +
+          `and the first has ${data[0]?.length ?? 0}`
       : `record ${(error.row ?? 0) + 1} of ${file} is damaged: ${error.message}`,
     { remedy: 'correct the table, or take its lines as they are with --lines' }
   )

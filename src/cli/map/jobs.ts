@@ -114,7 +114,8 @@ export class MapJobs {
     const most = sizeOf(this.#commands.size - times.length)
     if (most > 1)
       say(
-        `a command takes ${formatShortDuration(median)}, so up to ${most} go to a machine at once; --chunk N changes that`
+        `a command takes ${formatShortDuration(median)}, so up to ${most} go to a machine at once; ` +
+          '--chunk N changes that'
       )
     return sizeOf
   }

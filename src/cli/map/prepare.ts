@@ -56,7 +56,9 @@ export async function prepareMap(words: MapWords, options: MapCommand, cwd: stri
   if (sources.length === 0) {
     if (isatty(0))
       throw new NightshiftError('NS_E_USAGE', 'there is no input', {
-        remedy: `name files before "--", or values behind the command: nightshift map -- ${behind.before.map(quoted).join(' ')} ::: a b c`
+        remedy:
+          'name files before "--", or values behind the command: ' +
+          `nightshift map -- ${behind.before.map(quoted).join(' ')} ::: a b c`
       })
     sources.push({ kind: 'lines', file: '-', isLinked: false })
   }

@@ -228,15 +228,18 @@ function report(call: Call, collector: Collector, outputs: OutputFiles, ms: numb
     say(`${namesOf(outputs.setAside)} of yours got the ending .old; --overwrite replaces such files`)
   if (outputs.kept.length > 0)
     say(
-      `${namesOf(outputs.kept)} of yours stayed: what commands wrote there got the ending .new; --overwrite replaces such files`
+      `${namesOf(outputs.kept)} of yours stayed: ` +
+        'what commands wrote there got the ending .new; --overwrite replaces such files'
     )
   if (outputs.leftOut.length > 0)
     say(
-      `${namesOf(outputs.leftOut)} left out: only a coordinator on this machine, with your own machines, may send such files`
+      `${namesOf(outputs.leftOut)} left out: ` +
+        'only a coordinator on this machine, with your own machines, may send such files'
     )
   if (outputs.contested.length > 0)
     say(
-      `several commands wrote ${namesOf(outputs.contested)}: each is kept, with a number; {#} in a name tells them apart`
+      `several commands wrote ${namesOf(outputs.contested)}: ` +
+        'each is kept, with a number; {#} in a name tells them apart'
     )
   if (failures.length > 0) say(`${failures.length} failed:`)
   for (const { command, why } of failures.slice(0, MOST_SHOWN)) say(`  ${commandText(command.command.words)}: ${why}`)
@@ -244,7 +247,8 @@ function report(call: Call, collector: Collector, outputs: OutputFiles, ms: numb
   if (!isWhole) {
     const missing = succeeded + failures.length < left.size
     say(
-      `${missing ? 'to go on' : 'to run only these again'}: ${againText(call, missing ? '--resume' : '--resume-failed')}`
+      `${missing ? 'to go on' : 'to run only these again'}: ` +
+        againText(call, missing ? '--resume' : '--resume-failed')
     )
   }
   return exitCode

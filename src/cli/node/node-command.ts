@@ -63,7 +63,8 @@ export function withNodeOptions(command: Command, profile: Option): Command {
     .option('--no-containers', 'run no container apps')
     .option(
       '--engine <socket>',
-      'socket of Docker or Podman, or "none" to run containers in bubblewrap; default DOCKER_HOST, then the usual places, then none'
+      'socket of Docker or Podman, or "none" to run containers in bubblewrap; ' +
+        'default DOCKER_HOST, then the usual places, then none'
     )
     .option('--registry <host>', 'a further registry to get images from, repeatable', repeatable)
     .option('--max-image-size <gib>', 'largest image, unpacked; default 10', numberIn(0.001, 100_000))

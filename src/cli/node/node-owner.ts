@@ -58,7 +58,8 @@ async function auctions(command: CommandOptions & { readonly limit: number }): P
     app: ({ app }) => app,
     coordinator: ({ coordinator }) => shortPeer(coordinator),
     asked: ({ asked, times }) =>
-      `${counted(asked.chunks, 'chunk')}, at most ${roundedAmount(asked.maxPrice)} BYC each${times > 1 ? `, ${times} times` : ''}`,
+      `${counted(asked.chunks, 'chunk')}, at most ${roundedAmount(asked.maxPrice)} BYC each` +
+      (times > 1 ? `, ${times} times` : ''),
     bid: ({ bid }) => (bid === undefined ? 'none' : `${roundedAmount(bid.price)} BYC, ${bid.slots} at a time`),
     result: ({ state }) => (state === 'bid' ? 'not known yet' : state),
     'lost on': ({ lostOn }) =>
@@ -125,7 +126,8 @@ async function coordinatorPeer(named: string, { data }: ConfigCommand): Promise<
     `${named} is neither a peer id of this network nor the end of the id of one connected coordinator`,
     {
       remedy:
-        'a whole one begins with 12D3KooW; "nightshift wallet peers --worker --output json" has those of all that this machine worked for'
+        'a whole one begins with 12D3KooW; ' +
+        '"nightshift wallet peers --worker --output json" has those of all that this machine worked for'
     }
   )
 }

@@ -135,7 +135,9 @@ async function describe(peer: string, command: CommandOptions): Promise<void> {
   printResult(
     command.output,
     record,
-    `worker ${machine.peer}${machine.name === '' ? '' : `, ${machine.name}`}: ${stateOf(machine)}${machine.since === undefined ? '' : ` since ${formatTime(machine.since)}`}, ${counted(machine.strikes, 'strike')}, earned ${roundedAmount(machine.earned)} BYC`,
+    `worker ${machine.peer}${machine.name === '' ? '' : `, ${machine.name}`}: ` +
+      `${stateOf(machine)}${machine.since === undefined ? '' : ` since ${formatTime(machine.since)}`}, ` +
+      `${counted(machine.strikes, 'strike')}, earned ${roundedAmount(machine.earned)} BYC`,
     ...Object.entries(passes).map(([app, count]) => `  ${counted(count, 'result')} verified for ${app}`),
     ...incidents.map(
       ({ at, jobId, chunk, reason }) => `  struck ${formatTime(at)} ${jobId}/${chunk}: ${reasonText(reason)}`
@@ -202,5 +204,9 @@ function piecesOf(text: string, file: string): readonly unknown[] {
 
 function evidenceText({ jobId, chunk, coordinator, accused, witness }: Evidence): string {
   const by = witness.worker === coordinator ? 'the coordinator itself' : shortPeer(witness.worker)
-  return `${shortPeer(accused.worker)} signed ${accused.resultHash.slice(0, 12)} for ${jobId}/${chunk} of ${shortPeer(coordinator)}, ${by} signed ${witness.resultHash.slice(0, 12)}; one of them is wrong, and running the chunk again shows which`
+  return (
+    `${shortPeer(accused.worker)} signed ${accused.resultHash.slice(0, 12)} for ${jobId}/${chunk} ` +
+    `of ${shortPeer(coordinator)}, ${by} signed ${witness.resultHash.slice(0, 12)}; ` +
+    'one of them is wrong, and running the chunk again shows which'
+  )
 }

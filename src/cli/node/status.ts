@@ -136,11 +136,13 @@ function reachabilityLines({ dialable, checkedAt, addresses, relay }: Reachabili
   const lines = [`  reach: ${REACHABILITY[String(dialable) as keyof typeof REACHABILITY]}${when}`]
   for (const { address, dialable: answer, reason, by } of addresses)
     lines.push(
-      `    ${address}: ${answer === true ? 'yes' : answer === false ? 'no' : 'not known'}, ${reason} (says ${shortPeer(by)})`
+      `    ${address}: ` +
+        `${answer === true ? 'yes' : answer === false ? 'no' : 'not known'}, ${reason} (says ${shortPeer(by)})`
     )
   if (relay !== undefined)
     lines.push(
-      `  relay: others get here through ${shortPeer(relay.peer)}, reserved for another ${formatDuration(Math.max(0, relay.expires - now))}`
+      `  relay: others get here through ${shortPeer(relay.peer)}, ` +
+        `reserved for another ${formatDuration(Math.max(0, relay.expires - now))}`
     )
   return lines
 }
@@ -151,16 +153,22 @@ const MOST_TASKS = 10
 export function workerLines(status: WorkerStatus, now: number): string[] {
   const { allowance, capacity, seen, today, running, reason, until, price } = status
   const lines = [
-    `worker ${shortPeer(status.peerId)}: ${stateText(status)}${until === undefined ? '' : `, until ${clockText(until, now)}`}`
+    `worker ${shortPeer(status.peerId)}: ` +
+      `${stateText(status)}${until === undefined ? '' : `, until ${clockText(until, now)}`}`
   ]
   if (reason !== undefined) lines.push(`  why: ${reasonText(reason)}`)
   lines.push(
     status.state === 'suspended'
       ? '  may use now: nothing; running tasks are suspended'
-      : `  may use now: ${allowance.tasks} of ${counted(capacity.tasks, 'task')} at a time, ${Math.round(allowance.cores * 10) / 10} of ${counted(capacity.cores, 'core')}, ${mebibytes(allowance.memoryMiB)} of ${mebibytes(capacity.memoryMiB)}${allowance.gpus ? '' : ', no GPU'}`,
-    `  the machine: ${allowance.inUse ? 'in use' : 'idle'}${seen.inputIdleMs === undefined ? '' : `, touched ${formatDuration(seen.inputIdleMs)} ago`}, other programs take ${Math.round(seen.otherLoad)} %${seen.onBattery ? ', on battery' : ''}`,
+      : `  may use now: ${allowance.tasks} of ${counted(capacity.tasks, 'task')} at a time, ` +
+          `${Math.round(allowance.cores * 10) / 10} of ${counted(capacity.cores, 'core')}, ` +
+          `${mebibytes(allowance.memoryMiB)} of ${mebibytes(capacity.memoryMiB)}${allowance.gpus ? '' : ', no GPU'}`,
+    `  the machine: ${allowance.inUse ? 'in use' : 'idle'}` +
+      `${seen.inputIdleMs === undefined ? '' : `, touched ${formatDuration(seen.inputIdleMs)} ago`}, ` +
+      `other programs take ${Math.round(seen.otherLoad)} %${seen.onBattery ? ', on battery' : ''}`,
     `  coordinators: ${coordinatorsText(status)}`,
-    `  running: ${[running.length === 0 ? 'nothing' : counted(running.length, 'task'), ...(status.queued > 0 ? [`${status.queued} more wait`] : [])].join(', ')}`
+    `  running: ${running.length === 0 ? 'nothing' : counted(running.length, 'task')}` +
+      (status.queued > 0 ? `, ${status.queued} more wait` : '')
   )
   for (const task of running.slice(0, MOST_TASKS))
     lines.push(
@@ -168,7 +176,8 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
     )
   if (running.length > MOST_TASKS) lines.push(`    and ${running.length - MOST_TASKS} more`)
   lines.push(
-    `  today: ${roundedAmount(today.earned)} BYC earned for ${counted(today.accepted, 'result')}, ${today.rejected} rejected${Number(status.pending) === 0 ? '' : `; ${roundedAmount(status.pending)} BYC are still to be paid`}`
+    `  today: ${roundedAmount(today.earned)} BYC earned for ${counted(today.accepted, 'result')}, ${today.rejected}` +
+      ` rejected${Number(status.pending) === 0 ? '' : `; ${roundedAmount(status.pending)} BYC are still to be paid`}`
   )
   if (price.trouble !== undefined)
     lines.push(`  no bids: ${reasonText(price.trouble.reason)}, ${formatDuration(now - price.trouble.at)} ago`)

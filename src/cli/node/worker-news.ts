@@ -41,7 +41,10 @@ export class WorkerNews {
     this.#earnings = seen
     const since = Number.isFinite(last.at) ? ` in the last ${formatDuration(now - last.at)}` : ''
     const more = roundedAmount(String(seen.earned - last.earned))
-    return `earned ${more} BYC for ${counted(today.accepted - last.accepted, 'result')}${since}; today ${roundedAmount(today.earned)} BYC`
+    return (
+      `earned ${more} BYC for ${counted(today.accepted - last.accepted, 'result')}${since}; ` +
+      `today ${roundedAmount(today.earned)} BYC`
+    )
   }
 }
 

@@ -29,7 +29,9 @@ export function define(command: Command, run: Run): void {
     command,
     new Option(
       '--profile <profile>',
-      'desktop: somebody works at this machine; always: it is there for this alone; nights: it is free at night; local: it lends everything and lifts the limits per address, for many nodes on one machine; open: what the settings say, else desktop'
+      'desktop: somebody works at this machine; always: it is there for this alone; nights: it is free at night; ' +
+        'local: it lends everything and lifts the limits per address, for many nodes on one machine; ' +
+        'open: what the settings say, else desktop'
     ).choices(['desktop', 'always', 'nights', 'local', 'open'])
   )
     .option('--slots <n>', 'tasks at a time; default half of the cores', wholeIn(1, 256))
@@ -58,7 +60,8 @@ export function define(command: Command, run: Run): void {
     )
     .option(
       '--allow-process-isolation',
-      'in a private network: run its apps although this machine cannot isolate them. An app can then do everything you can'
+      'in a private network: run its apps although this machine cannot isolate them. ' +
+        'An app can then do everything you can'
     )
     .option(
       '--config <file>',
@@ -96,7 +99,9 @@ interface WorkerCommand extends NodeCommand {
   readonly faults?: WorkerFaults
 }
 
-const STOPPING = `stopping: running tasks may finish and hand over their results, for at most ${DRAIN_SECONDS} s; once more to stop at once`
+const STOPPING =
+  `stopping: running tasks may finish and hand over their results, for at most ${DRAIN_SECONDS} s; ` +
+  'once more to stop at once'
 
 async function runWorker(given: WorkerCommand): Promise<void> {
   closeToOthers()

@@ -85,7 +85,8 @@ export async function rerunChunks(
   if (seed === undefined)
     throw new NightshiftError(
       'NS_E_USAGE',
-      `the receipt of job ${statement.job} has no seed, because the job failed and may be retried: its chunks cannot be run again`,
+      `the receipt of job ${statement.job} has no seed, because the job failed and may be retried: ` +
+        'its chunks cannot be run again',
       { remedy: 'leave out --rerun' }
     )
   const recipe = JSON.parse(recipeText) as JobRecipe

@@ -131,7 +131,8 @@ function problemLines(file: string, { named, count }: Problems): string[] {
 
 function workerLines(file: string, { works }: WorkerReceiptCheck, statement: WorkerStatement): string[] {
   return [
-    `${file} holds: worker ${statement.worker}, ${counted(statement.receipts, 'receipt')}, which pay for ${works} results listed here`,
+    `${file} holds: worker ${statement.worker}, ` +
+      `${counted(statement.receipts, 'receipt')}, which pay for ${works} results listed here`,
     ...statement.coordinators.map(
       ({ coordinator, cumulative, seq }) =>
         `  coordinator ${coordinator} has signed for ${formatByc(BigInt(cumulative))} BYC in all, with receipt ${seq}`
@@ -150,11 +151,22 @@ function jobLines(
   const paidWorkers = statement.workers.filter(({ paid }) => paid !== '0').length
   return present(
     `${file} holds: job ${statement.job}, ${statement.state}, signed by coordinator ${statement.coordinator}`,
-    `  chunks      ${statement.decided} decided, ${statement.failed} failed, ${statement.chunks} in all; ${attestations} attestations hold`,
+    `  chunks      ${statement.decided} decided, ${statement.failed} failed, ${statement.chunks} in all; ` +
+      `${attestations} attestations hold`,
     apps.length > 1 &&
-      `  apps        ${apps.map(({ name, appHash }, place) => `${counted(decidedBy[place] ?? 0, 'chunk')} by ${name} (${appHash.slice(0, 12)})`).join(', ')}`,
-    `  paid        ${formatByc(BigInt(statement.paid))} BYC to ${counted(paidWorkers, 'worker')}; ${counted(statement.executions, 'execution')}`,
-    `  confidence  ${confidence.achieved ?? 'none'} % reached, ${confidence.asked} % asked for; ${counted(checks.audits, 'result')} drawn by lot and run again, ${counted(statement.disputes, 'chunk')} with results that differed, ${counted(statement.strikes, 'result')} found wrong, ${counted(statement.referenceRuns, 'chunk')} run by the coordinator itself`,
+      '  apps        ' +
+        apps
+          .map(
+            ({ name, appHash }, place) =>
+              `${counted(decidedBy[place] ?? 0, 'chunk')} by ${name} (${appHash.slice(0, 12)})`
+          )
+          .join(', '),
+    `  paid        ${formatByc(BigInt(statement.paid))} BYC to ${counted(paidWorkers, 'worker')}; ` +
+      counted(statement.executions, 'execution'),
+    `  confidence  ${confidence.achieved ?? 'none'} % reached, ${confidence.asked} % asked for; ` +
+      `${counted(checks.audits, 'result')} drawn by lot and run again, ${counted(statement.disputes, 'chunk')} ` +
+      `with results that differed, ${counted(statement.strikes, 'result')} found wrong, ` +
+      `${counted(statement.referenceRuns, 'chunk')} run by the coordinator itself`,
     outputs !== undefined && `  outputs     ${statement.outputs} files in ${outputs} are those of the receipt`,
     rerun !== undefined &&
       `  run again   ${rerun.chunks.length} chunks gave the same: ${rerun.chunks.join(', ')} (--seed ${rerun.seed})`

@@ -87,7 +87,13 @@ function sections(all: Readonly<Record<string, readonly string[]>>): string {
 
 /** Quotes a word for systemd.service(5), so that nothing in it is a variable or a specifier. */
 function quoted(word: string): string {
-  return `"${word.replaceAll('\\', '\\\\').replaceAll('"', '\\"').replaceAll('%', '%%').replaceAll('$', '$$$$').replaceAll('\n', '\\n')}"`
+  const escaped = word
+    .replaceAll('\\', '\\\\')
+    .replaceAll('"', '\\"')
+    .replaceAll('%', '%%')
+    .replaceAll('$', '$$$$')
+    .replaceAll('\n', '\\n')
+  return `"${escaped}"`
 }
 
 /** The words of the command that a unit runs. */

@@ -65,7 +65,9 @@ const SYSTEMD: ServiceManager = {
   check: async () => {
     await systemctl('show-environment').catch((error: unknown) => {
       throw new NightshiftError('NS_E_CONFIG', `this user has no systemd session: ${errorMessage(error)}`, {
-        remedy: `log in as this user rather than with su or sudo, or as root: "loginctl enable-linger ${userInfo().username}". --dry-run prints the unit, to put where you want it`
+        remedy:
+          'log in as this user rather than with su or sudo, or as root: ' +
+          `"loginctl enable-linger ${userInfo().username}". --dry-run prints the unit, to put where you want it`
       })
     })
   },

@@ -50,7 +50,9 @@ export async function otherHolder(
   return {
     kind: 'trouble',
     why: `${who} runs a ${role} on ${dataDir} already, started by hand or by another service`,
-    remedy: `end it${endpoint.pid === undefined ? '' : `, with Ctrl-C in its terminal or "kill ${endpoint.pid}"`}; then "nightshift service start ${role}"`
+    remedy:
+      `end it${endpoint.pid === undefined ? '' : `, with Ctrl-C in its terminal or "kill ${endpoint.pid}"`}; ` +
+      `then "nightshift service start ${role}"`
   }
 }
 

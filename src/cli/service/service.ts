@@ -24,7 +24,8 @@ export function define(service: Command, run: Run): void {
     addCommand(service, name, description).addArgument(new Argument(role, 'which node').choices(ROLES))
   command(
     'install',
-    'install a worker or coordinator with the options of that command, and start it; without a role, what "up" or "join" started',
+    'install a worker or coordinator with the options of that command, and start it; ' +
+      'without a role, what "up" or "join" started',
     '[role]'
   )
     .argument('[options...]')
@@ -204,7 +205,8 @@ async function uninstall(role: ServiceRole, command: ServiceCommand): Promise<vo
     command.output,
     { file, changed: true, data, cache: cacheFolder() },
     `${file} is removed, and the ${role} is stopped`,
-    `  its data stays in ${data}; identity.key there proves ${proves}: keep it, or remove the folder if you need neither`,
+    `  its data stays in ${data}; identity.key there proves ${proves}: ` +
+      'keep it, or remove the folder if you need neither',
     `  ${cacheFolder()} has files that can be made again: remove it once no node runs here`
   )
 }

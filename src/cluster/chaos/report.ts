@@ -63,7 +63,8 @@ function jobFailure(job: JobView | undefined, comparison: Comparison | undefined
   if (job.state !== 'FAILED') return []
   const reference = comparison?.referenceError
   return [
-    `the job failed: ${job.error?.code ?? ''}: ${job.error?.message ?? 'no reason is known'}${reference === undefined ? '' : `; the reference run failed too: ${reference}`}`
+    `the job failed: ${job.error?.code ?? ''}: ${job.error?.message ?? 'no reason is known'}` +
+      (reference === undefined ? '' : `; the reference run failed too: ${reference}`)
   ]
 }
 
@@ -71,7 +72,8 @@ function comparisonErrors(job: JobView | undefined, comparison: Comparison | und
   const errors: string[] = []
   if (job !== undefined && job.state !== 'COMPLETED' && job.state !== 'FAILED')
     errors.push(
-      `the job did not end: ${job.state.toLowerCase()}, ${job.chunks.done} of ${job.chunks.total} chunks; ${job.reason?.text ?? 'no reason is known'}`
+      `the job did not end: ${job.state.toLowerCase()}, ${job.chunks.done} of ${job.chunks.total} chunks; ` +
+        (job.reason?.text ?? 'no reason is known')
     )
   if (comparison === undefined) return errors
   const { erratic, referenceError, compared } = comparison
@@ -194,7 +196,8 @@ async function disagreementsOf(api: Nightshift, cluster: HostileCluster): Promis
       const own = wallet?.coordinators.find(({ coordinator }) => coordinator === peerId)?.receipted ?? '0'
       if ([receipted, acknowledged, own].every(amount => amount === paid)) return []
       return [
-        `${node.name} was paid ${paid} BYC, has receipts for ${receipted}, has countersigned ${acknowledged}, and its own wallet says ${own}`
+        `${node.name} was paid ${paid} BYC, has receipts for ${receipted}, ` +
+          `has countersigned ${acknowledged}, and its own wallet says ${own}`
       ]
     })
   )

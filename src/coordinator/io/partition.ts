@@ -88,7 +88,8 @@ export async function countChunks(
     const count = assumed ?? 1
     const why =
       assumed === undefined
-        ? 'its partitioner is a block, which is not run for a plan: figures are for one chunk; say how many with --chunks'
+        ? 'its partitioner is a block, which is not run for a plan: ' +
+          'figures are for one chunk; say how many with --chunks'
         : 'as said with --chunks: its partitioner is a block, which is not run for a plan'
     return { count, inputBytes: Math.ceil(bytes / count), exact: false, why }
   }

@@ -186,7 +186,8 @@ async function chooseEngine(
   if (!io.executors.has(block.manifest.platform)) {
     throw new NightshiftError(
       'NS_E_PLATFORM',
-      `the ${kind} ${block.manifest.name} needs platform ${block.manifest.platform}, which this coordinator does not have`,
+      `the ${kind} ${block.manifest.name} needs platform ${block.manifest.platform}, ` +
+        'which this coordinator does not have',
       {
         remedy:
           block.manifest.platform === 'docker'
@@ -225,7 +226,8 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
   if (isBelieved || io.executors.has(platform)) return
   throw new NightshiftError(
     'NS_E_PLATFORM',
-    `${name} checks its own results (determinism "${determinism}"), with a script this coordinator cannot run: it has no platform ${platform}`,
+    `${name} checks its own results (determinism "${determinism}"), with a script this coordinator cannot run: ` +
+      `it has no platform ${platform}`,
     {
       remedy:
         'submit to a coordinator that has it, or with --trust private, for workers you named with "coordinator --trust"'
@@ -239,7 +241,8 @@ function checkHostBlocks(io: CoordinatorIo, spec: JobSpec, user: string): void {
   if (block === undefined || user === io.state.config.user) return
   throw new NightshiftError(
     'NS_E_FORBIDDEN',
-    `${block.manifest.name} calls programs of the machines themselves (platform "host"), which only the owner of this coordinator may`,
+    `${block.manifest.name} calls programs of the machines themselves (platform "host"), ` +
+      'which only the owner of this coordinator may',
     { remedy: 'put what it needs into a container image and use platform "docker"' }
   )
 }
@@ -257,7 +260,8 @@ async function checkSecrets(io: CoordinatorIo, spec: JobSpec, user: string): Pro
     if (!isPrivate)
       throw new NightshiftError(
         'NS_E_CONFIG',
-        `${block.manifest.name} asks for the secrets ${ids.join(', ')}, which strangers could read: a job with --trust ${trust} gets none`,
+        `${block.manifest.name} asks for the secrets ${ids.join(', ')}, which strangers could read: ` +
+          `a job with --trust ${trust} gets none`,
         { remedy: 'submit with --trust private, for machines that you trust, or take the secrets out of the block' }
       )
     await io.secrets(user, ids)

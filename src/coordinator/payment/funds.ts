@@ -107,7 +107,8 @@ export function checkFunds(turn: Turn, job: Job): void {
   if (record.spec.config.budget === undefined || there >= record.budget) return
   throw new NightshiftError(
     'NS_E_FUNDS',
-    `the job may cost ${formatByc(record.budget)} BYC, and the purse has ${formatByc(there)} BYC${takenByJobs(state, record)}`,
+    `the job may cost ${formatByc(record.budget)} BYC, ` +
+      `and the purse has ${formatByc(there)} BYC${takenByJobs(state, record)}`,
     { remedy: `lower --budget, or ${whatHelps(state, record)}` }
   )
 }
@@ -134,7 +135,8 @@ export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
   if (left < price) {
     return reason(
       'BUDGET_EXHAUSTED',
-      `the next chunk costs ${formatByc(price)} BYC, and ${formatByc(left)} BYC are left of the job's budget: submit again with a higher --budget`
+      `the next chunk costs ${formatByc(price)} BYC, and ${formatByc(left)} BYC are left of the job's budget: ` +
+        'submit again with a higher --budget'
     )
   }
   if ((limitLeft(turn, user) ?? price) < price)

@@ -74,5 +74,8 @@ export function limitText({ state, now }: Turn, user: string): string {
 }
 
 export function limitRemedy(user: string): string {
-  return `wait for the next month, or have an administrator raise the limit: nightshift user change ${user} --monthly-limit BYC`
+  return (
+    'wait for the next month, or have an administrator raise the limit: ' +
+    `nightshift user change ${user} --monthly-limit BYC`
+  )
 }

@@ -170,7 +170,8 @@ function carryOver(state: CoordinatorState, worker: string): void {
   if (missing < 0n) {
     throw new NightshiftError(
       'NS_E_DATA_CORRUPT',
-      `the receipts to ${worker} are for ${promised(channel)} units, the ledger has ${postedTo(state, worker)} posted to it`,
+      `the receipts to ${worker} are for ${promised(channel)} units, ` +
+        `the ledger has ${postedTo(state, worker)} posted to it`,
       { remedy: 'see "nightshift ledger verify", then "nightshift ledger repair"' }
     )
   }

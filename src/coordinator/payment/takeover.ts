@@ -82,12 +82,14 @@ export function behindReason(state: CoordinatorState): Reason | undefined {
   const more = state.ahead.size === 1 ? '' : `, and so for ${state.ahead.size - 1} more workers`
   return reason(
     'COORDINATOR_BEHIND',
-    `this coordinator has signed receipt ${receipt.seq} to ${worker} for ${formatByc(receipt.cumulative)} BYC, its ledger knows receipt ${seq} for ${formatByc(cumulative)} BYC${more}: ${WHAT_TO_DO}`
+    `this coordinator has signed receipt ${receipt.seq} to ${worker} for ${formatByc(receipt.cumulative)} BYC, ` +
+      `its ledger knows receipt ${seq} for ${formatByc(cumulative)} BYC${more}: ${WHAT_TO_DO}`
   )
 }
 
 const WHAT_TO_DO =
-  'the data folder is an old copy, or the disk was lost. If another process runs with the newer ledger, stop this one; if this ledger is the only one left: nightshift ledger adopt-receipts'
+  'the data folder is an old copy, or the disk was lost. If another process runs with the newer ledger, ' +
+  'stop this one; if this ledger is the only one left: nightshift ledger adopt-receipts'
 
 /**
  * Takes the receipts of the workers as the truth, at the operator's word. Amounts the ledger lacks are booked, so that
@@ -192,7 +194,8 @@ function onLaterStart(turn: Turn, worker: string, wire: WireIncarnation): void {
   if (start.incarnation > (state.shown?.incarnation ?? -1)) state.shown = start
   if (start.incarnation === state.incarnation) {
     turn.warn(
-      `another process says it is start ${start.incarnation} of this coordinator: two run on copies of one data folder. Stop the one whose ledger is older`,
+      `another process says it is start ${start.incarnation} of this coordinator: ` +
+        'two run on copies of one data folder. Stop the one whose ledger is older',
       { worker, code: 'TWO_COORDINATORS' }
     )
   } else if (state.config.adoptReceipts === true) takeOver(turn)

@@ -160,7 +160,8 @@ function lonely(job: Job, worker: WorkerView): readonly Reason[] {
     ? [
         reason(
           'NUMERIC_CLASS_DIFFERS',
-          `too few others here are of its numeric class "${workerClass(job, worker)}", so that no independent worker could check its results`
+          `too few others here are of its numeric class "${workerClass(job, worker)}", ` +
+            'so that no independent worker could check its results'
         )
       ]
     : []

@@ -51,11 +51,17 @@ function sentence(
   const who = counted(count, 'worker')
   switch (code) {
     case 'MEMORY_TOO_SMALL':
-      return `${who} ${have} too little memory (need ${gib(needs.minMemoryMiB)}, best offers ${gib(best(offer => offer.memoryMiB))})`
+      return (
+        `${who} ${have} too little memory (need ${gib(needs.minMemoryMiB)}, ` +
+        `best offers ${gib(best(offer => offer.memoryMiB))})`
+      )
     case 'CORES_TOO_FEW':
       return `${who} ${have} too few cores (need ${needs.minCores}, best offers ${best(offer => offer.cores)})`
     case 'DISK_TOO_SMALL':
-      return `${who} ${have} too little disk (need ${gib(needs.minDiskMiB)}, best offers ${gib(best(offer => offer.diskMiB))})`
+      return (
+        `${who} ${have} too little disk (need ${gib(needs.minDiskMiB)}, ` +
+        `best offers ${gib(best(offer => offer.diskMiB))})`
+      )
     default:
       return `${who}: ${first.text}`
   }
@@ -78,15 +84,18 @@ const REMEDIES: Partial<Record<ReasonCode, string>> = {
   DISK_TOO_SMALL: SMALLER,
   GPU_MISSING: SMALLER,
   PLATFORM_MISSING:
-    'start a worker that offers the platform; a docker app needs bubblewrap, Docker or Podman there, and one on a stock python image also runs with --allow-wasm',
+    'start a worker that offers the platform; a docker app needs bubblewrap, ' +
+    'Docker or Podman there, and one on a stock python image also runs with --allow-wasm',
   ARCH_MISMATCH: "start a worker of the image's architecture, or build the image for that of the workers",
   PROGRAM_MISSING: 'install it there as the sentence says; the worker notices within seconds',
   NOT_OWN_MACHINE:
-    'put machines of yours to work with "nightshift up" and "nightshift join CODE", or put the programs into a container image',
+    'put machines of yours to work with "nightshift up" and "nightshift join CODE", ' +
+    'or put the programs into a container image',
   RUNTIME_MISSING: "start a worker whose engine has the runtime, or take it out of the app's manifest",
   IMAGE_REFUSED: "use an image that the workers' owners allow, or change the setting images.allow of a worker of yours",
   NUMERIC_CLASS_DIFFERS:
-    'start more workers of the machine type that began the job, or let the app\'s results be compared with "fuzzy" instead of "class"',
+    'start more workers of the machine type that began the job, ' +
+    'or let the app\'s results be compared with "fuzzy" instead of "class"',
   PRICE_TOO_HIGH: CHEAPER,
   PRICE_REFUSED: CHEAPER,
   PRICE_SCRIPT_FAILED:

@@ -69,7 +69,8 @@ function warningsOf(record: JobRecord): readonly string[] {
 function missingChunks({ state, failed, chunkCount }: JobRecord): readonly string[] {
   if (state !== 'COMPLETED' || failed === 0) return []
   return [
-    `${failed} of ${chunkCount} chunks failed, and the result is without them, as --allow-partial allows; "nightshift job tasks" says which`
+    `${failed} of ${chunkCount} chunks failed, and the result is without them, as --allow-partial allows; ` +
+      '"nightshift job tasks" says which'
   ]
 }
 
@@ -80,12 +81,17 @@ function doubtsOf(record: JobRecord): readonly string[] {
   } = record
   if (ownDiffered > 0)
     return [
-      `${ownDiffered} of the results that were checked differ from what the coordinator's reference run gave: either ${app.manifest.name} gives different results each time, which "nightshift app test DIR --repeat 3" shows, or one of your machines is broken`
+      `${ownDiffered} of the results that were checked differ from what the coordinator's reference run gave: ` +
+        `either ${app.manifest.name} gives different results each time, ` +
+        'which "nightshift app test DIR --repeat 3" shows, or one of your machines is broken'
     ]
   if (!isSuspect(record)) return []
   const { name, determinism } = app.manifest
   return [
-    `${name} is suspect: in ${disagreements} of ${comparisons} comparisons no worker gave what the coordinator's reference run gave, nor what another did. Its determinism is "${determinism}", but it seems to give different results each time; no worker is struck for them any more. "nightshift app test DIR --repeat 3" shows what differs`
+    `${name} is suspect: ` +
+      `in ${disagreements} of ${comparisons} comparisons no worker gave what the coordinator's reference run gave, ` +
+      `nor what another did. Its determinism is "${determinism}", but it seems to give different results each time; ` +
+      'no worker is struck for them any more. "nightshift app test DIR --repeat 3" shows what differs'
   ]
 }
 

@@ -174,7 +174,9 @@ export function roundResultOf(job: Job, outcome: BidOutcome): RoundResult {
         )
       }
     case 'too-dear': {
-      const text = `its price is ${formatByc(outcome.byUnits)} BYC (${percent(outcome.byPerMille)}) above what the job pays for a chunk`
+      const text =
+        `its price is ${formatByc(outcome.byUnits)} BYC ` +
+        `(${percent(outcome.byPerMille)}) above what the job pays for a chunk`
       return {
         ...told,
         outcome: 'lost',
@@ -186,7 +188,9 @@ export function roundResultOf(job: Job, outcome: BidOutcome): RoundResult {
     }
     case 'lost': {
       const { term, byUnits, byPerMille } = outcome.loss
-      const text = `better bids cover what waits: ${WHAT[term]} than with the last one needed, by ${formatByc(BigInt(byUnits))} BYC, of ${percent(byPerMille)} more expected cost in all; the bid stands by`
+      const text =
+        `better bids cover what waits: ${WHAT[term]} than with the last one needed, ` +
+        `by ${formatByc(BigInt(byUnits))} BYC, of ${percent(byPerMille)} more expected cost in all; the bid stands by`
       return { ...told, outcome: 'lost', term, byUnits: BigInt(byUnits), byPerMille, reason: reason('OUTSCORED', text) }
     }
   }

@@ -56,7 +56,8 @@ export function obstacles(state: CoordinatorState, job: Job, worker: WorkerView,
     return [
       reason(
         'NOT_OWN_MACHINE',
-        'the app calls programs of the machine itself, which only your own machines run: "nightshift up" puts this one to work, "nightshift join CODE" another'
+        'the app calls programs of the machine itself, which only your own machines run: ' +
+          '"nightshift up" puts this one to work, "nightshift join CODE" another'
       )
     ]
   const paused = pausedBecause(job, worker.peer, now)
@@ -80,13 +81,15 @@ function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: n
   if (state.config.ownOnly === true && !state.ownMachines.has(worker))
     return reason(
       'NOT_TRUSTED',
-      'this coordinator works with its owner\'s machines only, and this one has not joined them, or was taken out: "nightshift join --new" prints a code to join with'
+      "this coordinator works with its owner's machines only, and this one has not joined them, or was taken out: " +
+        '"nightshift join --new" prints a code to join with'
     )
   const isTrusted = reputationLevelOf(state, job, worker, now) === 'trusted'
   if (job.record.spec.app.manifest.determinism === 'none' && !isTrusted) {
     return reason(
       'NOT_TRUSTED',
-      'results of the app differ each time (determinism "none"), so that strangers cannot be checked: name workers with "coordinator --trust <peer>"'
+      'results of the app differ each time (determinism "none"), so that strangers cannot be checked: ' +
+        'name workers with "coordinator --trust <peer>"'
     )
   }
   if (secretsOf(job.record.spec.app).length > 0 && !isTrusted)
@@ -106,7 +109,8 @@ function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: n
         ? undefined
         : reason(
             'NOT_ESTABLISHED',
-            `the job goes to proven workers only (--trust verified): ${passesFor(state, job, worker, now)} of ${job.policy.establishedAfter} results for this app were verified so far`
+            `the job goes to proven workers only (--trust verified): ${passesFor(state, job, worker, now)} ` +
+              `of ${job.policy.establishedAfter} results for this app were verified so far`
           )
     default:
       return undefined
@@ -123,7 +127,8 @@ function freeTimeObstacle(state: CoordinatorState, job: Job, worker: WorkerView,
   return [
     reason(
       'FREE_TIME_TOO_SHORT',
-      `its machine is free for ${seconds(Math.max(0, until - now))} more, nine of ten chunks take up to ${seconds(needed)} there`
+      `its machine is free for ${seconds(Math.max(0, until - now))} more, ` +
+        `nine of ten chunks take up to ${seconds(needed)} there`
     )
   ]
 }
@@ -227,7 +232,8 @@ function pausedBecause({ expiries }: Job, worker: string, now: number): Reason |
   if (!isOnTrial(found) || found.until <= now) return undefined
   return reason(
     'LEASES_EXPIRED',
-    `it took ${found.inARow} leases of this job in a row and came to no result: it may have one again in ${Math.ceil((found.until - now) / 1000)} s`
+    `it took ${found.inARow} leases of this job in a row and came to no result: ` +
+      `it may have one again in ${Math.ceil((found.until - now) / 1000)} s`
   )
 }
 

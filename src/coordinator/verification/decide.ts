@@ -140,7 +140,9 @@ function followResultChecker(job: Job, chunk: Chunk): Plan | undefined {
     return {
       kind: 'fail',
       code: 'RESULT_CHECKER_FAILED',
-      text: `the app's ${script} gives no answer, or a wrong one, even about the result of a reference run: it exits with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
+      text:
+        `the app's ${script} gives no answer, or a wrong one, even about the result of a reference run: ` +
+        `it exits with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
     }
   }
   const equal = revealedAttempts(chunk)
@@ -286,7 +288,9 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
   return {
     kind: 'fail',
     code: 'NO_AGREEMENT',
-    text: `${chunk.quorum} workers ran it, and no result is credible enough: ask for less with --confidence, or trust a worker`
+    text:
+      `${chunk.quorum} workers ran it, and no result is credible enough: ` +
+      'ask for less with --confidence, or trust a worker'
   }
 }
 

@@ -54,7 +54,8 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
     job.resultChecksDue.set(index, turn.now + TRY_AGAIN_MS)
     job.resultCheckTrouble = reason(
       'SANDBOX_UNAVAILABLE',
-      `the app's result checker cannot be run on this coordinator: ${text}; it is tried again every ${TRY_AGAIN_MS / 1000} s`
+      `the app's result checker cannot be run on this coordinator: ` +
+        `${text}; it is tried again every ${TRY_AGAIN_MS / 1000} s`
     )
     turn.warn(`results could not be checked: ${text}`, about)
     return

@@ -114,7 +114,8 @@ function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
                 const isOn = event.currentTarget.checked
                 void act(
                   'POST',
-                  `/v1/dev/${type === 'app' ? 'apps' : 'engines'}/${encodeURIComponent(id)}/${isOn ? 'activate' : 'deactivate'}`,
+                  `/v1/dev/${type === 'app' ? 'apps' : 'engines'}/${encodeURIComponent(id)}/` +
+                    (isOn ? 'activate' : 'deactivate'),
                   isOn ? `Jobs may use ${id}` : `No new job can use ${id}`
                 )
               }}

@@ -27,7 +27,8 @@ export function JobProgressBar({ job }: { job: ListedJob }) {
       aria-valuetext={
         run === null
           ? 'not started'
-          : `${count(run.chunks.done)} of ${count(run.chunks.total)} chunks${failed > 0 ? `, ${count(failed)} failed` : ''}`
+          : `${count(run.chunks.done)} of ${count(run.chunks.total)} chunks` +
+            (failed > 0 ? `, ${count(failed)} failed` : '')
       }
     >
       <span style={{ width: `${share * 100}%` }} />

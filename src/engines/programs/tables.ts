@@ -100,10 +100,14 @@ async function open(db: DuckDBConnection, files: readonly ProgramFile[], isLoose
       format,
       delimiter: '',
       columns: [],
-      from: `(select json::varchar as row from read_json_objects(${paths}, format = 'newline_delimited', maximum_object_size = ${MOST_ROW_BYTES}))`
+      from:
+        `(select json::varchar as row from read_json_objects(${paths}, ` +
+        `format = 'newline_delimited', maximum_object_size = ${MOST_ROW_BYTES}))`
     }
   if (format === 'csv') return openCsv(files, isLoose)
-  const from = `${format === 'parquet' ? 'read_parquet' : 'read_json_auto'}(${paths}${isLoose ? ', union_by_name = true, hive_partitioning = false' : ''})`
+  const from =
+    `${format === 'parquet' ? 'read_parquet' : 'read_json_auto'}(${paths}` +
+    `${isLoose ? ', union_by_name = true, hive_partitioning = false' : ''})`
   const columns = await query(db, `describe select * from ${from}`)
   return { format, delimiter: '', from, columns: columns.map(([name]) => String(name)) }
 }
@@ -128,7 +132,8 @@ function openCsv(files: readonly ProgramFile[], isLoose: boolean): Table {
     const missing = columns.find(column => !head.columns.includes(column))
     if (missing !== undefined || head.columns.length !== columns.length)
       throw new ReportedFailure(
-        `${files[0]?.name} has the columns ${head.columns.join(', ')}, but ${first.files[0]?.name} has ${columns.join(', ')}`,
+        `${files[0]?.name} has the columns ${head.columns.join(', ')}, ` +
+          `but ${first.files[0]?.name} has ${columns.join(', ')}`,
         'give all tables the same columns, or join them by a key with the assembler "merge"'
       )
   }
@@ -141,7 +146,11 @@ function openCsv(files: readonly ProgramFile[], isLoose: boolean): Table {
 
 function readCsv({ columns, delimiter, skipped }: Head, files: readonly ProgramFile[]): string {
   const types = columns.map(column => `${quoted(column)}: 'VARCHAR'`).join(', ')
-  return `read_csv(${listOf(files)}, columns = {${types}}, auto_detect = false, hive_partitioning = false, header = true, skip = ${skipped}, delim = ${quoted(delimiter)}, quote = '"', escape = '"', max_line_size = ${MOST_ROW_BYTES}, buffer_size = ${2 * MOST_ROW_BYTES})`
+  return (
+    `read_csv(${listOf(files)}, columns = {${types}}, auto_detect = false, hive_partitioning = false, ` +
+    `header = true, skip = ${skipped}, delim = ${quoted(delimiter)}, quote = '"', escape = '"', ` +
+    `max_line_size = ${MOST_ROW_BYTES}, buffer_size = ${2 * MOST_ROW_BYTES})`
+  )
 }
 
 interface Head {
@@ -229,7 +238,8 @@ async function cut(
   const select =
     parts <= MOST_OPEN
       ? `select ${row}, ${part} as nightshift_part ${rows}`
-      : `select * exclude (nightshift_row) from (select ${row}, ${part} as nightshift_part, row_number() over () as nightshift_row ${rows}) order by nightshift_part, nightshift_row`
+      : `select * exclude (nightshift_row) from (select ${row}, ${part} as nightshift_part, ` +
+        `row_number() over () as nightshift_row ${rows}) order by nightshift_part, nightshift_row`
   await query(db, `copy (${select}) to ${quoted(dir)} (${copyOptions(table)}, partition_by (nightshift_part))`)
   const found = readdirSync(dir)
     .map(name => ({ name, part: Number(name.slice(name.indexOf('=') + 1)) }))
@@ -253,7 +263,9 @@ async function key(): Promise<void> {
   }
   await query(
     db,
-    `create table nightshift_values as select nightshift_value, row_number() over (order by ${[...orderTerms(table, 'nightshift_value'), 'nightshift_value'].join(', ')}) as nightshift_number from (select distinct ${value} as nightshift_value from ${table.from} limit ${MOST_PARTS + 1})`
+    'create table nightshift_values as select nightshift_value, row_number() over (order by ' +
+      `${[...orderTerms(table, 'nightshift_value'), 'nightshift_value'].join(', ')}) as nightshift_number from ` +
+      `(select distinct ${value} as nightshift_value from ${table.from} limit ${MOST_PARTS + 1})`
   )
   const count = Number((await query(db, 'select count(*) from nightshift_values'))[0]?.[0])
   if (count > MOST_PARTS)
@@ -383,7 +395,9 @@ async function merge(): Promise<void> {
   })
   const order = keys.flatMap(key => [...orderTerms(table, valueOf(table, key)), named(key)])
   const rows = `select *, row_number() over () as nightshift_row from ${table.from}`
-  const select = `select ${columns.join(', ')} from (${rows}) group by ${keys.map(named).join(', ')} order by ${order.join(', ')}`
+  const select =
+    `select ${columns.join(', ')} from ` +
+    `(${rows}) group by ${keys.map(named).join(', ')} order by ${order.join(', ')}`
   await write(db, table, select, params, files)
 }
 
@@ -395,12 +409,21 @@ function combined(table: Table, column: string, how: Combine, keys: readonly str
   const problem = (text: string): string => `error(${quoted(text)} || coalesce(${at}, 'nothing'))`
   if (how === 'first' || how === 'last') return `arg_${how === 'first' ? 'min' : 'max'}(${value}, nightshift_row)`
   if (how === 'same')
-    return `case when min(${value}) is distinct from max(${value}) then ${problem(`the column "${column}" has different values for the key `)} else min(${value}) end`
+    return (
+      `case when min(${value}) is distinct from max(${value}) then ` +
+      `${problem(`the column "${column}" has different values for the key `)} else min(${value}) end`
+    )
   if (table.format !== 'csv') return `${how}(${value})`
   if (how !== 'sum') return `case when ${isNumber} then arg_${how}(${value}, ${number}) else ${how}(${value}) end`
-  const sum = `case when bool_or(contains(${value}, ',')) then replace(sum(${number})::varchar, '.', ',') else sum(${number})::varchar end`
+  const sum =
+    `case when bool_or(contains(${value}, ',')) then replace(sum(${number})::varchar, ` +
+    `'.', ',') else sum(${number})::varchar end`
   const whole = `regexp_full_match(${value}, '[+-]?[0-9]{1,18}')`
-  return `case when not (${isNumber}) then ${problem(`the column "${column}" holds text, which cannot be added, for the key `)} when bool_and(${whole}) then sum(try_cast(${value} as bigint))::varchar else ${sum} end`
+  return (
+    'case when not ' +
+    `(${isNumber}) then ${problem(`the column "${column}" holds text, which cannot be added, for the key `)} ` +
+    `when bool_and(${whole}) then sum(try_cast(${value} as bigint))::varchar else ${sum} end`
+  )
 }
 
 async function openResults(

@@ -184,7 +184,8 @@ const [socketPath, filters] = process.argv.slice(1)
 const ask = (method, path, then = () => {}) => {
   let text = ''
   require('node:http')
-    .request({ socketPath, method, path }, answer => answer.on('data', part => (text += part)).on('end', () => then(text)))
+    .request({ socketPath, method, path }, answer =>
+      answer.on('data', part => (text += part)).on('end', () => then(text)))
     .end()
 }
 ask('GET', '/containers/json?all=1&filters=' + encodeURIComponent(filters), text => {

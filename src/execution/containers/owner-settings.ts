@@ -34,7 +34,8 @@ export function withinDisk(options: ContainerOptions, owner: OwnerRules | undefi
   if (quotaBytes <= room) return { ...options, rules }
   throw new NightshiftError(
     'NS_E_CONFIG',
-    `the settings "--image-quota" (${quotaBytes / 1024 ** 3}) and "diskGib" (${owner.diskGib}) contradict each other: images are part of the disk space`,
+    `the settings "--image-quota" (${quotaBytes / 1024 ** 3}) and "diskGib" ` +
+      `(${owner.diskGib}) contradict each other: images are part of the disk space`,
     { remedy: 'change "--image-quota" or "diskGib"' }
   )
 }

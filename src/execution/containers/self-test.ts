@@ -23,9 +23,15 @@ export const SELF_TEST_CONTAINER: ContainerTask = {
 export function selfTestHint(exitCode: number | undefined): string {
   switch (exitCode) {
     case 11:
-      return ": the task's folder is not visible in the container; the engine must run on this machine and see the data folder"
+      return (
+        ": the task's folder is not visible in the container; " +
+        'the engine must run on this machine and see the data folder'
+      )
     case 12:
-      return ": the results folder cannot be written by the container's user; engines that remap users (userns-remap) are not supported"
+      return (
+        ": the results folder cannot be written by the container's user; " +
+        'engines that remap users (userns-remap) are not supported'
+      )
     default:
       return ''
   }

@@ -136,10 +136,13 @@ export class TaskImages {
       this.release(image)
       if (error instanceof TaskFailure || signal.aborted || engineIsGone(error)) throw error
       const refusedHere = error instanceof NightshiftError && error.code === 'NS_E_TOO_LARGE'
+      const why = refusedHere
+        ? `unpacks to more than the ${Math.round(this.#rules.maxBytes / 1024 / 1024)} MiB this machine allows`
+        : `could not be fetched: ${errorMessage(error)}`
       throw new TaskFailure({
         failureClass: 'transport',
         code: refusedHere ? 'IMAGE_REFUSED' : 'IMAGE_UNAVAILABLE',
-        message: `the image ${image.reference} ${refusedHere ? `unpacks to more than the ${Math.round(this.#rules.maxBytes / 1024 / 1024)} MiB this machine allows` : `could not be fetched: ${errorMessage(error)}`}`
+        message: `the image ${image.reference} ${why}`
       })
     }
   }
@@ -302,7 +305,8 @@ export class TaskImages {
       this.#ready.delete(key)
       if (!(await this.#store.remove(key))) continue
       this.#log(
-        `Removed the image ${key}: ${count} images take ${mib(total)} MiB, ${MOST_KEPT} and ${mib(this.#rules.quotaBytes)} MiB are allowed`
+        `Removed the image ${key}: ` +
+          `${count} images take ${mib(total)} MiB, ${MOST_KEPT} and ${mib(this.#rules.quotaBytes)} MiB are allowed`
       )
       total -= bytes
       count--
@@ -345,7 +349,8 @@ function sizeRefusal(image: Image, rules: ImageRules): Failure | undefined {
   const bytes = imageBytes(image)
   if (bytes > rules.maxBytes)
     return refused(
-      `the image ${image.reference} has ${mib(bytes)} MiB packed, this machine allows ${mib(rules.maxBytes)} MiB unpacked`
+      `the image ${image.reference} has ${mib(bytes)} MiB packed, ` +
+        `this machine allows ${mib(rules.maxBytes)} MiB unpacked`
     )
   return undefined
 }

@@ -43,7 +43,8 @@ interface PythonFacts {
 
 const PYTHON_FACTS = `
 import json, pkgutil, site, sys
-names = set(sys.builtin_module_names) | set(getattr(sys, "stdlib_module_names", ())) | {m.name for m in pkgutil.iter_modules()}
+names = set(sys.builtin_module_names) | set(getattr(sys, "stdlib_module_names", ()))
+names |= {m.name for m in pkgutil.iter_modules()}
 print(json.dumps({"executable": sys.executable, "prefixes": [sys.prefix, sys.base_prefix, sys.exec_prefix],
   "path": [p for p in sys.path if p], "userBase": site.getuserbase(), "modules": sorted(names)}))`
 

@@ -33,7 +33,8 @@ export async function createPythonWasmExecutor(options: PythonExecutorOptions): 
 
 /** Copies its input; see test/execution/python-contract.test.ts for what a task may expect. */
 const SELF_TEST_PROGRAM =
-  'import os\nopen(os.environ["TASK_RESULTS_DIR"] + "/copy", "wb").write(open(os.environ["TASK_DIR"] + "/data.bin", "rb").read())\n'
+  'import os\nopen(os.environ["TASK_RESULTS_DIR"] + "/copy", ' +
+  '"wb").write(open(os.environ["TASK_DIR"] + "/data.bin", "rb").read())\n'
 
 class PythonExecutor implements Executor {
   readonly platform = 'python-wasm'

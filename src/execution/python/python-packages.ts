@@ -142,12 +142,15 @@ function notFetched(requirements: string, error: Error & { stderr?: string; code
       `${missing} of ${requirements} does not exist in plain Python, which is all that python-wasm runs`,
       {
         remedy:
-          'set "platform" to "docker" with an image that has it, or to "host" to run with the Python of your own machines'
+          'set "platform" to "docker" with an image that has it, ' +
+          'or to "host" to run with the Python of your own machines'
       }
     )
   const why = error.code === 'ENOENT' ? 'there is no python3 with pip here' : (said || error.message).trim().slice(-500)
   return new NightshiftError('NS_E_PACKAGES', `the packages of ${requirements} could not be fetched: ${why}`, {
-    remedy: `install python3 with pip and see that it reaches its index; or put the packages into app/${PACKAGES_FOLDER} yourself`
+    remedy:
+      'install python3 with pip and see that it reaches its index; ' +
+      `or put the packages into app/${PACKAGES_FOLDER} yourself`
   })
 }
 

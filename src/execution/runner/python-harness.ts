@@ -61,7 +61,8 @@ export const PACKAGES_FOLDER = 'python-packages'
 
 /** It becomes the last line of the log, of which an error shows 300 characters. */
 const PACKAGES_HINT =
-  'python-wasm has the standard library, and what requirements.txt names of packages in plain Python. For others set platform in manifest.json to docker, with an image that has them, or to host for your own machines'
+  'python-wasm has the standard library, and what requirements.txt names of packages in plain Python. For ' +
+  'others set platform in manifest.json to docker, with an image that has them, or to host for your own machines'
 
 /**
  * Defines the function that runs a script as `python main.py` does. It returns "<exit code> <1 when memory ran out>".
@@ -81,7 +82,9 @@ def __nightshift():
 
     for name in [n for n in sys.modules if n.partition('.')[0] in hidden]:
         del sys.modules[name]
-    sys.meta_path[:] = [Hidden()] + [f for f in sys.meta_path if 'yodide' not in type(f).__module__ and 'yodide' not in getattr(f, '__module__', '')]
+    sys.meta_path[:] = [Hidden()] + [
+        f for f in sys.meta_path if 'yodide' not in type(f).__module__ and 'yodide' not in getattr(f, '__module__', '')
+    ]
     sys.excepthook = sys.__excepthook__
     sys.dont_write_bytecode = True
 
@@ -146,7 +149,9 @@ def __nightshift():
         os.chdir('${APP_DIR}')
         sys.argv = [entry]
         sys.orig_argv = ['python', entry]
-        sys.path[:] = [os.path.dirname(script), '${APP_DIR}/${PACKAGES_FOLDER}'] + [p for p in sys.path if p.startswith('/lib/')]
+        sys.path[:] = [os.path.dirname(script), '${APP_DIR}/${PACKAGES_FOLDER}'] + [
+            p for p in sys.path if p.startswith('/lib/')
+        ]
         sys.stdout.reconfigure(encoding='utf-8', line_buffering=True)
         sys.stderr.reconfigure(encoding='utf-8', errors='backslashreplace', line_buffering=True)
         main = types.ModuleType('__main__')

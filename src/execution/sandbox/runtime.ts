@@ -43,7 +43,8 @@ async function keepRuntime(kind: RunnerKind, log: (message: string) => void): Pr
     return runtimeIn(folder, kind, parts)
   } catch (error) {
     log(
-      `The sandbox programs run from the installed package, because ${folder} cannot be written: ${errorMessage(error)}. Stop this node before an upgrade.`
+      `The sandbox programs run from the installed package, because ${folder} cannot be written: ` +
+        `${errorMessage(error)}. Stop this node before an upgrade.`
     )
     return installedRuntime(kind, parts)
   }

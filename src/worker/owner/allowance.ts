@@ -94,7 +94,8 @@ export function allowanceOf(
     return stop(
       reason(
         'OTHER_LOAD',
-        `other programs take ${Math.round(seen.otherLoad)} % of the processor, above ${rules.pauseAbove} % nothing runs${threshold === rules.pauseAbove ? '' : `, and again below ${Math.round(threshold)} %`}`
+        `other programs take ${Math.round(seen.otherLoad)} % of the processor, above ${rules.pauseAbove} % ` +
+          `nothing runs${threshold === rules.pauseAbove ? '' : `, and again below ${Math.round(threshold)} %`}`
       )
     )
   }
@@ -126,7 +127,8 @@ export function allowanceOf(
       ...limited,
       reason: reason(
         'MACHINE_IN_USE',
-        `the machine is in use${usedBecause(rules, seen)}: ${cores < 1 ? lessThanOne(cores, capacity) : `${limited.tasks} of ${capacity.tasks} tasks at a time`}`
+        `the machine is in use${usedBecause(rules, seen)}: ` +
+          (cores < 1 ? lessThanOne(cores, capacity) : `${limited.tasks} of ${capacity.tasks} tasks at a time`)
       )
     }
   if (cores < 1) return { ...limited, reason: reason('SLOWED', lessThanOne(cores, capacity)) }
@@ -134,7 +136,10 @@ export function allowanceOf(
 }
 
 function lessThanOne(cores: number, capacity: Capacity): string {
-  return `${Number(cores.toFixed(2))} of ${Number(capacity.cores.toFixed(2))} cores may be used, so tasks run, but slowly`
+  return (
+    `${Number(cores.toFixed(2))} of ${Number(capacity.cores.toFixed(2))} cores may be used, ` +
+    'so tasks run, but slowly'
+  )
 }
 
 /**
@@ -152,7 +157,10 @@ function isInUse(rules: OwnerRules, seen: Conditions): boolean {
 
 function usedBecause(rules: OwnerRules, seen: Conditions): string {
   if (seen.inputIdleMs === undefined)
-    return ` (other programs take ${Math.round(seen.otherLoad)} % of the processor, above ${rules.inUseAbove} % it counts as used)`
+    return (
+      ` (other programs take ${Math.round(seen.otherLoad)} % of the processor, ` +
+      `above ${rules.inUseAbove} % it counts as used)`
+    )
   return ` (last touched ${Math.round(seen.inputIdleMs / 1000)} s ago, idle after ${rules.idleAfter} s)`
 }
 

@@ -119,7 +119,8 @@ function remedyFor(setting: string): string {
 
 function contradict(one: string, value: unknown, other: string, otherValue: unknown, why: string): never {
   throw wrong(
-    `the settings "${one}" (${JSON.stringify(value)}) and "${other}" (${JSON.stringify(otherValue)}) contradict each other: ${why}`,
+    `the settings "${one}" (${JSON.stringify(value)}) and "${other}" ` +
+      `(${JSON.stringify(otherValue)}) contradict each other: ${why}`,
     `change "${one}" or "${other}", or both at once: nightshift config set ${one} VALUE ${other} VALUE`
   )
 }

@@ -16,7 +16,8 @@ export async function manyChunks(): Promise<readonly Line[]> {
     const many = await cluster.run({ chunks: MANY, between: MEASURED })
     return [
       costLine(
-        `processor time of the coordinator for a chunk in a job of 1,000,000, by that in a job of 10,000; over ${MEASURED[1] - MEASURED[0]} chunks of each`,
+        'processor time of the coordinator for a chunk in a job of 1,000,000, by that in a job of 10,000; ' +
+          `over ${MEASURED[1] - MEASURED[0]} chunks of each`,
         many,
         few
       ),

@@ -38,7 +38,8 @@ export async function manyWorkers(): Promise<readonly Line[]> {
     const many = await cluster.run({ chunks: CHUNKS, between: MEASURED })
     return [
       costLine(
-        'processor time of the coordinator for a chunk with 1,000 workers connected, all of them at work, by that with 10',
+        'processor time of the coordinator for a chunk with 1,000 workers connected, ' +
+          'all of them at work, by that with 10',
         many,
         few
       ),

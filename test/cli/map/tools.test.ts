@@ -20,7 +20,8 @@ it('a command goes only to machines with its program and the modules of its scri
   await writeFile(join(dir, 'helpers.py'), 'import yaml\n')
   await writeFile(
     join(dir, 'sim.py'),
-    'import json, numpy as np\nimport helpers\nfrom scipy.stats import norm\ntry:\n    import ujson\nexcept ImportError: pass\n'
+    'import json, numpy as np\nimport helpers\nfrom scipy.stats import norm\n' +
+      'try:\n    import ujson\nexcept ImportError: pass\n'
   )
   const words = ['python3', 'sim.py', 'helpers.py', '{}', ':::', '1']
   const { programs, python_modules: modules } = await neededTools(await prepared(words))

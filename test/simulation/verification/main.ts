@@ -35,7 +35,8 @@ const cells = cellsOf({
 })
 const startedAt = performance.now()
 console.log(
-  `production policy, confidence 99 %; an honest machine gets one chunk in 10,000 wrong; attackers come back under new names; seeds ${seeds.join(' ')}`
+  'production policy, confidence 99 %; an honest machine gets one chunk in 10,000 wrong; ' +
+    `attackers come back under new names; seeds ${seeds.join(' ')}`
 )
 const runs = await runCells(cells, seeds)
 
@@ -54,7 +55,8 @@ for (const workers of pools) {
   for (const cell of ofPool.filter(({ share }) => share === 0))
     console.log(`  ${nameOf(cell).padEnd(46)}${figures(cell)}`)
   console.log(
-    `  ${`attackers, ${Math.max(chunksEach, Math.ceil(LEAST_CHUNKS / workers))} chunks each`.padEnd(32)}${shares.map(share => `f = ${share}`.padStart(14)).join('')}`
+    `  ${`attackers, ${Math.max(chunksEach, Math.ceil(LEAST_CHUNKS / workers))} chunks each`.padEnd(32)}` +
+      shares.map(share => `f = ${share}`.padStart(14)).join('')
   )
   for (const attack of attacks) {
     const row = shares.map(share => ofPool.find(cell => cell.attack === attack && cell.share === share))

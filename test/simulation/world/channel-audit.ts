@@ -20,7 +20,8 @@ export function auditChannels(world: World, coordinator: CoordinatorState): void
       promised(ours) === postedTo(coordinator, worker.name),
       'I8 receipts are what is posted',
       () =>
-        `${coordinator.self}: receipts and what is owed to ${worker.name} are ${promised(ours)}, ${postedTo(coordinator, worker.name)} are posted`
+        `${coordinator.self}: receipts and what is owed to ${worker.name} are ${promised(ours)}, ` +
+        `${postedTo(coordinator, worker.name)} are posted`
     )
     const { debitsPosted } = coordinator.ledger.account(peerAccount(worker.name))
     must(
@@ -44,7 +45,8 @@ function agree(coordinator: CoordinatorState, worker: WorkerState): void {
     theirs.seq <= ours.seq && theirs.cumulative <= ours.cumulative,
     'I9 both sides of a channel agree',
     () =>
-      `${worker.self} has receipt ${theirs.seq} over ${theirs.cumulative}, ${coordinator.self} issued ${ours.seq} over ${ours.cumulative}`
+      `${worker.self} has receipt ${theirs.seq} over ${theirs.cumulative}, ` +
+      `${coordinator.self} issued ${ours.seq} over ${ours.cumulative}`
   )
   const acked = ours.acked?.receipt
   must(
@@ -68,6 +70,7 @@ export function auditDelivered(coordinator: CoordinatorState, worker: WorkerStat
     theirs.cumulative === postedTo(coordinator, worker.self) && ours.unacked.length === 0,
     'who is there is paid',
     () =>
-      `${worker.self} has receipts over ${theirs.cumulative} from ${coordinator.self}, which posted ${postedTo(coordinator, worker.self)} and waits for ${ours.unacked.length} acknowledgements`
+      `${worker.self} has receipts over ${theirs.cumulative} from ${coordinator.self}, ` +
+      `which posted ${postedTo(coordinator, worker.self)} and waits for ${ours.unacked.length} acknowledgements`
   )
 }

@@ -272,7 +272,8 @@ export class CoordinatorAudit {
         chunk?.state === 'DECIDED' && attempt?.state === 'SETTLED' && countedValue(attempt) === chunk.value,
         'I5 only the decided value is paid',
         () =>
-          `${ref.job ?? ''}/${ref.chunk ?? -1}/${ref.epoch ?? -1} is paid as ${attempt?.state ?? 'nothing'} of a chunk that is ${chunk?.state ?? 'unknown'}`
+          `${ref.job ?? ''}/${ref.chunk ?? -1}/${ref.epoch ?? -1} is paid as ` +
+          `${attempt?.state ?? 'nothing'} of a chunk that is ${chunk?.state ?? 'unknown'}`
       )
       const worker = attempt?.worker ?? ''
       const copied =

@@ -39,7 +39,8 @@ export class LedgerAudit {
       entry.seq === this.#head.seq + 1 && entry.prevHash === this.#head.hash && entryIsIntact(entry),
       'I6 the journal is a chain without a gap',
       () =>
-        `${this.#name}: entry ${entry.seq} after ${entry.prevHash.slice(0, 8)} follows ${this.#head.seq}, ${this.#head.hash.slice(0, 8)}`
+        `${this.#name}: entry ${entry.seq} after ${entry.prevHash.slice(0, 8)} follows ${this.#head.seq}, ` +
+        this.#head.hash.slice(0, 8)
     )
     this.#head = { seq: entry.seq, hash: entry.hash }
     if (entry.transfers.some(({ kind }) => kind === 'direct')) {
@@ -131,7 +132,8 @@ export class LedgerAudit {
         account.debitsPending === debits && account.creditsPending === credits,
         'I1 what is pending is what is held',
         () =>
-          `${this.#name}: ${account.id} has ${account.debitsPending}/${account.creditsPending} pending, its holds come to ${debits}/${credits}`
+          `${this.#name}: ${account.id} has ${account.debitsPending}/${account.creditsPending} pending, ` +
+          `its holds come to ${debits}/${credits}`
       )
     }
   }
@@ -143,7 +145,8 @@ export class LedgerAudit {
         peek(LEDGER_KEYS.account + account.id) === encodeAccount(account),
         'what is in the ledger is on the disk',
         () =>
-          `${this.#name}: ${account.id} is ${encodeAccount(account)}, the disk says ${peek(LEDGER_KEYS.account + account.id) ?? 'nothing'}`
+          `${this.#name}: ${account.id} is ${encodeAccount(account)}, ` +
+          `the disk says ${peek(LEDGER_KEYS.account + account.id) ?? 'nothing'}`
       )
     }
     for (const { id } of ledger.holds())

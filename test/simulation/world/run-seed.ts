@@ -164,7 +164,8 @@ async function awaitEnds(world: World): Promise<void> {
         ends,
         'every job ends',
         () =>
-          `${LIVENESS_MS / 1000} s after the last fault ${id} is ${job === undefined || state === undefined ? 'not there' : describe(state, job)}`
+          `${LIVENESS_MS / 1000} s after the last fault ${id} is ` +
+          (job === undefined || state === undefined ? 'not there' : describe(state, job))
       )
     }
   }
@@ -218,7 +219,8 @@ function checkEnd(world: World, { troubles }: Scenario): void {
         view?.admitted === true || view?.rejection !== undefined,
         'who is there works or says why not',
         () =>
-          `${worker.name} ${view === undefined ? 'is not connected to' : 'has no answer from'} ${coordinator.name} long after the last fault`
+          `${worker.name} ${view === undefined ? 'is not connected to' : 'has no answer from'} ` +
+          `${coordinator.name} long after the last fault`
       )
       if (view?.rejection !== undefined)
         world.stats.count(`honest worker refuses its coordinator: ${view.rejection.code}`)
@@ -268,9 +270,12 @@ function describe(state: CoordinatorState, job: Job): string {
       (chunk.state === 'VERIFIED' && chunk.storedAt === undefined)
   )
   return [
-    `${record.state}: ${record.verified} verified, ${record.decided} decided, ${record.failed} failed of ${record.chunkCount}, replicas ${record.spec.config.replicas}`,
-    `wanting ${[...job.wanting].join()}, active ${[...job.active].join()}, fresh from ${job.freshFrom}, runs here ${state.config.platforms.join()} ${[...state.referenceRuns].join()}`,
-    `escrow ${available(state.ledger.account(escrowAccount(record.id)))}, awards ${[...job.awards.values()].map(award => `${award.worker} at ${award.price}`).join(', ')}`,
+    `${record.state}: ${record.verified} verified, ${record.decided} decided, ` +
+      `${record.failed} failed of ${record.chunkCount}, replicas ${record.spec.config.replicas}`,
+    `wanting ${[...job.wanting].join()}, active ${[...job.active].join()}, fresh from ${job.freshFrom}, ` +
+      `runs here ${state.config.platforms.join()} ${[...state.referenceRuns].join()}`,
+    `escrow ${available(state.ledger.account(escrowAccount(record.id)))}, ` +
+      `awards ${[...job.awards.values()].map(award => `${award.worker} at ${award.price}`).join(', ')}`,
     ...[...state.workers.values()].map(
       worker =>
         `${worker.peer}: ${worker.connected ? 'connected' : 'gone'}, in flight ${[...worker.inFlight].join()}, strikes ${state.reputations.get(worker.peer)?.strikes.length ?? 0}, ${

@@ -25,7 +25,9 @@ export function JobDetails({ job }: { job: ListedJob }) {
             : {
                 'Cut with': run.partitioner,
                 'Joined with': run.assembler,
-                'Sure to': `${run.verification.confidence} %${run.verification.achieved === undefined ? '' : `, reached ${short(run.verification.achieved)} %`}`,
+                'Sure to':
+                  `${run.verification.confidence} %` +
+                  (run.verification.achieved === undefined ? '' : `, reached ${short(run.verification.achieved)} %`),
                 Ran: `${countOf(run.executions, 'time')}, ${countOf(run.disputes, 'dispute')}`
               }),
           ...(run?.removedAt === undefined ? {} : { 'Kept until': moment(run.removedAt) }),

@@ -133,7 +133,8 @@ function Why({ job }: { job: ListedJob }) {
       {error !== undefined && state !== 'CANCELLED' && (
         <Notice tone="bad" title={sentence(error.message)}>
           {chunks.failed > 0
-            ? 'Open a failed chunk below to see what it printed. Then mend the app or the command, and retry: what succeeded is kept.'
+            ? 'Open a failed chunk below to see what it printed. ' +
+              'Then mend the app or the command, and retry: what succeeded is kept.'
             : error.remedy !== undefined && sentence(error.remedy)}
         </Notice>
       )}

@@ -109,7 +109,8 @@ function Found({ address, secret }: DataProps['draft']) {
     <Quiet role="status">
       {found.data === undefined
         ? 'Having a look …'
-        : `${countOf(Number(found.data.properties.files), 'file')} with ${bytes(Number(found.data.size))}, the first is ${found.data.filename}`}
+        : `${countOf(Number(found.data.properties.files), 'file')} with ${bytes(Number(found.data.size))}, ` +
+          `the first is ${found.data.filename}`}
     </Quiet>
   )
 }

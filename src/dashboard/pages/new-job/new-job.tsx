@@ -164,7 +164,10 @@ function Form({ apps, engines, templates, first }: FormProps) {
                 {draft.kind === 'command' ? (
                   <Textarea
                     label="Command"
-                    description="It gets a piece of the input, as in a pipe, and prints the result. It runs on your own machines, with their programs."
+                    description={
+                      'It gets a piece of the input, as in a pipe, and prints the result. ' +
+                      'It runs on your own machines, with their programs.'
+                    }
                     placeholder="grep -i error | sort | uniq -c"
                     autosize
                     minRows={2}

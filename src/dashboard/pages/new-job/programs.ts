@@ -1,8 +1,9 @@
 /** Words at the place of a program that a shell knows itself. */
 const BUILTINS = new Set(
-  'if then else elif fi for while until do done case esac in { } ( ) ! [ [[ test true false : . cd echo printf read set unset export exit return trap wait eval exec shift local'.split(
-    ' '
-  )
+  (
+    'if then else elif fi for while until do done case esac in { } ( ) ! [ [[ test true false : ' +
+    '. cd echo printf read set unset export exit return trap wait eval exec shift local'
+  ).split(' ')
 )
 
 /** Programs that a command calls, so that only machines that have them are asked. */
