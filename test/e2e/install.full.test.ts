@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { delimiter, join } from 'node:path'
+import { delimiter, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { cacheFolder } from '../../src/util/paths.ts'
@@ -10,6 +10,13 @@ import { cacheFolder } from '../../src/util/paths.ts'
 const run = promisify(execFile)
 /** All that the machine has: no compiler, no make, no Python. */
 const PROGRAMS = ['node', 'npm', 'env', 'sh', 'ldd', 'bwrap', 'setpriv']
+const COMPILER = resolve('node_modules/typescript-native/bin/tsc')
+const TYPES = resolve('node_modules/@types')
+const CLIENT = `import { connect } from 'nightshift'
+const nightshift = await connect()
+await nightshift.jobs.submit({ app: 'hello' })
+// @ts-expect-error
+await nightshift.jobs.submit({ app: 1 })`
 let folder: string
 
 beforeAll(async () => {
@@ -19,8 +26,9 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true })
 })
 
-it('a packed release installs without compiler and registry, and its command runs a job from a script', async () => {
-  // what runs before a pack is a build, and other tests use the present one
+it('a packed release installs without compiler and registry, runs a job, and has the types of its client', async () => {
+  // a pack would build again, and other tests use the present build
+  await run('node', ['scripts/types.mjs'])
   await run('npm', ['pack', '--ignore-scripts', '--silent', '--pack-destination', folder])
   const [release = ''] = await readdir(folder)
   const programs = await onlyPrograms(join(folder, 'programs'))
@@ -47,6 +55,10 @@ nightshift job run --app hello --partitioner lines --input input.txt --out resul
   const { version } = JSON.parse(await readFile('package.json', 'utf8')) as { version: string }
   expect(stdout.split('\n')[0]).toBe(version)
   expect(await readdir(join(folder, 'result'))).not.toEqual([])
+
+  await writeFile(join(folder, 'prefix/lib/client.mts'), CLIENT)
+  const options = ['--noEmit', '--strict', '--module', 'nodenext', '--types', 'node', '--typeRoots', TYPES]
+  await run('node', [COMPILER, ...options, 'prefix/lib/client.mts'], { cwd: folder })
 })
 
 async function onlyPrograms(folder: string): Promise<string> {

@@ -196,8 +196,8 @@ const jobFields = {
   assembler: Type.Optional(Type.String({ maxLength: 160 })),
   name: Type.Optional(Type.String({ maxLength: 200 })),
   description: Type.Optional(Type.String({ maxLength: 4096 })),
-  dataSource: Type.Optional({ ...DataLocationSchema, description: PLACES }),
-  dataDestination: Type.Optional({
+  dataSource: Type.Optional<typeof DataLocationSchema>({ ...DataLocationSchema, description: PLACES }),
+  dataDestination: Type.Optional<typeof DataLocationSchema>({
     ...DataLocationSchema,
     description: 'where the results go: a bucket, named as in dataSource; default: they stay here'
   }),

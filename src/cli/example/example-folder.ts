@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { cp, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { basename, join, relative, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { type Static, Type } from '@sinclair/typebox'
+import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
 import { isPartHere, loadPart } from '../../engines/parts.ts'
@@ -20,7 +20,7 @@ const EXAMPLES = join(PROGRAM_FOLDER, 'examples')
 
 /** What an example gets before it runs. */
 const NEEDS = {
-  files: { ...PackageFilesSchema, default: [], description: 'files out of packages that belong in its folder' },
+  files: CloneType(PackageFilesSchema, { default: [], description: 'files out of packages that belong in its folder' }),
   part: Type.Optional(
     Type.Union([Type.Literal('tables'), Type.Literal('images')], {
       description: 'part of the engines whose package its scripts use, as their argument "library"'

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
-import { type Static, Type } from '@sinclair/typebox'
+import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../model/errors.ts'
 
@@ -74,7 +74,7 @@ const RecipeSchema = Type.Object(
       default: [],
       description: 'npm packages'
     }),
-    files: { ...PackageFilesSchema, default: [] },
+    files: CloneType(PackageFilesSchema, { default: [] }),
     models: Type.Array(ModelSchema, { maxItems: 16, default: [], description: 'models that the app loads by name' }),
     script: Type.Optional(
       Type.Object(
