@@ -1,11 +1,22 @@
-import { closeSync, copyFileSync, openSync, readdirSync, readSync, renameSync, rmSync, statSync } from 'node:fs'
+import { copyFileSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { extname, join } from 'node:path'
-import { type DuckDBConnection, DuckDBInstance } from '@duckdb/node-api'
-import Papa from 'papaparse'
-import { checkUtf8, delimiterOf, HEAD_BYTES, tableHead } from '../heads.ts'
+import type { DuckDBConnection } from '@duckdb/node-api'
 import { parseSize } from '../quantities.ts'
-import { explainDuckdbError } from './duckdb-errors.ts'
+import {
+  columnOf,
+  copyOptions,
+  tableFormatOf,
+  FORMATS,
+  openDuckdb,
+  openTable,
+  query,
+  sqlName,
+  sqlNumber,
+  sqlText,
+  sqlValue,
+  type Table
+} from './duckdb.ts'
 import {
   Chunks,
   listedResults,
@@ -19,203 +30,6 @@ import {
 
 // Cuts, sorts and merges tables with DuckDB. Values of CSV stay the texts they are: nothing becomes a number or a date
 // but for comparing.
-
-const MEMORY = '800MB'
-
-type Format = 'csv' | 'jsonl' | 'parquet'
-
-const FORMATS: Readonly<Record<string, Format>> = {
-  '.csv': 'csv',
-  '.tsv': 'csv',
-  '.tab': 'csv',
-  '.txt': 'csv',
-  '.jsonl': 'jsonl',
-  '.ndjson': 'jsonl',
-  '.parquet': 'parquet'
-}
-
-/** Files of one format as DuckDB reads them. */
-interface Table {
-  readonly format: Format
-  /** of CSV */
-  readonly delimiter: string
-  /** what SELECT takes FROM; rows of JSON Lines are one column, `row`, with the text of the line */
-  readonly from: string
-  /** names of the columns; empty where rows are whole lines of JSON */
-  readonly columns: readonly string[]
-  /** of CSV, where some columns have no name: the first row as it was */
-  readonly header?: string
-}
-
-async function connect(): Promise<DuckDBConnection> {
-  const options = {
-    threads: process.env['OMP_NUM_THREADS'] ?? '1',
-    memory_limit: MEMORY,
-    temp_directory: join(tmpdir(), 'duckdb')
-  }
-  return await (await DuckDBInstance.create(':memory:', options)).connect()
-}
-
-async function query(db: DuckDBConnection, sql: string): Promise<readonly (readonly unknown[])[]> {
-  try {
-    return (await db.runAndReadAll(sql)).getRowsJson()
-  } catch (error) {
-    throw explainDuckdbError(error as Error)
-  }
-}
-
-const quoted = (text: string): string => `'${text.replaceAll("'", "''")}'`
-/** Files as DuckDB names them: a name such as `a*.csv` would be a pattern, which other files match too. */
-const listOf = (files: readonly ProgramFile[]): string =>
-  `[${files.map(({ path }) => quoted(path.replaceAll(/[*?[]/g, '[$&]'))).join(',')}]`
-const named = (column: string): string => `"${column.replaceAll('"', '""')}"`
-
-function formatOf({ name, path }: ProgramFile): Format {
-  const format = FORMATS[extname(path).toLowerCase()]
-  if (format !== undefined) return format
-  throw new ReportedFailure(
-    `${name} is no table that is known by its name`,
-    'give it the extension .csv, .tsv, .jsonl or .parquet, or leave it out of the input'
-  )
-}
-
-/**
- * Reads all files as one table.
- * @param isLoose whether each may have columns of its own, otherwise all need the same, in any order. Then rows of JSON
- * Lines have columns too.
- */
-async function open(db: DuckDBConnection, files: readonly ProgramFile[], isLoose = false): Promise<Table> {
-  const [first] = files
-  if (first === undefined) throw new ReportedFailure('there is no table', 'name at least one file with rows')
-  const format = formatOf(first)
-  const other = files.find(file => formatOf(file) !== format)
-  if (other !== undefined)
-    throw new ReportedFailure(
-      `${first.name} and ${other.name} are tables of different kinds`,
-      'convert them to one kind first'
-    )
-  const paths = listOf(files)
-  if (format === 'jsonl' && !isLoose)
-    return {
-      format,
-      delimiter: '',
-      columns: [],
-      from:
-        `(select json::varchar as row from read_json_objects(${paths}, ` +
-        `format = 'newline_delimited', maximum_object_size = ${MOST_ROW_BYTES}))`
-    }
-  if (format === 'csv') return openCsv(files, isLoose)
-  const from =
-    `${format === 'parquet' ? 'read_parquet' : 'read_json_auto'}(${paths}` +
-    `${isLoose ? ', union_by_name = true, hive_partitioning = false' : ''})`
-  const columns = await query(db, `describe select * from ${from}`)
-  return { format, delimiter: '', from, columns: columns.map(([name]) => String(name)) }
-}
-
-const MOST_ROW_BYTES = 16 * 1024 * 1024
-
-function openCsv(files: readonly ProgramFile[], isLoose: boolean): Table {
-  const groups = new Map<string, { head: Head; files: ProgramFile[] }>()
-  for (const file of files) {
-    const head = headOf(file)
-    if (head === undefined) continue
-    const key = JSON.stringify(head)
-    const group = groups.get(key)
-    if (group === undefined) groups.set(key, { head, files: [file] })
-    else group.files.push(file)
-  }
-  const [first, ...others] = groups.values()
-  if (first === undefined)
-    throw new ReportedFailure('all tables are empty', 'look at what the tasks wrote, or at the input')
-  const { columns, delimiter } = first.head
-  for (const { head, files } of isLoose ? [] : others) {
-    const missing = columns.find(column => !head.columns.includes(column))
-    if (missing !== undefined || head.columns.length !== columns.length)
-      throw new ReportedFailure(
-        `${files[0]?.name} has the columns ${head.columns.join(', ')}, ` +
-          `but ${first.files[0]?.name} has ${columns.join(', ')}`,
-        'give all tables the same columns, or join them by a key with the assembler "merge"'
-      )
-  }
-  const from = [...groups.values()].map(group => `select * from ${readCsv(group.head, group.files)}`)
-  const all = [...new Set([...groups.values()].flatMap(({ head }) => head.columns))]
-  const table = { format: 'csv', delimiter, from: `(${from.join(' union all by name ')})` } as const
-  if (isLoose) return { ...table, columns: all }
-  return { ...table, columns, ...(first.head.header === undefined ? {} : { header: first.head.header }) }
-}
-
-function readCsv({ columns, delimiter, skipped }: Head, files: readonly ProgramFile[]): string {
-  const types = columns.map(column => `${quoted(column)}: 'VARCHAR'`).join(', ')
-  return (
-    `read_csv(${listOf(files)}, columns = {${types}}, auto_detect = false, hive_partitioning = false, ` +
-    `header = true, skip = ${skipped}, delim = ${quoted(delimiter)}, quote = '"', escape = '"', ` +
-    `max_line_size = ${MOST_ROW_BYTES}, buffer_size = ${2 * MOST_ROW_BYTES})`
-  )
-}
-
-interface Head {
-  readonly delimiter: string
-  /** lines above the names */
-  readonly skipped: number
-  readonly columns: readonly string[]
-  readonly header?: string
-}
-
-/** The columns of a CSV file by its first row; undefined for an empty file. */
-function headOf({ name, path }: ProgramFile): Head | undefined {
-  const file = openSync(path, 'r')
-  const buffer = Buffer.alloc(HEAD_BYTES)
-  const start = buffer.subarray(0, readSync(file, buffer))
-  closeSync(file)
-  if (start.length === 0) return undefined
-  checkUtf8(start, name)
-  const { delimiter, names, skipped } = tableHead(start, name, { delimiter: delimiterOf(path) })
-  // the first column of a data frame has no name, and the last one where each row ends with a delimiter
-  const columns = names.map((name, i) => (name === '' ? `column ${i + 1}` : name))
-  const twice = columns.find((column, i) => columns.indexOf(column) !== i)
-  if (twice !== undefined)
-    throw new ReportedFailure(
-      `two columns of ${name} are called "${twice}"`,
-      'give every column a name of its own in the first row'
-    )
-  const header = names.includes('') ? { header: Papa.unparse([names], { delimiter }) } : {}
-  return { delimiter, skipped, columns, ...header }
-}
-
-/** The text of a column's value in each row. */
-function valueOf(table: Table, column: string): string {
-  if (table.format === 'jsonl' && table.columns.length === 0)
-    return `(row::json ->> ${quoted(`$.${column.split('.').map(named).join('.')}`)})`
-  const name = named(columnOf(table, column))
-  return table.format === 'csv' ? name : `${name}::varchar`
-}
-
-/** The name of a column as the table has it: capitals and spaces around it make no difference. */
-function columnOf({ columns }: Table, wanted: string): string {
-  if (columns.includes(wanted)) return wanted
-  const plain = (name: string): string => name.trim().toLowerCase()
-  const [found, ...others] = columns.filter(column => plain(column) === plain(wanted))
-  if (found !== undefined && others.length === 0) return found
-  throw new ReportedFailure(
-    `there is no column "${wanted}"; there are ${columns.slice(0, 30).join(', ')}`,
-    'name one of them'
-  )
-}
-
-/** A number, or null. Programs that put semicolons between fields write decimals with a comma. */
-function numberOf({ format, delimiter }: Table, value: string): string {
-  const text = format === 'csv' && delimiter === ';' ? `replace(${value}, ',', '.')` : value
-  return `try_cast(${text} as double)`
-}
-
-function copyOptions({ format, delimiter, header, columns }: Table): string {
-  if (format === 'parquet') return 'format parquet'
-  if (format === 'jsonl' && columns.length > 0) return 'format json'
-  // no text of JSON holds these characters: so every line comes out as it went in
-  if (format === 'jsonl') return `format csv, header false, quote e'\\x02', escape e'\\x02', delimiter e'\\x01'`
-  const names = header === undefined ? 'header' : `header false, prefix ${quoted(`${header}\n`)}, suffix e'\\n'`
-  return `format csv, ${names}, delimiter ${quoted(delimiter)}`
-}
 
 /** DuckDB keeps so many files open at a time; with more parts, rows are sorted by them first. */
 const MOST_OPEN = 100
@@ -240,7 +54,7 @@ async function cut(
       ? `select ${row}, ${part} as nightshift_part ${rows}`
       : `select * exclude (nightshift_row) from (select ${row}, ${part} as nightshift_part, ` +
         `row_number() over () as nightshift_row ${rows}) order by nightshift_part, nightshift_row`
-  await query(db, `copy (${select}) to ${quoted(dir)} (${copyOptions(table)}, partition_by (nightshift_part))`)
+  await query(db, `copy (${select}) to ${sqlText(dir)} (${copyOptions(table)}, partition_by (nightshift_part))`)
   const found = readdirSync(dir)
     .map(name => ({ name, part: Number(name.slice(name.indexOf('=') + 1)) }))
     .sort((a, b) => a.part - b.part)
@@ -254,9 +68,9 @@ async function cut(
 
 async function key(): Promise<void> {
   const { column, parts } = paramsOf('PARTITIONER') as { column: string; parts?: number }
-  const db = await connect()
-  const table = await open(db, sourceFiles())
-  const value = valueOf(table, column)
+  const db = await openDuckdb()
+  const table = await openTable(db, sourceFiles())
+  const value = sqlValue(table, column)
   if (parts !== undefined) {
     await cut(db, table, `hash(${value}) % ${parts}`, parts)
     return
@@ -285,7 +99,7 @@ async function key(): Promise<void> {
 function orderTerms(table: Table, value: string, direction = ''): readonly string[] {
   // both begin with a digit, a sign or a space: trying them with every text would take a third of the time
   const mayBe = `${value} < ':'`
-  const number = numberOf(table, value)
+  const number = sqlNumber(table, value)
   return [
     `case when ${mayBe} then ${number} end`,
     `case when ${mayBe} and ${number} is null then try_cast(${value} as timestamp) end`,
@@ -301,13 +115,13 @@ const NUMBER_OTHERWISE = String.raw`^\s*[+-]?\d+([.,'' ]\d+)+\s*$`
 
 async function range(): Promise<void> {
   const { column, every } = paramsOf('PARTITIONER') as { column: string; every: string | number }
-  const db = await connect()
-  const table = await open(db, sourceFiles())
-  const value = valueOf(table, column)
+  const db = await openDuckdb()
+  const table = await openTable(db, sourceFiles())
+  const value = sqlValue(table, column)
   const isDate = typeof every === 'string' && PERIODS.has(every)
   const bucket = isDate
-    ? `epoch(date_trunc(${quoted(every)}, try_cast(${value} as timestamp)))::bigint`
-    : `floor(${numberOf(table, value)} / ${Number(every)})::bigint`
+    ? `epoch(date_trunc(${sqlText(every)}, try_cast(${value} as timestamp)))::bigint`
+    : `floor(${sqlNumber(table, value)} / ${Number(every)})::bigint`
   const rows = `(select ${bucket} as bucket, ${value} as value from ${table.from})`
   const [[count, example] = []] = await query(
     db,
@@ -342,15 +156,15 @@ const USUAL_BYTES = 16 * 1024 * 1024
 /** Rows of Parquet by their number. Rows of text are cut without DuckDB, in ../tables.ts. */
 async function rows(): Promise<void> {
   const { count, size } = paramsOf('PARTITIONER') as { count?: number; size?: string | number }
-  const db = await connect()
+  const db = await openDuckdb()
   const chunks = new Chunks()
   for (const file of sourceFiles()) {
-    if (formatOf(file) !== 'parquet')
+    if (tableFormatOf(file) !== 'parquet')
       throw new ReportedFailure(
         `${file.name} is not Parquet, but other files are`,
         'cut them in two jobs, or convert them first'
       )
-    const table = await open(db, [file])
+    const table = await openTable(db, [file])
     const total = Number((await query(db, `select count(*) from ${table.from}`))[0]?.[0])
     const bytes = size === undefined ? (count === undefined ? USUAL_BYTES : Infinity) : parseSize(size)
     const fitting = Math.max(1, Math.floor((total * bytes) / statSync(file.path).size))
@@ -367,7 +181,7 @@ async function sorted(): Promise<void> {
   const { db, table, files } = await openResults(params)
   const terms = by.flatMap(term => {
     const [, column = '', direction] = /^(.*?)(?:\s+(asc|desc))?$/i.exec(term.trim()) ?? []
-    return orderTerms(table, valueOf(table, column), direction?.toLowerCase() === 'desc' ? ' desc' : '')
+    return orderTerms(table, sqlValue(table, column), direction?.toLowerCase() === 'desc' ? ' desc' : '')
   })
   // for equal keys the earlier chunk and row comes first
   const rows = `select *, row_number() over () as nightshift_row from ${table.from}`
@@ -389,24 +203,24 @@ async function merge(): Promise<void> {
       ? given
       : Object.fromEntries(Object.entries(given).map(([column, how]) => [columnOf(table, column), how]))
   const columns = table.columns.map(column => {
-    if (keys.includes(column)) return named(column)
+    if (keys.includes(column)) return sqlName(column)
     const how = typeof combine === 'string' ? combine : (combine[column] ?? 'same')
-    return `${combined(table, column, how, keys)} as ${named(column)}`
+    return `${combined(table, column, how, keys)} as ${sqlName(column)}`
   })
-  const order = keys.flatMap(key => [...orderTerms(table, valueOf(table, key)), named(key)])
+  const order = keys.flatMap(key => [...orderTerms(table, sqlValue(table, key)), sqlName(key)])
   const rows = `select *, row_number() over () as nightshift_row from ${table.from}`
   const select =
-    `select ${columns.join(', ')} from ` +
-    `(${rows}) group by ${keys.map(named).join(', ')} order by ${order.join(', ')}`
+    `select ${columns.join(', ')} from (${rows}) ` +
+    `group by ${keys.map(sqlName).join(', ')} order by ${order.join(', ')}`
   await write(db, table, select, params, files)
 }
 
 function combined(table: Table, column: string, how: Combine, keys: readonly string[]): string {
-  const value = named(column)
-  const number = numberOf(table, value)
+  const value = sqlName(column)
+  const number = sqlNumber(table, value)
   const isNumber = `count(${value}) = count(${number})`
-  const at = `${keys.map(key => `${named(key)}::varchar`).join(` || ', ' || `)}`
-  const problem = (text: string): string => `error(${quoted(text)} || coalesce(${at}, 'nothing'))`
+  const at = `${keys.map(key => `${sqlName(key)}::varchar`).join(` || ', ' || `)}`
+  const problem = (text: string): string => `error(${sqlText(text)} || coalesce(${at}, 'nothing'))`
   if (how === 'first' || how === 'last') return `arg_${how === 'first' ? 'min' : 'max'}(${value}, nightshift_row)`
   if (how === 'same')
     return (
@@ -416,8 +230,8 @@ function combined(table: Table, column: string, how: Combine, keys: readonly str
   if (table.format !== 'csv') return `${how}(${value})`
   if (how !== 'sum') return `case when ${isNumber} then arg_${how}(${value}, ${number}) else ${how}(${value}) end`
   const sum =
-    `case when bool_or(contains(${value}, ',')) then replace(sum(${number})::varchar, ` +
-    `'.', ',') else sum(${number})::varchar end`
+    `case when bool_or(contains(${value}, ',')) then replace(sum(${number})::varchar, '.', ',') ` +
+    `else sum(${number})::varchar end`
   const whole = `regexp_full_match(${value}, '[+-]?[0-9]{1,18}')`
   return (
     'case when not ' +
@@ -433,8 +247,8 @@ async function openResults(
   const files = listedResults(params, /\.(csv|tsv|tab|txt|jsonl|ndjson|parquet)$/i)
   if (files.length === 0)
     throw new ReportedFailure('the results hold no table', 'let the app write files such as .csv, .jsonl or .parquet')
-  const db = await connect()
-  return { db, table: await open(db, files, isLoose), files }
+  const db = await openDuckdb()
+  return { db, table: await openTable(db, files, isLoose), files }
 }
 
 /** Writes the result in the format that the name of the output says. */
@@ -450,16 +264,16 @@ async function write(
   const target = outputPath(name)
   const wanted = FORMATS[extname(name).toLowerCase()] ?? table.format
   if (wanted === table.format) {
-    await query(db, `copy (${select}) to ${quoted(target)} (${copyOptions(table)})`)
+    await query(db, `copy (${select}) to ${sqlText(target)} (${copyOptions(table)})`)
     return
   }
   // numbers and dates of a text become what they are only where the other format knows them
   const between = join(tmpdir(), `between${own}`)
-  await query(db, `copy (${select}) to ${quoted(between)} (${copyOptions(table)})`)
+  await query(db, `copy (${select}) to ${sqlText(between)} (${copyOptions(table)})`)
   const reader = { csv: 'read_csv_auto', jsonl: 'read_json_auto', parquet: 'read_parquet' }[table.format]
   const options = { csv: 'format csv, header', jsonl: 'format json', parquet: 'format parquet' }[wanted]
   const sample = table.format === 'parquet' ? '' : ', sample_size = -1'
-  await query(db, `copy (select * from ${reader}(${quoted(between)}${sample})) to ${quoted(target)} (${options})`)
+  await query(db, `copy (select * from ${reader}(${sqlText(between)}${sample})) to ${sqlText(target)} (${options})`)
 }
 
 await engineMain({ rows, key, range, sorted, merge })
