@@ -10,7 +10,7 @@ import type { Chunk, CoordinatorState, Expiries, Job, WorkerView } from '../stat
 import type { Turn } from '../turn.ts'
 import { comparesByClass, isComparable, workerClass } from './comparability.ts'
 import { p90Ms, paceOf } from './estimates.ts'
-import { accuserIn, isProven, passesFor, plannedReplicas, reputationLevelOf, reputationOf } from './trust.ts'
+import { accuserIn, isProven, passesFor, reputationLevelOf, reputationOf } from './trust.ts'
 
 export const DISMISSAL = reason(
   'DISMISSED',
@@ -188,13 +188,6 @@ export function attemptsWanted(chunk: Chunk): number {
   const open = openAttempts(chunk)
   if (open.some(attempt => attempt.trusted)) return 0
   return Math.max(0, chunk.quorum - open.length)
-}
-
-/** Attempts a chunk may cost before it is given up. */
-export function maxAttempts(job: Job): number {
-  const { retries } = job.record.spec.config
-  const replicas = plannedReplicas(job)
-  return replicas + 2 + retries * replicas
 }
 
 /** After so many expiries in a row a worker gets nothing of the job for a while. */

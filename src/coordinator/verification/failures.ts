@@ -16,8 +16,8 @@ import {
   runHereInstead
 } from '../scheduling/attempts.ts'
 import { chunkNumericClass } from '../scheduling/comparability.ts'
-import { canBeTaken, maxAttempts } from '../scheduling/eligibility.ts'
-import { canRunReference } from '../scheduling/trust.ts'
+import { canBeTaken } from '../scheduling/eligibility.ts'
+import { canRunReference, plannedReplicas } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type CoordinatorState, type Found, type Job } from '../state.ts'
 import type { Turn } from '../turn.ts'
 
@@ -107,4 +107,11 @@ function blame(turn: Turn, { job, chunk, attempt }: Found, { failureClass, reaso
 function jitter(job: Job, chunk: Chunk): number {
   const text = `backoff/${job.record.seed}/${chunk.index}/${chunk.epoch}`
   return createHash('sha256').update(text).digest().readUInt32BE() / 2 ** 32
+}
+
+/** Attempts a chunk may cost before it is given up. */
+function maxAttempts(job: Job): number {
+  const { retries } = job.record.spec.config
+  const replicas = plannedReplicas(job)
+  return replicas + 2 + retries * replicas
 }
