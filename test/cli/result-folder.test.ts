@@ -19,6 +19,9 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
   hidden: ['sub/.git/hooks/pre-commit', 'total.txt'],
   repository: ['.git/HEAD', '.git/config', '.git/refs/a', 'parts/HEAD'],
   parts: ['head', 'tail'],
+  // the last name leaves no room for an ending, so the download breaks off
+  begun: ['objects/a', 'refs/a', 'x'.repeat(255)],
+  finished: ['HEAD', 'config'],
   forged: ['.nightshift-result.json', 'total.txt'],
   chunks: ['Makefile', 'new.txt']
 }
@@ -141,7 +144,13 @@ it('git runs nothing that a result brings, when its user enters the folder', asy
   expect(await readdir(join(dir, 'tried'))).toContain('HEAD.off')
 })
 
-it('a file with the name head keeps it where git would take nothing for a repository', async () => {
+it('two results do not make a repository together', async () => {
+  await saveResult(client, 'begun', dir).catch(() => undefined)
+  await saveResult(client, 'finished', dir)
+  expect(await readdir(dir)).not.toContain('HEAD')
+})
+
+it.runIf(process.platform === 'linux')('a file with the name head keeps it where git would take nothing for a repository', async () => {
   await saveResult(client, 'parts', dir)
   expect(await readdir(dir)).toEqual(expect.arrayContaining(['head', 'tail']))
 })

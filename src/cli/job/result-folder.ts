@@ -71,9 +71,13 @@ export async function moveResult(from: string, files: readonly FileRef[], dir: s
 /** What a folder has, beside a HEAD, that git takes for a repository. */
 const OF_REPOSITORY = /(^|\/)(refs|commondir)(\/|$)/i
 
-/** Tells the name that a file of this result gets. */
+/**
+ * Tells the name that a file of this result gets. Another result may bring the rest of a repository, so a HEAD never
+ * keeps its name. A head does, where the system tells the two apart.
+ */
 function namesIn(files: readonly FileRef[]): (path: string) => string {
-  return files.some(({ path }) => OF_REPOSITORY.test(path)) ? keptName : path => path
+  if (process.platform !== 'linux' || files.some(({ path }) => OF_REPOSITORY.test(path))) return keptName
+  return path => (posix.basename(path) === 'HEAD' ? keptName(path) : path)
 }
 
 /** Lets a result take the place of an earlier one below `dir`, and of nothing else. Returns the files that it has. */
