@@ -22,6 +22,7 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
   // the last name leaves no room for an ending, so the download breaks off
   begun: ['objects/a', 'refs/a', 'x'.repeat(255)],
   finished: ['HEAD', 'config'],
+  guessed: ['.bashrc', 'notes.txt', 'photos'],
   forged: ['.nightshift-result.json', 'total.txt'],
   chunks: ['Makefile', 'new.txt']
 }
@@ -132,6 +133,18 @@ it('a result puts hidden files into a folder of its own only', async () => {
   await saveResult(client, 'hidden', dir)
   await writeFile(join(dir, 'notes.txt'), 'mine')
   await saveResult(client, 'hidden', dir)
+})
+
+it('a result does not make a folder its own by naming all that is in it', async () => {
+  const home = await folder({ '.bashrc': 'mine', 'notes.txt': 'mine', 'photos/1.jpg': 'mine' })
+  await expect(saveResult(client, 'guessed', home)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect(await readFile(join(home, '.bashrc'), 'utf8')).toBe('mine')
+})
+
+it('a download with hidden files goes on after a break', async () => {
+  await writeFile(join(dir, 'total.txt'), 'total.txt of hidden')
+  await saveResult(client, 'hidden', dir)
+  expect(await readdir(dir)).toContain('sub')
 })
 
 it('git runs nothing that a result brings, when its user enters the folder', async () => {

@@ -164,7 +164,14 @@ async function checkObeyed(dir: string, files: readonly FileRef[]): Promise<void
   const isObeyedHere = await obeyedIn(dir)
   const obeyed = files.find(({ path }) => !known.has(path) && isObeyedHere(path))
   if (obeyed === undefined) return
-  const others = await otherFiles(dir, [...files, ...earlier])
+  // a name proves nothing: a result may guess all the names in a folder
+  const own: Pick<FileRef, 'path'>[] = [...earlier]
+  for (const file of files) {
+    const full = join(dir, checkRelativePath(file.path))
+    const there = await lstat(full).catch(() => undefined)
+    if (there === undefined || (there.isFile() && (await fileSha256(full)) === file.sha256)) own.push(file)
+  }
+  const others = await otherFiles(dir, own)
   // an earlier call may have been ended in the middle
   if (others.every(path => path.endsWith('.part'))) return
   throw new NightshiftError(
