@@ -52,10 +52,10 @@ export function isHidden(path: string): boolean {
 
 /**
  * Whether other programs obey a file without being asked: a hidden one, or one whose name a `*` in a command hands over
- * as an option. Of tar, for one, some options run programs.
+ * as an option. Of tar, for one, some options run programs. Names like `-0.5.txt` are numbers.
  */
 export function isObeyed(path: string): boolean {
-  return isHidden(path) || path.split(/[/\\]/).some(name => /^-(-|\w+ )/.test(name))
+  return isHidden(path) || path.split(/[/\\]/).some(name => /^-(?!\d+([._][\w.-]*)?$)/.test(name))
 }
 
 /**

@@ -72,6 +72,12 @@ it('a machine of others puts no programs where the system of the user looks for 
   expect([await readdir(dir), leftOut]).toEqual([['photos'], programs])
 })
 
+it('a machine of others sends no name that is a short option, though negative numbers', async () => {
+  const options = ['-Ish', '-Ish${IFS}theirs.txt', '-ftheirs.sed', '-1Ish']
+  const { leftOut } = await leave([...options, '-0.5.txt', '-3_a.png', '-7/a.txt'], 'theirs', true)
+  expect(leftOut).toEqual(options)
+})
+
 it('git takes no folder for a repository because of what a machine of others sent', async () => {
   await leave(['sub/HEAD', 'sub/config', 'sub/objects/a', 'sub/refs/a'], 'theirs', true)
   expect((await readdir(join(dir, 'sub'))).sort()).toEqual(['HEAD.off', 'config', 'objects', 'refs'])
