@@ -1,6 +1,7 @@
+import { existsSync } from 'node:fs'
 import { lstat, mkdir, open, readdir, readFile, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { basename, dirname, join, posix, resolve, sep } from 'node:path'
+import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve, sep } from 'node:path'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -133,13 +134,13 @@ export async function folderBelow(dir: string, path: string): Promise<string> {
 }
 
 async function leadsOut(dir: string, folder: string): Promise<boolean> {
-  const [root, place] = [await existingPart(resolve(dir)), await existingPart(resolve(folder))]
+  const [root, place] = [await realPlace(resolve(dir)), await realPlace(resolve(folder))]
   return place !== root && !place.startsWith(root === sep ? sep : root + sep)
 }
 
 /** Where a path really leads: the part of it that exists tells. */
-async function existingPart(path: string): Promise<string> {
-  return await realpath(path).catch(async () => await existingPart(dirname(path)))
+async function realPlace(path: string): Promise<string> {
+  return await realpath(path).catch(async () => join(await realPlace(dirname(path)), basename(path)))
 }
 
 /** Where a file of a result goes; its folder is made. */
@@ -150,11 +151,24 @@ export async function placeBelow(dir: string, path: string): Promise<string> {
 
 /** Where systems find programs in a home: some at every command, others when its user logs in. */
 const PROGRAMS_AT_HOME = /^(bin|Library|AppData)[/\\]/i
+/** Python and Node load what they find in such folders, some of it at every start. */
+const LIBRARIES = /(^|[/\\])(site-packages|__pycache__|node_modules)[/\\]/i
 
 /** Tells files that other programs would obey in this folder without being asked. */
-export async function obeyedIn(folder: string): Promise<(path: string) => boolean> {
-  const [home, place] = [await existingPart(homedir()), await existingPart(resolve(folder))]
-  return path => isObeyed(path) || (place === home && PROGRAMS_AT_HOME.test(path))
+export async function obeyedIn(folder: string): Promise<(path: string) => Promise<boolean>> {
+  const [home, place] = [await realPlace(homedir()), await realPlace(resolve(folder))]
+  const searched = await Promise.all((process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute).map(realPlace))
+  return async given => {
+    // a link may lead to such a place under a plain name
+    const parent = await realPlace(join(place, dirname(given)))
+    const paths = [given, relative(place, join(parent, basename(given)))]
+    return (
+      paths.some(path => isObeyed(path) || LIBRARIES.test(path) || (place === home && PROGRAMS_AT_HOME.test(path))) ||
+      searched.includes(parent) ||
+      // an environment of Python joins the PATH when its user activates it
+      (basename(parent) === 'bin' && existsSync(join(parent, 'activate')))
+    )
+  }
 }
 
 /** A stranger may have made the result. */
@@ -162,7 +176,8 @@ async function checkObeyed(dir: string, files: readonly FileRef[]): Promise<void
   const earlier = await readRecord(dir)
   const known = new Set(earlier.map(({ path }) => path))
   const isObeyedHere = await obeyedIn(dir)
-  const obeyed = files.find(({ path }) => !known.has(path) && isObeyedHere(path))
+  let obeyed: FileRef | undefined
+  for (const file of files) obeyed ??= !known.has(file.path) && (await isObeyedHere(file.path)) ? file : undefined
   if (obeyed === undefined) return
   // a name proves nothing: a result may guess all the names in a folder
   const own: Pick<FileRef, 'path'>[] = [...earlier]

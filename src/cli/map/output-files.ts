@@ -17,6 +17,7 @@ export class OutputFiles {
   readonly #mayReplace: boolean
   /** by path: the command that wrote it in this call */
   readonly #writers = new Map<string, number>()
+  #isObeyed: ((path: string) => Promise<boolean>) | undefined
   #count = 0
   readonly setAside: string[] = []
   readonly contested: string[] = []
@@ -54,7 +55,8 @@ export class OutputFiles {
     const { writer, isProgram, byOthers } = from
     // "./a" and "a" are one file
     const path = byOthers ? keptName(normalize(given)) : normalize(given)
-    if (byOthers && (await obeyedIn(this.#folder))(path)) {
+    this.#isObeyed ??= await obeyedIn(this.#folder)
+    if (byOthers && (await this.#isObeyed(path))) {
       this.leftOut.push(given)
       return
     }

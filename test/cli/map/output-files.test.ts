@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -76,6 +76,24 @@ it('a machine of others sends no name that is a short option, though negative nu
   const options = ['-Ish', '-Ish${IFS}theirs.txt', '-ftheirs.sed', '-1Ish']
   const { leftOut } = await leave([...options, '-0.5.txt', '-3_a.png', '-7/a.txt'], 'theirs', true)
   expect(leftOut).toEqual(options)
+})
+
+it('a machine of others adds nothing to the tools in the folder of a project', async () => {
+  for (const name of ['venv/bin', '.git/hooks']) await mkdir(join(dir, name), { recursive: true })
+  await writeFile(join(dir, 'venv/bin/activate'), 'mine')
+  await symlink('.git/hooks', join(dir, 'hooks'))
+  // the empty entry stands for any current folder
+  vi.stubEnv('PATH', `${join(dir, 'go/bin')}:/usr/bin:`)
+  const obeyed = [
+    'go/bin/ls',
+    'venv/bin/ls',
+    'venv/lib/python3.13/site-packages/theirs.pth',
+    '__pycache__/mine.cpython-313.pyc',
+    'src/node_modules/express/index.js',
+    'hooks/pre-commit'
+  ]
+  const { leftOut } = await leave([...obeyed, 'build/bin/made', 'made.txt'], 'theirs', true)
+  expect(leftOut).toEqual(obeyed)
 })
 
 it('git takes no folder for a repository because of what a machine of others sent', async () => {
