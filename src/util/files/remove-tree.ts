@@ -37,7 +37,9 @@ export async function removeTree(path: string): Promise<void> {
   if (process.platform === 'win32') await rm(path, { recursive: true, force: true })
   else {
     const options = { timeout: REMOVE_MS, env: { PATH: `${process.env['PATH'] ?? ''}:/usr/bin:/bin` } }
-    const remove = async (): Promise<unknown> => await run('rm', ['-rf', '--one-file-system', '--', path], options)
+    // the command of a Mac does not know this option
+    const oneDisk = process.platform === 'linux' ? ['--one-file-system'] : []
+    const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneDisk, '--', path], options)
     await remove().catch(async () => {
       // an app may have closed its folders, also to a node that is not root
       await run('chmod', ['-R', 'u+rwX', '--', path], options)
