@@ -163,10 +163,13 @@ it('two results do not make a repository together', async () => {
   expect(await readdir(dir)).not.toContain('HEAD')
 })
 
-it.runIf(process.platform === 'linux')('a file with the name head keeps it where git would take nothing for a repository', async () => {
-  await saveResult(client, 'parts', dir)
-  expect(await readdir(dir)).toEqual(expect.arrayContaining(['head', 'tail']))
-})
+it.runIf(process.platform === 'linux')(
+  'a file with the name head keeps it where git would take nothing for a repository',
+  async () => {
+    await saveResult(client, 'parts', dir)
+    expect(await readdir(dir)).toEqual(expect.arrayContaining(['head', 'tail']))
+  }
+)
 
 it("a result leaves by no link that came with a stranger's folder", async () => {
   const home = await folder({ '.profile': 'mine', '.config/x': 'mine', 'notes.txt': 'mine' })
