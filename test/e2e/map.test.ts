@@ -94,11 +94,14 @@ it('what comes by a coordinator on another machine runs by itself nowhere, and r
     const login = await laptop.run(['login', String(url)], `${key}\n`)
     expect(login.code, login.stderr).toBe(0)
     await writeFile(join(laptop.dir, 'mine.txt'), 'mine')
-    const ran = await laptop.run(['map', '--', 'sh', '-c', 'echo theirs >.bashrc; echo theirs >mine.txt', ':::', '1'])
+    const line = 'echo theirs >.bashrc; echo theirs >mine.txt; echo theirs >$(echo json).py'
+    const ran = await laptop.run(['map', '--', 'sh', '-c', line, ':::', '1'])
     expect(ran.code, ran.stderr).toBe(0)
     expect(await readdir(laptop.dir)).not.toContain('.bashrc')
     expect(await readFile(join(laptop.dir, 'mine.txt'), 'utf8')).toBe('mine')
     expect(await readFile(join(laptop.dir, 'mine.txt.new'), 'utf8')).toBe('theirs\n')
+    expect(await readdir(join(laptop.dir, 'from-others'))).toEqual(['json.py'])
+    expect(ran.stderr).toContain('json.py went to from-others/')
   } finally {
     await laptop.remove()
   }

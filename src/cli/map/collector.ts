@@ -4,7 +4,7 @@ import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { OutputFiles } from './output-files.ts'
+import { namedPaths, type OutputFiles } from './output-files.ts'
 import type { MappedCommand } from './prepare.ts'
 import type { EndedCommand, Printer } from './printing.ts'
 import type { CommandRecord, RecordedJob } from './record.ts'
@@ -108,8 +108,10 @@ export class Collector {
     const [out, err] = [note('out'), note('err')]
     const endings = readEndings(await text('ends'))
     const programs = new Set(notes.has('programs') ? (await text('programs')).split('\n') : [])
+    const byOthers = job.byOthers === true
+    const named = namedPaths(byOthers ? commands.flatMap(({ command }) => command.words) : [])
     const place = async (file: FileRef, path: string): Promise<void> => {
-      const from = { writer: first.args.seq, isProgram: programs.has(path), byOthers: job.byOthers === true }
+      const from = { writer: first.args.seq, isProgram: programs.has(path), byOthers, named }
       await this.#outputs.place(client, file, path, from, signal)
     }
     for (const file of outputs) await place(file, file.path)
@@ -124,7 +126,7 @@ export class Collector {
     this.#printer.add(first.args.seq, {
       commands: ended,
       token: job.token,
-      byOthers: job.byOthers === true,
+      byOthers,
       stdout: async () => await client.download(out, 0, signal),
       stderr: async () => await client.download(err, 0, signal),
       // not earlier: what was not printed must come again

@@ -103,7 +103,7 @@ export function withMapOptions(command: Command): Command {
     .addOption(new Option('-u, --ungroup').implies({ lineBuffer: true }).hideHelp())
     .option('--results <dir>', 'also writes what each command printed to files there')
     .option('--joblog <file>', 'adds a line for each command, as GNU parallel does')
-    .option('--overwrite', 'replaces files of yours; else they get another name')
+    .option('--overwrite', 'puts all results in place, also over files of yours; else those get another name')
 }
 
 function onlyColon(text: string): string {

@@ -10,6 +10,27 @@ import { fileSha256 } from '../../util/files/file-hash.ts'
 import { folderBelow, freeName, obeyedIn, unfinishedName } from '../job/result-folder.ts'
 import type { PlacedFiles } from './record.ts'
 
+/** Has the files from machines of others that no command names. Python cannot import from a folder of this name. */
+export const FROM_OTHERS = 'from-others'
+
+interface Origin {
+  /** the number of the chunk that made the file: of two that wrote the same path, the result of each is kept */
+  readonly writer: number
+  readonly isProgram: boolean
+  readonly byOthers: boolean
+  /** see `namedPaths` */
+  readonly named: ReadonlySet<string>
+}
+
+const SHELL_WORD = /(?:'[^']*'|"[^"]*"|\\.|[^\s'"\\<>|&;()])+/g
+const QUOTING = /'([^']*)'|"([^"]*)"|\\(.)/g
+
+/** The paths that a command may name: as a word, as the value of an option, or in a line for a shell. */
+export function namedPaths(words: readonly string[]): ReadonlySet<string> {
+  const inLines = words.flatMap(word => word.match(SHELL_WORD) ?? []).map(word => word.replaceAll(QUOTING, '$1$2$3'))
+  return new Set([...words, ...inLines].flatMap(word => [word, word.slice(word.indexOf('=') + 1)]).map(normalize))
+}
+
 /** Writes what commands leave to the folder in which the user called them, and never outside of it. */
 export class OutputFiles {
   readonly #folder: string
@@ -25,6 +46,8 @@ export class OutputFiles {
   readonly kept: string[] = []
   /** files that machines of others sent, and that programs would obey */
   readonly leftOut: string[] = []
+  /** files that went to `FROM_OTHERS` */
+  readonly unnamed: string[] = []
 
   constructor(folder: string, placed: PlacedFiles, { mayReplace }: { readonly mayReplace: boolean }) {
     this.#folder = folder
@@ -40,34 +63,34 @@ export class OutputFiles {
   /**
    * Writes a file at its path. The user's own file there gets another name first. It stays where a machine of others
    * made the new one, which could be a program that the user calls, and where it is hidden: shells and other programs
-   * obey such files without being asked. Machines of others send no hidden files at all.
-   * @param from `writer` is the number of the chunk that made it: of two that wrote the same path, the result of each
-   * is kept
+   * obey such files without being asked. Machines of others send no hidden files at all, and only the user
+   * chooses names among their own files: Python would load a `json.py` beside their script.
    * @throws NS_E_PATH_UNSAFE for a path that leads out of the folder
    */
-  async place(
-    client: ApiClient,
-    file: FileRef,
-    given: string,
-    from: { readonly writer: number; readonly isProgram: boolean; readonly byOthers: boolean },
-    signal: AbortSignal
-  ): Promise<void> {
-    const { writer, isProgram, byOthers } = from
+  async place(client: ApiClient, file: FileRef, given: string, from: Origin, signal: AbortSignal): Promise<void> {
     // "./a" and "a" are one file
-    const path = byOthers ? keptName(normalize(given)) : normalize(given)
+    const path = from.byOthers ? keptName(normalize(given)) : normalize(given)
     this.#isObeyed ??= await obeyedIn(this.#folder)
-    if (byOthers && (await this.#isObeyed(path))) {
+    if (from.byOthers && (await this.#isObeyed(path))) {
       this.leftOut.push(given)
       return
     }
+    checkStaysInside(path)
+    const isUnnamed = from.byOthers && !this.#mayReplace && !from.named.has(normalize(given))
+    if (isUnnamed) this.unnamed.push(path)
+    await this.#write(client, file, isUnnamed ? join(FROM_OTHERS, path) : path, from, signal)
+  }
+
+  async #write(client: ApiClient, file: FileRef, path: string, from: Origin, signal: AbortSignal): Promise<void> {
+    const { writer, isProgram, byOthers } = from
     const first = this.#writers.get(path)
     if (first !== undefined && first !== writer) {
       this.contested.push(path)
-      await this.place(client, file, withNumber(path, writer), from, signal)
+      await this.#write(client, file, withNumber(path, writer), from, signal)
       return
     }
     this.#writers.set(path, writer)
-    const target = await this.#targetOf(path)
+    const target = join(await folderBelow(this.#folder, dirname(path)), basename(path))
     const there = await stat(target).catch(() => undefined)
     if (there?.isDirectory() === true) {
       throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${path} is a folder, and a command wrote a file there`, {
@@ -86,7 +109,7 @@ export class OutputFiles {
     const isOwn = there !== undefined && !this.#mayReplace && !isPlaced
     if (isOwn && (byOthers || isHidden(path))) {
       this.kept.push(path)
-      await this.place(client, file, `${path}.new`, from, signal)
+      await this.#write(client, file, `${path}.new`, from, signal)
       return
     }
     if (!isSame) {
@@ -110,17 +133,16 @@ export class OutputFiles {
     this.#count++
     this.#placed.add({ file: target, modifiedMs: mtimeMs, ...(byOthers ? { byOthers } : {}) })
   }
+}
 
-  /** Names come from workers. */
-  async #targetOf(path: string): Promise<string> {
-    if (!path.includes('\0') && !posix.isAbsolute(path) && path !== '.' && !path.startsWith('..'))
-      return join(await folderBelow(this.#folder, dirname(path)), basename(path))
-    throw new NightshiftError(
-      'NS_E_PATH_UNSAFE',
-      `a command wrote ${JSON.stringify(path)}, which leads out of this folder`,
-      { remedy: 'call the command in the folder that should get the file' }
-    )
-  }
+/** Names come from workers. */
+function checkStaysInside(path: string): void {
+  if (!path.includes('\0') && !posix.isAbsolute(path) && path !== '.' && !path.startsWith('..')) return
+  throw new NightshiftError(
+    'NS_E_PATH_UNSAFE',
+    `a command wrote ${JSON.stringify(path)}, which leads out of this folder`,
+    { remedy: 'call the command in the folder that should get the file' }
+  )
 }
 
 /** `logs/all.txt` of chunk 3 as `logs/all_3.txt`, like the results of other jobs. */

@@ -15,7 +15,7 @@ import { checkForOthers } from './files.ts'
 import { isHalted, type MapCommand } from './options.ts'
 import { mapManifest, mayGoToOthers, programOf, provideImage } from './manifest.ts'
 import { MapJobs } from './jobs.ts'
-import { OutputFiles } from './output-files.ts'
+import { FROM_OTHERS, OutputFiles } from './output-files.ts'
 import { type MappedCommand, type MapWords, type PreparedMap, prepareMap } from './prepare.ts'
 import { Printer } from './printing.ts'
 import { MapProgress } from './progress.ts'
@@ -230,6 +230,11 @@ function report(call: Call, collector: Collector, outputs: OutputFiles, ms: numb
     say(
       `${namesOf(outputs.kept)} of yours stayed: ` +
         'what commands wrote there got the ending .new; --overwrite replaces such files'
+    )
+  if (outputs.unnamed.length > 0)
+    say(
+      `${namesOf(outputs.unnamed)} went to ${FROM_OTHERS}/, as the command does not name such files; ` +
+        'if you trust the machines, --overwrite puts them among yours'
     )
   if (outputs.leftOut.length > 0)
     say(

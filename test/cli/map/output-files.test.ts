@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { ApiClient } from '../../../src/api/client/api-client.ts'
-import { OutputFiles } from '../../../src/cli/map/output-files.ts'
+import { namedPaths, OutputFiles } from '../../../src/cli/map/output-files.ts'
 import { PlacedFiles } from '../../../src/cli/map/record.ts'
 
 let data: string
@@ -36,13 +36,14 @@ afterEach(async () => {
 })
 
 /** Lets one command leave a file of this text at each path. */
-async function leave(paths: readonly string[], text: string, byOthers: boolean): Promise<OutputFiles> {
+async function leave(paths: readonly string[], text: string, byOthers: boolean, words = paths): Promise<OutputFiles> {
   const sha256 = createHash('sha256').update(text).digest('hex')
   contents.set(sha256, text)
   const outputs = new OutputFiles(dir, await PlacedFiles.open(dir), { mayReplace: false })
   for (const path of paths) {
     const file = { path, size: text.length, sha256 }
-    await outputs.place(client, file, path, { writer: 1, isProgram: true, byOthers }, new AbortController().signal)
+    const from = { writer: 1, isProgram: true, byOthers, named: namedPaths(words) }
+    await outputs.place(client, file, path, from, new AbortController().signal)
   }
   return outputs
 }
@@ -96,6 +97,17 @@ it('a machine of others adds nothing to the tools in the folder of a project', a
   expect(leftOut).toEqual(obeyed)
 })
 
+it('a machine of others chooses no name among the files of the user', async () => {
+  const named = ['a b.webp', 'c.txt', "it's.size", 'n=1.csv']
+  const words = ['a b.webp', '--out=./c.txt', String.raw`wc -c <json >'it'\''s'.size; true`, 'n=1.csv']
+  const { unnamed } = await leave([...named, 'json.py', 'json/__init__.py', 'GNUmakefile'], 'theirs', true, words)
+  expect((await readdir(dir)).sort()).toEqual([...named, 'from-others'].sort())
+  expect((await readdir(join(dir, 'from-others'))).sort()).toEqual(['GNUmakefile', 'json', 'json.py'])
+  expect(unnamed).toEqual(['json.py', 'json/__init__.py', 'GNUmakefile'])
+  await leave(['made.txt'], 'by my machine', false, words)
+  expect(await readdir(dir)).toContain('made.txt')
+})
+
 it('git takes no folder for a repository because of what a machine of others sent', async () => {
   await leave(['sub/HEAD', 'sub/config', 'sub/objects/a', 'sub/refs/a'], 'theirs', true)
   expect((await readdir(join(dir, 'sub'))).sort()).toEqual(['HEAD.off', 'config', 'objects', 'refs'])
@@ -144,7 +156,7 @@ it('of two commands none takes the place of what the other left, however it spel
   const outputs = await leave(['out.txt'], 'first', true)
   const sha256 = createHash('sha256').update('second').digest('hex')
   contents.set(sha256, 'second')
-  const from = { writer: 2, isProgram: false, byOthers: true }
+  const from = { writer: 2, isProgram: false, byOthers: true, named: namedPaths(['out.txt']) }
   await outputs.place(client, { path: '', size: 6, sha256 }, './out.txt', from, new AbortController().signal)
   expect((await readdir(dir)).sort()).toEqual(['out.txt', 'out_2.txt'])
   expect(await readFile(join(dir, 'out.txt'), 'utf8')).toBe('first')
