@@ -46,3 +46,13 @@ it.runIf(process.platform === 'linux')("a package for a stranger's image runs no
   await expect(installing).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   expect(existsSync(ran)).toBe(false)
 })
+
+// npm before version 11 prepares a package that is a folder, also where it is told to run no scripts
+it.runIf(process.platform === 'linux')('nor does a folder that such a package links to', async () => {
+  const ran = join(await folder(), 'ran')
+  const dir = await folder({
+    'package.json': { name: 'helper', version: '1.0.0', scripts: { prepare: `touch ${ran}` } }
+  })
+  await installNpm([`helper@${dir}`], await folder(), { signal: new AbortController().signal, tell: () => undefined })
+  expect(existsSync(ran)).toBe(false)
+})
