@@ -3,19 +3,30 @@ import { NightshiftError } from '../model/errors.ts'
 const BLOCK_BYTES = 512
 /** Engines unpack what begins so, also where it is no tar: with bzip2, a hundred bytes become as many megabytes. */
 const PACKED = /^(\x1f\x8b|BZh|\xfd7zXZ|\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18)/
-/** Kinds of headers that only say something of the next one. The first two can come before a long name. */
+/** Kinds of headers that only say something of the next one, such as its long name. */
 const PAX = 'x'
-const LONG_NAME = 'L'
-const BEFORE_OTHERS = [PAX, LONG_NAME, 'K', 'g']
+const BEFORE_OTHERS = [PAX, 'L', 'K', 'g']
+const FILE = '0'
+const LINKS = ['1', '2']
+/** An engine fills the holes of a sparse file, so one header can take a whole disk. */
+const SPARSE = { kind: 'S', key: ' GNU.sparse.' }
+/** After a link the same name can lead to new folders. So many count as known still, or honest links would be dear. */
+const KNOWN_AFTER_LINK = 8
 
 /**
  * Counts the files and folders that a container engine could make of a tar that passes. Engines do not agree on where
- * an entry ends, so each block that could be a header counts, wherever it is.
+ * an unusual entry ends, so after the first one each block that could be a header counts, wherever it is.
  */
 export class TarNames {
   count = 0
   #rest: Buffer = Buffer.alloc(0)
   #isFirst = true
+  /** whether all programs agree on where the entries so far end */
+  #isPlain = true
+  /** bytes of a file that are still to come, where they agree */
+  #content = 0
+  /** the end of the last block of a long name */
+  #tail = ''
   /** bytes of a long name that are still to come */
   #long = 0
   /** kind of the header before it, until its first block was read */
@@ -23,7 +34,7 @@ export class TarNames {
   /** the last path with new folders: what it shares with the next one is counted */
   #before: readonly string[] = []
 
-  /** @throws NS_E_IMAGE for what is no tar */
+  /** @throws NS_E_IMAGE for what is no tar, or has a sparse file */
   add(bytes: Uint8Array): void {
     const all = Buffer.concat([this.#rest, bytes])
     let at = 0
@@ -38,25 +49,40 @@ export class TarNames {
   #look(block: Buffer): void {
     if (this.#isFirst && PACKED.test(block.toString('latin1', 0, 8))) throw noTar()
     this.#isFirst = false
+    if (this.#content > 0) {
+      this.#content -= BLOCK_BYTES
+      return
+    }
     const isInName = this.#long > 0
     if (isInName) this.#readLong(block.toString('latin1'))
-    if (!isHeader(block)) return
+    const isEntry = isHeader(block)
+    // a header inside a name, or none where one belongs
+    if (isEntry === isInName) this.#isPlain = false
+    if (!isEntry) return
     const kind = textAt(block, 156, 157)
-    if (kind === PAX || kind === LONG_NAME) {
-      const size = Number.parseInt(textAt(block, 124, 136).trim(), 8)
+    if (kind === SPARSE.kind) throw sparse()
+    const size = Number.parseInt(/^ *([0-7]+)[ \0]*$/.exec(block.toString('latin1', 124, 136))?.[1] ?? '', 8)
+    if (BEFORE_OTHERS.includes(kind)) {
       // one that is not written in digits is none of a name
       this.#long = Math.max(this.#long, Number.isNaN(size) ? Infinity : size)
       this.#last = isInName ? '' : kind
+      return
     }
-    if (BEFORE_OTHERS.includes(kind)) return
+    if (Number.isNaN(size) || (kind !== FILE && size > 0)) this.#isPlain = false
+    if (this.#isPlain) this.#content = size
     const [name, prefix] = [textAt(block, 0, 100), textAt(block, 345, 500)]
     this.count++
     this.#enter(prefix === '' ? name : `${prefix}/${name}`)
+    if (LINKS.includes(kind)) this.#before = this.#before.slice(0, KNOWN_AFTER_LINK)
   }
 
   #readLong(text: string): void {
+    const joined = this.#tail + text
+    this.#tail = text.slice(-SPARSE.key.length)
+    if (joined.includes(SPARSE.key)) throw sparse()
+    if (joined.includes(' size=')) this.#isPlain = false
     const isStart = this.#last !== ''
-    const isPath = this.#last === PAX && !text.includes('GNU.sparse')
+    const isPath = this.#last === PAX
     this.#long -= BLOCK_BYTES
     this.#last = ''
     if (!text.includes('/')) return
@@ -77,9 +103,9 @@ export class TarNames {
   }
 }
 
-/** A header has its own checksum, which some programs made of signed bytes. */
+/** A header has its own checksum, which some programs made of signed bytes. A blank one is zero. */
 function isHeader(block: Buffer): boolean {
-  const told = /^[ \0]*([0-7]+)/.exec(block.toString('latin1', 148, 156))?.[1]
+  const told = /^[ \0]*([0-7]+|$)/.exec(block.toString('latin1', 148, 156))?.[1]
   if (told === undefined) return false
   // its own eight bytes count as spaces
   let sum = 8 * 0x20
@@ -90,12 +116,18 @@ function isHeader(block: Buffer): boolean {
     sum += byte
     if (byte >= 0x80) negative++
   }
-  const named = Number.parseInt(told, 8)
+  const named = Number.parseInt(`0${told}`, 8)
   return named === sum || named === sum - 0x100 * negative
 }
 
 function textAt(block: Buffer, from: number, to: number): string {
   return block.toString('latin1', from, to).replace(/\0.*$/s, '')
+}
+
+function sparse(): NightshiftError {
+  return new NightshiftError('NS_E_IMAGE', 'a layer of the image has a sparse file', {
+    remedy: 'pack the layer without "--sparse"'
+  })
 }
 
 function noTar(): NightshiftError {

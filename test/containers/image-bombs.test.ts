@@ -6,7 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { openRig } from './support/engine.ts'
-import { makeImage, tar, type TestImage } from './support/image.ts'
+import { makeImage, sparseFile, tar, type TestImage } from './support/image.ts'
 import { PrivateEngine } from './support/private-engine.ts'
 
 const MIB = 1024 * 1024
@@ -73,6 +73,12 @@ describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to l
     const names = Array.from({ length: 50 }, (_, i) => `${i}${'/a'.repeat(1900)}`)
     const { code } = await run(makeImage([await tar(names.map(name => ({ name, content: '' })))]), 100 * MIB)
     expect(code).toBe('IMAGE_REFUSED')
+  })
+
+  it('are refused where their files have holes, which an engine fills', async () => {
+    const { code, leastMiB } = await run(makeImage([await tar([sparseFile(1024 * MIB)])]), 100 * MIB)
+    expect(leastMiB).toBeGreaterThan(500)
+    expect(code).toBe('IMAGE_UNAVAILABLE')
   })
 
   it('make room for others also where all their files are empty', async () => {

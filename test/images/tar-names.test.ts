@@ -3,7 +3,7 @@ import { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { verifiedLayer } from '../../src/images/layers.ts'
 import { TarNames } from '../../src/images/tar-names.ts'
-import { sha256, tar } from '../containers/support/image.ts'
+import { sha256, sparseFile, tar } from '../containers/support/image.ts'
 
 const BLOCK = 512
 
@@ -54,6 +54,35 @@ describe('what an engine makes of a layer', () => {
     const sum = link.subarray(0, BLOCK).reduce((sum, byte) => sum + byte, 0)
     link.write(`${sum.toString(8).padStart(6, '0')}\0`, 148)
     expect(count(link)).toBeGreaterThanOrEqual(301)
+  })
+
+  it('counts with a header whose checksum is blank, which engines read as zero', async () => {
+    const layer = await tar([file('a/b/c', '')])
+    layer.fill(' ', 148, 156)
+    let sum = layer.reduce((sum, byte) => sum + byte, 0)
+    for (let at = 158; sum > 0; at++, sum -= 128) layer.writeInt8(-Math.min(128, sum), at)
+    expect(count(layer)).toBe(3)
+  })
+
+  it('counts with the folders that one name makes again when a link in it has changed', async () => {
+    const rounds = Array.from({ length: 10 }, (_, i) => [
+      { name: 'link', type: 'symlink' as const, linkname: String(i) },
+      file(`link${'/a'.repeat(120)}`)
+    ])
+    expect(count(await tar(rounds.flat()))).toBeGreaterThan(1000)
+  })
+
+  it('is nothing where a file has holes, wherever its header says so', async () => {
+    for (let length = 470; length < 510; length++) {
+      const layer = await tar([{ ...file('a'), pax: { comment: 'x'.repeat(length), 'GNU.sparse.size': '1' } }])
+      expect(() => count(layer)).toThrow(/sparse/)
+    }
+  })
+
+  it('has a tar among its files as one file, unless an engine could read on inside it', async () => {
+    const inner = { name: 'inner.tar', content: await tar([sparseFile(2 ** 40)]) }
+    expect(count(await tar([inner, file('a')]))).toBe(2)
+    await expect(read(await tar([{ ...inner, pax: { size: '0' } }]))).rejects.toThrow(/sparse/)
   })
 
   it('is nothing where the layer is no tar, or was packed in a way that only the engine knows', async () => {

@@ -12,6 +12,7 @@ export interface Entry {
   readonly linkname?: string
   readonly type?: 'file' | 'directory' | 'symlink'
   readonly mode?: number
+  readonly pax?: Readonly<Record<string, string>>
 }
 
 /** An image with its bytes, as a registry or a coordinator would hold it. */
@@ -66,11 +67,12 @@ const APPLETS = [
 
 export async function tar(entries: readonly Entry[]): Promise<Buffer> {
   const stream = pack()
-  for (const { name, content, linkname, type, mode } of entries) {
+  for (const { name, content, linkname, type, mode, pax } of entries) {
     const header = {
       name,
       mode: mode ?? 0o755,
       mtime: new Date(0),
+      pax,
       type: type ?? ('file' as const),
       ...(linkname === undefined ? {} : { linkname })
     }
@@ -79,6 +81,12 @@ export async function tar(entries: readonly Entry[]): Promise<Buffer> {
   }
   stream.finalize()
   return await buffer(stream)
+}
+
+/** A file that is one hole, which takes no room in its tar. */
+export function sparseFile(bytes: number): Entry {
+  const pax = { 'GNU.sparse.size': `${bytes}`, 'GNU.sparse.numblocks': '1', 'GNU.sparse.map': `${bytes},0` }
+  return { name: 'hole', content: '', pax }
 }
 
 export interface MakeOptions {
