@@ -1,5 +1,7 @@
-import { chmod, copyFile, link, mkdir, symlink } from 'node:fs/promises'
+import { createReadStream, createWriteStream } from 'node:fs'
+import { chmod, link, mkdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
 import { NightshiftError } from '../model/errors.ts'
 import { Breaks } from '../util/breaks.ts'
 import { contentFile, type UnpackedLayer } from './unpack-layer.ts'
@@ -14,7 +16,7 @@ interface File {
   readonly kind: 'file'
   /** where its content is: in a layer, or in the image when the disk gives that one no more names */
   path: string
-  copying?: Promise<void>
+  copying?: Promise<number>
 }
 
 type Node = Folder | File | { readonly kind: 'link'; readonly to: string }
@@ -92,7 +94,7 @@ export class ImageTree {
 
   /**
    * Writes the tree to a new folder. Files are shared with the layers, not copied.
-   * @returns what its folders and links take on the disk, bytes
+   * @returns what its folders, links and copies take on the disk, bytes
    */
   async build(dir: string, signal?: AbortSignal): Promise<number> {
     return await buildFolder(this.#root, dir, 0, signal)
@@ -187,28 +189,43 @@ async function buildFolder(
       others.push([name, node])
     }
   }
-  for (let at = 0; at < others.length; at += AT_ONCE)
+  for (let at = 0; at < others.length; at += AT_ONCE) {
+    signal?.throwIfAborted()
     await Promise.all(
       others.slice(at, at + AT_ONCE).map(async ([name, node]) => {
-        if (node.kind === 'link') await symlink(node.to, join(path, name))
-        else await addName(node, join(path, name))
+        if (node.kind === 'link') return await symlink(node.to, join(path, name))
+        const copied = await addName(node, join(path, name), signal)
+        bytes += copied
       })
     )
+  }
   // its owner must be able to remove it again
   await chmod(path, mode | 0o700)
   return bytes
 }
 
-/** A file has only so many names on most disks. Further ones are those of a copy, not of a copy each. */
-async function addName(file: File, to: string): Promise<void> {
+/**
+ * A file has only so many names on most disks. Further ones are those of a copy, not of a copy each.
+ * @returns the bytes that were copied
+ */
+async function addName(file: File, to: string, signal: AbortSignal | undefined): Promise<number> {
   await file.copying
   const { path } = file
   try {
     await link(path, to)
+    return 0
   } catch {
-    if (file.path !== path) return await addName(file, to)
+    if (file.path !== path) return await addName(file, to, signal)
     file.path = to
-    file.copying = copyFile(path, to)
-    await file.copying
+    file.copying = copy(path, to, signal)
+    return await file.copying
   }
+}
+
+/** Nothing could stop `copyFile` at the last space of the disk. */
+async function copy(from: string, to: string, signal: AbortSignal | undefined): Promise<number> {
+  const { mode, size } = await stat(from)
+  await pipeline(createReadStream(from), createWriteStream(to, { flags: 'wx' }), { signal })
+  await chmod(to, mode)
+  return size
 }

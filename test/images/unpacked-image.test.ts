@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import { pack } from 'tar-stream'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest'
 import { ImageTree } from '../../src/images/image-tree.ts'
 import { type LayerEntry, unpackLayer } from '../../src/images/unpack-layer.ts'
 
@@ -53,6 +53,29 @@ describe('an image that is unpacked into a folder', () => {
     await tree.build(root)
     return root
   }
+
+  test('stops in the middle of a folder when it is told to, as at the last space of the disk', async () => {
+    const entries = Array.from({ length: 1000 }, (_, n): LayerEntry => ({ kind: 'link', path: `${n}`, to: 'x' }))
+    const tree = new ImageTree()
+    await tree.apply({ entries, bytes: 0 }, dir)
+    const full = new AbortController()
+    const building = tree.build(join(dir, 'root'), full.signal)
+    full.abort(new Error('full'))
+    await expect(building).rejects.toThrow('full')
+    expect(readdirSync(join(dir, 'root')).length).toBeLessThan(100)
+  })
+
+  // no link leads from one file system to another
+  test.runIf(existsSync('/dev/shm'))('counts with the copy of a file that gets no more names', async () => {
+    const other = mkdtempSync('/dev/shm/nightshift-images-')
+    onTestFinished(() => rmSync(other, { recursive: true }))
+    const [packed, folder] = [join(dir, 'layer.tar'), join(dir, 'layer')]
+    writeFileSync(packed, await layer([['large', 'x'.repeat(100_000)]]))
+    const tree = new ImageTree()
+    await tree.apply(await unpackLayer(packed, folder, new AbortController().signal), folder)
+    expect(await tree.build(join(other, 'root'))).toBeGreaterThan(100_000)
+    expect(statSync(join(other, 'root/large'))).toMatchObject({ size: 100_000, mode: 0o100755 })
+  })
 
   test('does not fill the memory with folders in folders that one name makes', async () => {
     const deep = 'd/'.repeat(120)
