@@ -3,7 +3,9 @@ import { once } from 'node:events'
 import { statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { expect, test, vi } from 'vitest'
+import { LogCapture } from '../../src/execution/log-capture.ts'
 import { ProcessTree } from '../../src/execution/programs/process-tree.ts'
+import { runProgram } from '../../src/execution/programs/program-run.ts'
 
 /** A thread holds 100 MB and starts another process, and the first thread ends. */
 const HIDDEN = `
@@ -31,6 +33,26 @@ test.runIf(process.platform === 'linux')('an app hides neither memory nor proces
     app.kill('SIGKILL')
     await once(app, 'exit')
   }
+})
+
+const THREADS = `
+import threading
+for _ in range(100): threading.Thread(target=threading.Event().wait).start()`
+
+test.runIf(process.platform === 'linux')('an app without a control group cannot take all threads', async () => {
+  const command = { file: '/usr/bin/env', args: ['python3', '-c', THREADS], env: {}, inNamespaces: false }
+  const { stopped } = await runProgram(() => Promise.resolve(command), {
+    limits: { wallMs: 20_000, memoryMiB: 1024, outputBytes: 2 ** 30, outputFiles: 1, logBytes: 1000 },
+    processes: 8,
+    areas: [{ path: tmpdir(), fullness: () => Promise.resolve(undefined) }],
+    logs: new LogCapture(1000, undefined),
+    signal: new AbortController().signal,
+    gate: undefined,
+    groups: undefined,
+    cores: () => 1,
+    niceness: 0
+  })
+  expect(stopped?.message).toMatch(/more than 32 threads/)
 })
 
 /** Nobody but root may look at the open files of a process that says so. */

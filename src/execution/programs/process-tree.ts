@@ -1,4 +1,5 @@
 import { readdir, stat } from 'node:fs/promises'
+import pLimit from 'p-limit'
 import { cpuMsOf } from '../../hardware/usage.ts'
 import { freeBytes } from '../../util/files/disk-reserve.ts'
 import { processFile, signalProcess } from '../processes.ts'
@@ -10,10 +11,13 @@ const MOST_OPEN_FILES = 65_536
 /** No program may have so many. A bomb of them would grow faster than they can be listed. */
 const MOST_PROCESSES = 4096
 const MOST_ROUNDS = 64
+/** A file for each thread of an app at once would leave the node no descriptor for its database. */
+const READ_AT_ONCE = 32
 
 /** A process with all that it started, where no control group holds them together. Linux only; empty elsewhere. */
 export class ProcessTree {
   readonly #root: number
+  readonly #inTurn = pLimit(READ_AT_ONCE)
   #stopped = new Set<number>()
   /** all that were there when they were stopped */
   #known: ReadonlySet<number> = new Set()
@@ -23,10 +27,11 @@ export class ProcessTree {
   }
 
   /** Processor time that the kernel knows of so far, and memory at the moment. */
-  async measure(): Promise<GroupUsage & { readonly processes: number }> {
-    const all = await Promise.all((await this.#list()).map(measureOne))
+  async measure(): Promise<GroupUsage & { readonly processes: number; readonly threads: number }> {
+    const all = await this.#inTurn.map(await this.#list(), measureOne)
     return {
       processes: all.length,
+      threads: all.reduce((sum, { threads }) => sum + threads, 0),
       cpuMs: all.reduce((sum, { cpuMs }) => sum + cpuMs, 0),
       peakBytes: all.reduce((sum, { bytes }) => sum + bytes, 0)
     }
@@ -82,8 +87,9 @@ export class ProcessTree {
     for (const pid of found) {
       if (found.length > MOST_PROCESSES) break
       // each thread has the processes that it started itself
-      const children = await Promise.all(
-        (await threadsOf(pid)).map(async id => await processFile(pid, `task/${id}/children`))
+      const children = await this.#inTurn.map(
+        await threadsOf(pid),
+        async id => await processFile(pid, `task/${id}/children`)
       )
       for (const text of children) found.push(...(text ?? '').split(' ').filter(Boolean).map(Number))
     }
@@ -121,10 +127,12 @@ async function threadsOf(pid: number): Promise<readonly string[]> {
   return await readdir(`/proc/${pid}/task`).catch((): string[] => [])
 }
 
-async function measureOne(pid: number): Promise<{ cpuMs: number; bytes: number }> {
+async function measureOne(pid: number): Promise<{ cpuMs: number; bytes: number; threads: number }> {
+  const threads = await threadsOf(pid)
   // the first thread may have ended, and would then say that there is no memory
-  const thread = (await threadsOf(pid)).at(-1) ?? pid
+  const thread = threads.at(-1) ?? pid
   const [stat, memory] = await Promise.all([processFile(pid, 'stat'), processFile(pid, `task/${thread}/statm`)])
   const [, resident = '0', shared = '0'] = memory?.split(' ') ?? []
-  return { cpuMs: stat === undefined ? 0 : cpuMsOf(stat), bytes: (Number(resident) - Number(shared)) * PAGE_BYTES }
+  const bytes = (Number(resident) - Number(shared)) * PAGE_BYTES
+  return { cpuMs: stat === undefined ? 0 : cpuMsOf(stat), bytes, threads: threads.length }
 }

@@ -182,6 +182,9 @@ async function endOf(child: ChildProcess, logs: LogCapture): Promise<ChildEnd> {
 /** Processor time in a pause, milliseconds. With more, the processes of an app have woken each other up. */
 const MOST_RESTING_MS = 100
 
+/** A control group counts threads as processes. Without one, programs see all cores, and start threads for each. */
+const THREADS_PER_PROCESS = 4
+
 /** A program that is measured by its control group, or from outside where it has none. */
 class RunningProgram implements Watched {
   readonly folder: string
@@ -224,7 +227,9 @@ class RunningProgram implements Watched {
       peakBytes: Math.max(this.#peak.peakBytes, now.peakBytes)
     }
     if (now.peakBytes > limits.memoryMiB * MIB) return memoryFailure(limits)
-    return now.processes > processes ? sandboxFailure(`the app started more than ${processes} processes`) : undefined
+    if (now.processes > processes) return sandboxFailure(`the app started more than ${processes} processes`)
+    const threads = THREADS_PER_PROCESS * processes
+    return now.threads > threads ? sandboxFailure(`the app started more than ${threads} threads`) : undefined
   }
 
   async setPaused(isPaused: boolean): Promise<void> {
