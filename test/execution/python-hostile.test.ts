@@ -95,13 +95,15 @@ const isolations =
 
 /** Tries ways to memory that no look at a process shows, and prints the numbers of the refusals. */
 const MORE_MEMORY = `
-import os
+import ctypes, os
 for name, ask in ('fork', os.fork), ('memfd', lambda: os.memfd_create('x')), ('file', lambda: open('/x', 'w')):
     try:
         ask()
         print(name, 'ESCAPED', flush=True)
     except OSError as error:
         print(name, error.errno, flush=True)
+libc = ctypes.CDLL(None)
+print('shared', libc.shmget(0, 4096, 0o600), libc.msgget(0, 0o600), libc.semget(0, 1, 0o600))
 `
 
 /** Runs JavaScript in the sandbox of a runner and returns what it prints. */
@@ -145,7 +147,7 @@ describe.runIf(isolations.length === 2).each(['python-runner', 'wasm-runner'] as
         stdio: ['ignore', 'pipe', 'inherit', 'pipe', 'pipe']
       })
       sendFilter(child.stdio[4])
-      expect(await text(child.stdout as Readable)).toBe('fork 1\nmemfd 1\nfile 30\n')
+      expect(await text(child.stdout as Readable)).toBe('fork 1\nmemfd 1\nfile 30\nshared -1 -1 -1\n')
     })
 
     it('could not make them without the filter of system calls either', async () => {

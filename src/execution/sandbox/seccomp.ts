@@ -11,8 +11,11 @@ const PROGRAMS_ONLY: readonly SystemCall[] = [
   ['connect', 42, 203],
   ['listen', 50, 201],
   ['memfd_create', 319, 279],
+  ['msgget', 68, 186],
   ['process_vm_readv', 310, 270],
   ['process_vm_writev', 311, 271],
+  ['semget', 64, 190],
+  ['shmget', 29, 194],
   ['socket', 41, 198]
 ]
 
