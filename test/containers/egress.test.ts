@@ -101,6 +101,12 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(log).not.toContain('hello from 10.')
   })
 
+  it('is fenced again where a node that closed has taken a rule away', async () => {
+    execFileSync('iptables', ['-D', 'DOCKER-USER', '-i', 'nightshift0', '-d', '10.0.0.0/8', '-j', 'REJECT'])
+    const script = 'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"'
+    expect((await rig.run(image, script, { container: { network: 'egress' } })).log).toContain('neighbour: no')
+  })
+
   it("is refused where the owner does not allow it, unless the app is the owner's", async () => {
     const closed = await openRig()
     try {
