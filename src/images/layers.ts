@@ -42,7 +42,7 @@ export async function* verifiedLayer(
     }
     if (size !== part.size) throw corrupt(part, `has ${size} of ${part.size} bytes`)
     if (packed.digest('hex') !== part.sha256) throw corrupt(part, 'does not match its digest')
-    await unpacking.end()
+    await unpacking.end(size)
   } catch (error) {
     unpacking.destroy()
     throw asNightshiftError(error, 'NS_E_UNREACHABLE')
@@ -68,14 +68,19 @@ class Unpacking {
   async write(bytes: Uint8Array): Promise<void> {
     this.#input ??= this.#open(bytes)
     if (this.#error !== undefined) throw this.#error
+    // nothing would read it, so all of it would stay in memory
+    if ((this.#input as { readableEnded?: boolean }).readableEnded === true) throw goesOn()
     if (!this.#input.write(bytes)) await Promise.race([once(this.#input, 'drain'), this.#done])
     if (this.#error !== undefined) throw this.#error as Error
   }
 
-  async end(): Promise<void> {
+  async end(packedBytes: number): Promise<void> {
     this.#input?.end()
     await this.#done
     if (this.#error !== undefined) throw this.#error
+    // Node stops after the first frame of zstd, and an engine would unpack the others uncounted
+    const { bytesWritten = packedBytes } = (this.#input ?? {}) as { bytesWritten?: number }
+    if (bytesWritten < packedBytes) throw goesOn()
     this.#names.end()
     if (`sha256:${this.#hash.digest('hex')}` !== this.#diffId)
       throw new NightshiftError('NS_E_IMAGE', 'a layer of the image does not match its config when it is unpacked')
@@ -130,6 +135,10 @@ export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writab
 
 function corrupt(part: ImagePart, why: string): NightshiftError {
   return new NightshiftError('NS_E_IMAGE', `the layer sha256:${part.sha256.slice(0, 12)}… ${why}`)
+}
+
+function goesOn(): NightshiftError {
+  return new NightshiftError('NS_E_IMAGE', 'a layer of the image goes on after its end')
 }
 
 function tooLarge(): NightshiftError {

@@ -1,5 +1,6 @@
 import { execFileSync } from 'node:child_process'
-import { gzipSync } from 'node:zlib'
+import { buffer } from 'node:stream/consumers'
+import zlib, { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { verifiedLayer } from '../../src/images/layers.ts'
 import { TarNames } from '../../src/images/tar-names.ts'
@@ -83,6 +84,28 @@ describe('what an engine makes of a layer', () => {
     const inner = { name: 'inner.tar', content: await tar([sparseFile(2 ** 40)]) }
     expect(count(await tar([inner, file('a')]))).toBe(2)
     await expect(read(await tar([{ ...inner, pax: { size: '0' } }]))).rejects.toThrow(/sparse/)
+  })
+
+  it('is nothing where more follows than the node has unpacked', async () => {
+    const compress = (zlib as { zstdCompressSync?: typeof gzipSync }).zstdCompressSync
+    const layer = await tar([file('a')])
+    await expect(read(layer, Buffer.concat([gzipSync(layer), Buffer.alloc(9)]))).rejects.toThrow(/after its end/)
+    await read(layer, Buffer.concat([gzipSync(layer.subarray(0, 9)), gzipSync(layer.subarray(9))]))
+    if (compress === undefined) return
+    await read(layer, compress(layer))
+    await expect(read(layer, Buffer.concat([compress(layer), compress(layer)]))).rejects.toThrow(/a layer/)
+  })
+
+  it('is not read on into the memory after its end', async () => {
+    const layer = await tar([file('a')])
+    let pieces = 0
+    const data = (async function* () {
+      yield await Promise.resolve(Buffer.concat([gzipSync(layer), Buffer.alloc(9)]))
+      while (++pieces < 100) yield Buffer.alloc(100_000)
+    })()
+    const reading = buffer(verifiedLayer({ sha256: '', size: 2 ** 30 }, '', data, { bytes: 2 ** 30 }))
+    await expect(reading).rejects.toThrow(/after its end/)
+    expect(pieces).toBeLessThan(10)
   })
 
   it('is nothing where the layer is no tar, or was packed in a way that only the engine knows', async () => {
