@@ -275,11 +275,24 @@ class ResultLists {
   }
 }
 
+/** One file as workers write it, with the mark before it. A character of a path may be written as six. */
+const LISTED_FILE = /[[,]\{(?:"(?:path|size|sha256)":(?:\d{1,16}|"(?:[^"\\]|\\.){0,6144}")[,}]){3}/gy
+
+/** Other JSON of this size, such as millions of empty objects, takes minutes and gigabytes to parse. */
+function hasOnlyFiles(text: string): boolean {
+  let [files, end] = [0, 0]
+  for (const [file] of text.matchAll(LISTED_FILE)) {
+    if (++files > LIMITS.resultFiles) return false
+    end += file.length
+  }
+  return text.length - end <= '[]'.length
+}
+
 /** Throws NS_E_PROTOCOL for a text that is no list of result files. */
 export function parseResultList(text: string): readonly FileRef[] {
   let list: unknown
   try {
-    list = JSON.parse(text)
+    list = hasOnlyFiles(text) ? JSON.parse(text) : undefined
   } catch {
     list = undefined
   }
