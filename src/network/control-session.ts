@@ -14,8 +14,8 @@ import { drained, framed, StreamReader, toError } from './stream-io.ts'
 const HELLO_DEADLINE_MS = 10_000
 const PART_DEADLINE_MS = 2_000
 const READ_AHEAD_BYTES = 512 * 1024
-/** the frame with a Hello */
-const HELLO_BYTES = 8 * 1024
+/** The frame with a Hello. It is decoded before the peer can be told to wait. */
+const HELLO_BYTES = 2 * 1024
 
 export interface SessionContext {
   readonly self: string
@@ -126,20 +126,38 @@ export class ControlSession {
       )
     }
     const throttle = this.#throttle()
+    const closed = this.#untilClosed()
     // before all else: a peer could open one stream after the other, and be greeted on each
-    await throttle.after(weightOf(first.messages) + FRAME_WEIGHT, this.#untilClosed())
+    await throttle.after(weightOf(first.messages) + FRAME_WEIGHT, closed)
     if (!events.onUp(this)) return
     if (first.messages.length > 1) await events.onFrame(first)
     for (;;) {
       const bytes = await this.#reader.readMessage(LIMITS.frameBytes, signal)
       if (bytes === undefined) return
       this.heardAt = this.#context.clock.now()
-      const frame = openFrame(bytes, this.peer)
+      const frame = this.#open(bytes)
       this.#context.countFrame()
       if (frame.messages.some(message => message.hello !== undefined))
         throw new PeerFault('HELLO_REPEATED', 'the peer sent a second Hello')
       await events.onFrame(frame)
-      await throttle.after(weightOf(frame.messages) + FRAME_WEIGHT + bytes.length / BYTES_PER_MESSAGE, signal)
+      await throttle.after(weightOf(frame.messages) + FRAME_WEIGHT + bytes.length / BYTES_PER_MESSAGE, closed)
+    }
+  }
+
+  /** A frame can repeat a field a hundred thousand times, and only the time that it takes shows that. */
+  #open(bytes: Uint8Array): ReceivedFrame {
+    const start = performance.now()
+    let weight = 0
+    try {
+      const frame = openFrame(bytes, this.peer)
+      weight = weightOf(frame.messages)
+      return frame
+    } finally {
+      // also for one that is refused: its sender comes back with another key
+      const now = performance.now()
+      const took = Math.min((now - start) * MESSAGES_PER_MS, bytes.length / LEAST_BYTES_PER_MESSAGE)
+      const excess = took - LEEWAY * (weight + FRAME_WEIGHT)
+      if (excess > 0 && this.#context.strangeness(this.peer) > 0) this.#asStranger.take(excess, now)
     }
   }
 
@@ -298,3 +316,8 @@ const RATE = { perSecond: 100_000, atOnce: 200_000 } as const
 export const STRANGERS_RATE = { perSecond: 5_000, atOnce: 50_000 } as const
 const FRAME_WEIGHT = 20
 const BYTES_PER_MESSAGE = 700
+/** The time to decode a frame counts as messages too, but no more than its size explains: the machine may be busy. */
+const MESSAGES_PER_MS = 100
+const LEAST_BYTES_PER_MESSAGE = 8
+/** A frame may take so many times what its messages count, as honest ones do on a slow machine. */
+const LEEWAY = 4

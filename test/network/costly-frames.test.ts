@@ -1,0 +1,46 @@
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { HostRates } from '../../src/network/host-rates.ts'
+import { framed } from '../../src/network/stream-io.ts'
+import { Frame } from '../../src/protocol/control.ts'
+import { startNode, until } from './support/nodes.ts'
+import { greet, rawPeer } from './support/raw-peer.ts'
+
+describe('a stranger with costly frames', () => {
+  it('is gone with its connection, although it was told to wait', async () => {
+    const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
+    // no time passes for the rates, so that it has to wait for seven seconds on any machine
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    onTestFinished(() => clock.mockRestore())
+    const stream = await greet(peer, a)
+    for (const length of [39, 8, 39])
+      stream.send(framed(peer.frame(Array.from({ length }, () => ({ resume: { live: [] } })))))
+    await until(() => a.frames.length === 3)
+    await peer.node.stop()
+    await until(() => a.downs.length === 1, 4000)
+  })
+
+  const EMPTY_REVEAL = Buffer.of(0x7a, 0)
+  it.each([
+    ['valid', Buffer.of(0xa2, 1, 0)],
+    ['invalid', EMPTY_REVEAL]
+  ])('pays for a message that has a hundred thousand bodies, of which the last is %s', async (_, last) => {
+    const taken: number[] = []
+    const take = (amount: number): number => {
+      taken.push(amount)
+      return 0
+    }
+    const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
+    await greet(peer, a)
+    await until(() => a.ups.length === 1)
+    // the connection has its share already: this is the one of the next control stream
+    const shares = vi.spyOn(HostRates.prototype, 'shareAt').mockReturnValue({ take, end: () => undefined })
+    onTestFinished(() => shares.mockRestore())
+    const stream = await greet(peer, a)
+    await until(() => a.ups.length === 2)
+    taken.length = 0
+    stream.send(framed(Frame.encode({ messages: [Buffer.concat([Buffer.alloc(260_000, EMPTY_REVEAL), last])] })))
+    await until(() => a.frames.length === 1 || a.downs.length === 2)
+    // its bytes alone count as 400 messages
+    expect(Math.max(0, ...taken)).toBeGreaterThan(600)
+  })
+})
