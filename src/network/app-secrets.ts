@@ -9,7 +9,7 @@ import { SharedLoad } from '../util/shared-load.ts'
 import { connectionTo } from './blob-client.ts'
 import { answerQuestions, askPeer } from './questions.ts'
 
-const PROTOCOL = {
+export const APP_SECRETS = {
   name: '/nightshift/secrets/1.0.0',
   question: Type.Object({ jobId: Type.String({ pattern: JOB_ID_PATTERN.source }) }),
   answer: Type.Union([
@@ -40,7 +40,7 @@ export type SecretsFor = (peer: string, jobId: string) => Promise<Variables>
 export async function serveSecrets(node: Libp2p, secretsFor: SecretsFor, log: Logger): Promise<void> {
   await answerQuestions(
     node,
-    PROTOCOL,
+    APP_SECRETS,
     log,
     async ({ jobId }, { remotePeer }) =>
       await secretsFor(remotePeer.toString(), jobId).then(
@@ -80,7 +80,7 @@ export function secretsClient(node: Libp2p): Transport['secrets'] {
 }
 
 async function secretsOf(node: Libp2p, peer: string, jobId: string, signal: AbortSignal): Promise<Variables> {
-  const answer = await askPeer(connectionTo(node, peer), PROTOCOL, { jobId }, signal).catch((cause: unknown) => {
+  const answer = await askPeer(connectionTo(node, peer), APP_SECRETS, { jobId }, signal).catch((cause: unknown) => {
     signal.throwIfAborted()
     throw new NightshiftError('NS_E_UNREACHABLE', `the coordinator did not give the secrets: ${errorMessage(cause)}`, {
       remedy: 'the task runs again when it answers',

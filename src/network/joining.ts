@@ -19,7 +19,7 @@ const DIAL_MS = 10_000
 const RETRY_MS = 500
 
 const Proof = Type.String({ minLength: 43, maxLength: 43 })
-const PROTOCOL = {
+export const JOINING = {
   name: '/nightshift/join/1.0.0',
   question: Type.Object({
     /** of the code, seconds since the epoch: the coordinator makes its secret again from that */
@@ -63,7 +63,7 @@ function isSame(given: string, expected: string): boolean {
 
 /** Lets machines join that have a code of this coordinator. */
 export async function serveJoins(node: Libp2p, joins: () => Joins | undefined, log: Logger): Promise<void> {
-  await answerQuestions(node, PROTOCOL, log, async (question, { remotePeer }) => {
+  await answerQuestions(node, JOINING, log, async (question, { remotePeer }) => {
     const known = joins()
     if (known === undefined) throw new NightshiftError('NS_E_JOIN', 'the coordinator is still starting')
     return await answerTo(remotePeer.toString(), question, known, node.peerId.toString())
@@ -72,10 +72,10 @@ export async function serveJoins(node: Libp2p, joins: () => Joins | undefined, l
 
 async function answerTo(
   peer: string,
-  { endsAt, name, proof }: Static<typeof PROTOCOL.question>,
+  { endsAt, name, proof }: Static<typeof JOINING.question>,
   joins: Joins,
   self: string
-): Promise<Static<typeof PROTOCOL.answer>> {
+): Promise<Static<typeof JOINING.answer>> {
   try {
     const secret = joins.secretFor(endsAt)
     if (!isSame(proof, proofOf(secret, 'machine', peer, self)))
@@ -120,7 +120,7 @@ export async function joinCoordinator(
     const peer = connection.remotePeer.toString()
     const { endsAt, secret } = code
     const proof = proofOf(secret, 'machine', identity.peerId, peer)
-    const answer = await askPeer(connection, PROTOCOL, { endsAt, name, proof }, signal)
+    const answer = await askPeer(connection, JOINING, { endsAt, name, proof }, signal)
     if ('refusal' in answer) throw new NightshiftError('NS_E_JOIN', answer.refusal, { remedy: answer.remedy })
     if (!isSame(answer.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
       throw new NightshiftError('NS_E_JOIN', 'another machine answers in place of the one that gave out this code', {

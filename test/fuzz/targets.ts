@@ -5,6 +5,7 @@ import { assemblers, partitioners } from './engines.ts'
 import { blockFolders, endpoints, identities, journals, mirrors } from './files.ts'
 import { workerHttp } from './http-worker.ts'
 import { http, rawHttp } from './http.ts'
+import { joinsAndSecrets, peerPort } from './peer-port.ts'
 import { jobReceipts, joinCodes, layers } from './received-files.ts'
 import type { Target } from './run.ts'
 import {
@@ -37,6 +38,8 @@ export const targets: readonly Listed[] = [
   listed('requests to dial back', dialBackRequests),
   listed('answers to requests to dial back', dialBackResponses),
   listed('lists of peers', peerLists),
+  listed('joins and secrets', joinsAndSecrets),
+  listed('bytes to the port for peers', peerPort),
   listed('receipts', receipts),
   listed('result lists', resultLists),
   listed('task specifications', specs),

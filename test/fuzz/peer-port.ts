@@ -1,0 +1,141 @@
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { generateKeyPair } from '@libp2p/crypto/keys'
+import type { Connection, MessageStream } from '@libp2p/interface'
+import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
+import type { Dice } from '../../src/cluster/chaos/dice.ts'
+import { endpointOf } from '../../src/network/addresses.ts'
+import { APP_SECRETS } from '../../src/network/app-secrets.ts'
+import { DialPolicy } from '../../src/network/dial-policy.ts'
+import { JOINING, serveJoins } from '../../src/network/joining.ts'
+import { createNode, type NetworkNode } from '../../src/network/node.ts'
+import { PeerFault } from '../../src/network/peer-faults.ts'
+import { parseMessage } from '../../src/network/questions.ts'
+import { framed, StreamReader } from '../../src/network/stream-io.ts'
+import { Traffic } from '../../src/network/traffic.ts'
+import { deadline } from '../../src/util/deadline.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { mutateBytes, mutateText } from './mutate.ts'
+import type { Target } from './run.ts'
+import { takes } from './verdicts.ts'
+
+const JOIN = { endsAt: 1, name: 'laptop', proof: 'p'.repeat(43) }
+
+export function joinsAndSecrets(): Target {
+  const samples = [
+    [JOINING.question, JOIN],
+    [JOINING.answer, { name: 'desk', proof: JOIN.proof }],
+    [JOINING.answer, { refusal: 'it has ended', remedy: 'ask for another' }],
+    [APP_SECRETS.question, { jobId: 'j-aaaaaaaaaaaaaaaa' }],
+    [APP_SECRETS.answer, { variables: { TOKEN: 'secret' } }],
+    [APP_SECRETS.answer, { refusal: 'no lease' }]
+  ] as const
+  return {
+    name: 'joins and secrets',
+    every: 1,
+    feed: dice => {
+      const [schema, sample] = dice.pick(samples)
+      return takes(() => parseMessage(mutateText(dice, sample), schema), PeerFault)
+    }
+  }
+}
+
+const withLength = (...parts: Uint8Array[]): Uint8Array => framed(Buffer.concat(parts)).subarray()
+const field = (id: number, ...parts: Uint8Array[]): Uint8Array =>
+  Buffer.concat([Buffer.of((id << 3) | 2), withLength(...parts)])
+const opening = (protocol: string): Uint8Array =>
+  Buffer.concat(['/multistream/1.0.0', protocol].map(line => withLength(Buffer.from(`${line}\n`))))
+
+/** What a peer may begin a stream with, by protocol. */
+function firstMessages(peer: NetworkNode): readonly (readonly [string, Uint8Array])[] {
+  const address = multiaddr('/ip4/127.0.0.1/tcp/1').bytes
+  const self = Buffer.concat([field(1, peer.peerId.toMultihash().bytes), field(2, address)])
+  const ofType = (type: number, ...fields: Uint8Array[]): Uint8Array =>
+    Buffer.concat([Buffer.of(0x08, type), ...fields])
+  const key = field(2, peer.peerId.toCID().bytes)
+  return [
+    ...[0, 1, 2, 3, 4, 5].map(type => ['/nightshift/kad/1.0.0', ofType(type, key, field(9, self))] as const),
+    ...[0, 1].map(type => ['/libp2p/circuit/relay/0.2.0/hop', ofType(type, field(2, self))] as const),
+    ['/ipfs/id/push/1.0.0', Buffer.concat([field(2, address), field(3, Buffer.from('/a')), field(4, address)])],
+    ['/ipfs/ping/1.0.0', Buffer.alloc(31)],
+    [JOINING.name, Buffer.from(JSON.stringify(JOIN))]
+  ]
+}
+
+async function started(): Promise<NetworkNode> {
+  const node = await createNode({
+    privateKey: await generateKeyPair('Ed25519'),
+    listen: ['/ip4/127.0.0.1/tcp/0'],
+    announce: [],
+    profile: 'local',
+    bans: { isBanned: () => false },
+    traffic: new Traffic(),
+    // a changed address may be that of any host
+    policy: Object.assign(new DialPolicy(true), { mayDial: (to: Multiaddr) => endpointOf(to)?.ip === '127.0.0.1' }),
+    dht: true,
+    serveRelay: true
+  })
+  await node.start()
+  return node
+}
+
+/** A frame of the multiplexer with data, that opens a stream and ends it. */
+function wholeStream(id: number, content: Uint8Array): Uint8Array {
+  const [SYN, FIN] = [1, 4]
+  const head = Buffer.alloc(12)
+  head.writeUInt16BE(SYN | FIN, 2)
+  head.writeUInt32BE(id, 4)
+  head.writeUInt32BE(content.length, 8)
+  return Buffer.concat([head, content])
+}
+
+/**
+ * What a running node reads below its own messages: the opening of a connection, frames of the multiplexer, lengths,
+ * and the protocols of libp2p. An input counts as taken when it is answered. Afterwards the node must answer another.
+ */
+export async function peerPort(): Promise<Target> {
+  const [node, peer, other] = [await started(), await started(), await started()]
+  await node.services.dht?.setMode('server')
+  const joins = { name: 'desk', secretFor: () => new Uint8Array(32), accept: () => Promise.resolve() }
+  await serveJoins(node, () => joins, createLogger('silent'))
+  const address = multiaddr(node.getMultiaddrs()[0])
+  const samples = firstMessages(peer)
+  const send = async (dice: Dice): Promise<boolean> => {
+    if (dice.chance(0.1)) {
+      const socket = connect(endpointOf(address)?.port ?? 0, '127.0.0.1').resume()
+      socket.end(mutateBytes(dice, Buffer.concat([opening('/noise'), Buffer.of(0, 32), Buffer.alloc(32, 9)])))
+      await once(socket, 'close')
+      return false
+    }
+    const [protocol, message] = dice.pick(samples)
+    const connection = (await peer.dial(address)) as Connection & { muxer: { maConn: MessageStream } }
+    if (dice.chance(0.2)) {
+      const frame = wholeStream(1_000_001, Buffer.concat([opening(protocol), withLength(message)]))
+      connection.muxer.maConn.send(mutateBytes(dice, frame))
+      // the node may wait for the rest of a frame
+      await connection.close()
+      return false
+    }
+    const stream = await connection.newStream(protocol)
+    try {
+      const answer = new StreamReader(stream)
+      stream.send(dice.chance(0.7) ? withLength(mutateBytes(dice, message)) : mutateBytes(dice, withLength(message)))
+      await stream.close()
+      return (await answer.readSome(1, deadline(1000))) !== undefined
+    } finally {
+      stream.abort(new Error('the next input follows'))
+    }
+  }
+  return {
+    name: 'bytes to the port for peers',
+    every: 200,
+    feed: async dice => {
+      const isAnswered = await send(dice).catch(() => false)
+      await other.services.ping.ping(address)
+      return isAnswered
+    },
+    close: async () => {
+      for (const each of [peer, other, node]) await each.stop()
+    }
+  }
+}
