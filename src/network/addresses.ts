@@ -103,6 +103,11 @@ export function isRelayed(address: Multiaddr): boolean {
   return address.getComponents().some(({ name }) => name === 'p2p-circuit')
 }
 
+/** The id of the relay that an address leads through. */
+export function relayOf(address: Multiaddr): string | undefined {
+  return /\/p2p\/([^/]+)\/p2p-circuit/.exec(address.toString())?.[1]
+}
+
 /** An address through a relay has two peer ids; this leaves room to spare. */
 export const MAX_ADDRESS_CHARS = 300
 

@@ -1,7 +1,7 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
 import type { Clock } from '../model/services.ts'
 import type { Logger } from '../util/logger.ts'
-import { isRelayed, publicNetwork, siteOf } from './addresses.ts'
+import { isRelayed, publicNetwork, relayOf, siteOf } from './addresses.ts'
 import { hostAt, HOSTS_PER_SITE, PER_KEY, STRANGERS_PER_HOST } from './host-rates.ts'
 
 /** Strangers of all hosts that may be connected. */
@@ -14,6 +14,8 @@ const KNOWN_PER_SITE = 128
 const KNOWN = 600
 /** Strangers that come through one relay: nothing is known of their hosts. A relay has 64 places for a node. */
 const STRANGERS_BY_RELAY = 40
+/** Strangers that this node has dialled, as the DHT does with all that it hears of. libp2p never hangs up on them. */
+const DIALLED_STRANGERS = 64
 /** Time to say Hello. A node does so on every connection that it opens, also on those for the DHT and for relays. */
 const HELLO_MS = 15_000
 const WARN_EVERY_MS = 60_000
@@ -24,17 +26,20 @@ interface PlacesInit {
   readonly isNamed: (peer: string) => boolean
   /** whether this node has dealings with a peer */
   readonly isKnown: (peer: string) => boolean
+  /** whether this node has chosen to stay connected to a peer; the number of those has its own limit */
+  readonly isWanted: (peer: string) => boolean
   readonly clock: Clock
   readonly log: Logger
 }
 
-/** Shares the connections of this node among those who dial it, so that no stranger can keep the others out. */
+/** Shares the connections of this node among its peers, so that no stranger can keep the others out. */
 export class ConnectionPlaces {
   readonly #init: PlacesInit
   readonly #greeted = new WeakSet<Connection>()
   #warnedAt = 0
   readonly #onOpen = ({ detail }: CustomEvent<Connection>): void => {
     if (detail.direction === 'inbound') this.#admit(detail)
+    else this.#closeOldDials()
   }
 
   constructor(init: PlacesInit) {
@@ -82,6 +87,19 @@ export class ConnectionPlaces {
       if (connection.status === 'open' && !this.#greeted.has(connection))
         this.#close(connection, `it has not said Hello within ${HELLO_MS / 1000} s`)
     }, HELLO_MS).unref()
+  }
+
+  #closeOldDials(): void {
+    const { node, isWanted } = this.#init
+    const open = node.getConnections().filter(({ status }) => status === 'open')
+    const relays = new Set(open.map(({ remoteAddr }) => relayOf(remoteAddr)))
+    const spare = this.#strangers(open).filter(
+      ({ direction, remotePeer }) =>
+        direction === 'outbound' && !relays.has(remotePeer.toString()) && !isWanted(remotePeer.toString())
+    )
+    // no warning: this happens all the time in a large network
+    for (const old of spare.slice(0, -DIALLED_STRANGERS))
+      old.abort(new Error('this node has dialled many others since'))
   }
 
   #strangers(connections: readonly Connection[]): readonly Connection[] {

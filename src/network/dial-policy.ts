@@ -2,9 +2,12 @@ import { networkInterfaces } from 'node:os'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { endpointOf, hostNetwork, isRelayed, dialTargetOf, scopeOf } from './addresses.ts'
+import { hostAt, HostRates } from './host-rates.ts'
 
 /** addresses of the local network */
 const REMEMBERED = 1024
+/** Dials of one host. A single answer of the DHT can name thousands of its ports. */
+const DIALS = { perSecond: 2, atOnce: 64 } as const
 
 /**
  * Decides which addresses may be dialled. Strangers publish addresses, in the DHT and in lists of peers, and must not
@@ -18,6 +21,7 @@ export class DialPolicy {
   /** names whose DNS records list addresses; those are at the name or below it */
   readonly #domains: string[] = []
   readonly #announced = new BoundedMap<string, true>(REMEMBERED)
+  readonly #dials = new HostRates(DIALS)
 
   /**
    * @param local many nodes on one machine: everything may be dialled
@@ -48,6 +52,12 @@ export class DialPolicy {
     const key = keyOf(address)
     if (key === undefined) return false
     return this.#owners.has(key) || this.#announced.has(key) || (endpoint === undefined && this.#isListed(address))
+  }
+
+  /** Counts a dial; false when its host has had too many. Strangers cannot use up those of what the owner named. */
+  takeDial(address: Multiaddr, now: number): boolean {
+    if (this.#local || endpointOf(address) === undefined || this.#owners.has(dialTargetOf(address))) return true
+    return this.#dials.of(hostAt(address), now).tryTake(now)
   }
 
   /** Picks at most eight of a stranger's addresses: IP addresses that may be dialled, directly or through a relay. */

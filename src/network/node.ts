@@ -1,4 +1,5 @@
 import './polyfill.ts'
+import { setTimeout as delay } from 'node:timers/promises'
 import { type Identify, identify, identifyPush } from '@libp2p/identify'
 import type { Libp2p, PeerDiscovery, PeerInfo, PrivateKey } from '@libp2p/interface'
 import type { KadDHT } from '@libp2p/kad-dht'
@@ -20,6 +21,7 @@ import { relayServer, RelayTransport } from './reach/relay.ts'
 import type { Traffic } from './traffic.ts'
 
 const KEPT_PEERS = 4096
+const REFUSAL_MS = 100
 /** Connections of a host. Each costs some milliseconds before it is known who is at its other end. */
 const DIALS = { perSecond: 10, atOnce: 10 } as const
 
@@ -72,7 +74,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
       appendAnnounce: [...init.announce],
       announceFilter: addresses => node.services.own.announced(addresses)
     },
-    transports: [tcp({ maxConnections: local ? 4000 : 2000, backlog: local ? 1024 : 128 }), relays.create],
+    transports: [boundedTcp(local, init.policy), relays.create],
     ...encryption(init.protector),
     streamMuxers: [boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local })],
     connectionManager: {
@@ -110,6 +112,21 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   })
   keepFewAddresses(node.peerStore)
   return node
+}
+
+/** Dials are counted here: the gater is also asked about addresses that are never dialled. */
+function boundedTcp(local: boolean, policy: DialPolicy | undefined): ReturnType<typeof tcp> {
+  return components => {
+    const transport = tcp({ maxConnections: local ? 4000 : 2000, backlog: local ? 1024 : 128 })(components)
+    const dial = transport.dial.bind(transport)
+    transport.dial = async (address, options) => {
+      if (policy?.takeDial(address, performance.now()) !== false) return await dial(address, options)
+      // libp2p stores each failure and tries the next address: without a wait nothing else would run meanwhile
+      await delay(REFUSAL_MS)
+      throw new Error('its host was dialled too often')
+    }
+    return transport
+  }
 }
 
 /** libp2p reports a peer only once; the service reports it each time it is seen, so that a lost one is found again. */

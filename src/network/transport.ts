@@ -114,7 +114,9 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   })
   const dialer = new Dialer({ node, clock, random, log, inPrivate: protector !== undefined })
 
-  const places = new ConnectionPlaces({ node, isNamed, isKnown, clock, log })
+  const isWanted = (peer: string): boolean =>
+    dialer.isWanted(peer) || node.services.relays.reservationEnd(peer) !== undefined
+  const places = new ConnectionPlaces({ node, isNamed, isKnown, isWanted, clock, log })
 
   let frames = 0
   const ready = Promise.withResolvers<void>()

@@ -103,6 +103,7 @@ async function placed(addresses: readonly Multiaddr[], areKnown = false, earlier
     node: node as never,
     isNamed: () => false,
     isKnown: () => areKnown,
+    isWanted: () => false,
     clock: { now: () => 0 },
     log: createLogger('silent')
   })

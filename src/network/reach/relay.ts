@@ -24,7 +24,7 @@ import { errorMessage } from '../../model/errors.ts'
 import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
-import { endpointOf, isRelayed, publicNetwork, scopeOf } from '../addresses.ts'
+import { endpointOf, isRelayed, publicNetwork, relayOf, scopeOf } from '../addresses.ts'
 import { HostRates } from '../host-rates.ts'
 import { pace, toError } from '../stream-io.ts'
 import type { OwnAddresses } from './own-addresses.ts'
@@ -103,7 +103,7 @@ export class RelayKeeper {
     const { own, relays } = this.#init
     const held = new Map<string, number>()
     for (const address of own.relayed()) {
-      const peer = relayOf(address.toString())
+      const peer = relayOf(address)
       const expires = peer === undefined ? undefined : relays.reservationEnd(peer)
       if (peer !== undefined && expires !== undefined) held.set(peer, expires)
     }
@@ -183,10 +183,6 @@ async function serves(node: Libp2p, peer: PeerId): Promise<boolean> {
 
 function withId(address: Multiaddr, peer: PeerId): string {
   return `${address.toString().replace(/\/p2p\/[^/]+$/, '')}/p2p/${peer.toString()}`
-}
-
-function relayOf(address: string): string | undefined {
-  return /\/p2p\/([^/]+)\/p2p-circuit/.exec(address)?.[1]
 }
 
 /** From where an address of a relay can be reached. */

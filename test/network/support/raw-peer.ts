@@ -2,6 +2,7 @@ import type { Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { onTestFinished } from 'vitest'
 import { CONTROL_PROTOCOL } from '../../../src/network/control-streams.ts'
+import { DialPolicy } from '../../../src/network/dial-policy.ts'
 import { loadIdentity } from '../../../src/network/identity.ts'
 import { createNode, type NetworkNode } from '../../../src/network/node.ts'
 import { framed } from '../../../src/network/stream-io.ts'
@@ -19,7 +20,11 @@ export interface RawPeer {
 }
 
 /** @param options see `createNode` */
-export async function rawPeer({ dht = false, serveRelay = false } = {}): Promise<RawPeer> {
+export async function rawPeer({
+  dht = false,
+  serveRelay = false,
+  policy = new DialPolicy(true)
+} = {}): Promise<RawPeer> {
   const identity = await loadIdentity(await tempDir())
   const node = await createNode({
     privateKey: identity.privateKey,
@@ -28,6 +33,7 @@ export async function rawPeer({ dht = false, serveRelay = false } = {}): Promise
     profile: 'local',
     bans: { isBanned: () => false },
     traffic: new Traffic(),
+    policy,
     dht,
     serveRelay
   })

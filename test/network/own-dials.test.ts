@@ -1,0 +1,59 @@
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import { multiaddr } from '@multiformats/multiaddr'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { ConnectionPlaces } from '../../src/network/connection-places.ts'
+import { DialPolicy } from '../../src/network/dial-policy.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { rawPeer } from './support/raw-peer.ts'
+
+const RELAY = '12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN'
+
+it('a node that strangers lead to many peers keeps the latest, and those that it needs', () => {
+  const open: { readonly remotePeer: string; status: string }[] = []
+  const node = Object.assign(new EventTarget(), { getConnections: () => open })
+  new ConnectionPlaces({
+    node: node as never,
+    isNamed: peer => peer === 'named',
+    isKnown: peer => peer === 'known',
+    isWanted: peer => peer === 'wanted',
+    clock: { now: () => 0 },
+    log: createLogger('silent')
+  }).start()
+  const needed = ['named', 'known', RELAY, 'wanted']
+  const strangers = Array.from({ length: 200 }, (_, i) => `stranger ${i}`)
+  for (const remotePeer of [...needed, ...strangers]) {
+    const connection = {
+      remotePeer,
+      remoteAddr: multiaddr(`/ip4/192.88.98.1/tcp/1${remotePeer === 'wanted' ? `/p2p/${RELAY}/p2p-circuit` : ''}`),
+      direction: 'outbound',
+      status: 'open',
+      abort: () => (connection.status = 'aborted')
+    }
+    open.push(connection)
+    node.dispatchEvent(new CustomEvent('connection:open', { detail: connection }))
+  }
+  const kept = open.filter(({ status }) => status === 'open').map(({ remotePeer }) => remotePeer)
+  expect(kept).toEqual([...needed, ...strangers.slice(-64)])
+})
+
+it('no part of a node floods a host with dials, but what its owner named is always dialled', async () => {
+  let dials = 0
+  const victim = createServer(socket => {
+    dials++
+    socket.destroy()
+  }).listen(0, '127.0.0.1')
+  await once(victim, 'listening')
+  onTestFinished(() => void victim.close())
+  const address = multiaddr(`/ip4/127.0.0.1/tcp/${(victim.address() as AddressInfo).port}`)
+  // this machine stands for a public host
+  const policy = Object.assign(new DialPolicy(false), { mayDial: () => true })
+  const { node } = await rawPeer({ policy })
+  const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+  onTestFinished(() => clock.mockRestore())
+  for (let i = 0; i < 70; i++) await expect(node.dial(address)).rejects.toThrow()
+  expect(dials).toBe(64)
+  policy.allow(address)
+  await expect(node.dial(address)).rejects.toThrow()
+  expect(dials).toBe(65)
+})
