@@ -71,6 +71,12 @@ export function withPass(reputation: WorkerReputation, app: string, at: number):
   return withSuccess({ ...reputation, apps: Object.fromEntries(apps) })
 }
 
+/** The worker has to prove itself for this app again. */
+export function withoutPasses(reputation: WorkerReputation, app: string): WorkerReputation {
+  const { [app]: _, ...apps } = reputation.apps
+  return { ...reputation, apps }
+}
+
 const OWNERS_APP = 'app '
 
 /**

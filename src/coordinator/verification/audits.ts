@@ -15,7 +15,7 @@ import { type Attempt, type CommittedAttempt, openAttempts, type RevealedAttempt
 import { requeue } from '../scheduling/attempts.ts'
 import { pendingChunks } from '../scheduling/auction.ts'
 import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
-import { canRunReference, isAdaptive, passesFor, reputationLevelOf } from '../scheduling/trust.ts'
+import { canRunReference, isAdaptive, isProven, passesFor, reputationLevelOf } from '../scheduling/trust.ts'
 import { type Batch, chunksAt, type Found, idOf, type Job } from '../state.ts'
 import { BATCHES, type StoredBatch } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -121,6 +121,9 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
       endBatch(turn, job, batch)
       continue
     }
+    // after an audit that failed, those that pass say nothing of the rest
+    if (!isProven(turn.state, job, batch.worker, turn.now))
+      for (const { attempt } of members) if (attempt.commitment !== undefined) attempt.commitment.auditBy ??= 'any'
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
     if (drawn.length === 0 && batch.passed > 0) {

@@ -8,6 +8,7 @@ import type { Chunk, Job } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { reviewChunk } from './apply.ts'
 import { nextResultCheck, verdictKey } from './checker-verdicts.ts'
+import { doubtWorker } from './strikes.ts'
 
 /** A check that could not be made is tried again after this long. */
 const TRY_AGAIN_MS = 5_000
@@ -79,6 +80,7 @@ function dropUnavailable(turn: Turn, job: Job, chunk: Chunk, { values, unavailab
     if (!values.includes(attempt.result.value) || !unavailableAt.includes(attempt.worker)) continue
     const why = reason('RESULT_UNAVAILABLE', 'the files of its result could not be fetched to be checked')
     retryLater(turn, { job, chunk, attempt }, 'EXPIRED', why)
+    doubtWorker(turn, { job, chunk, attempt })
   }
   requeue(turn, job, chunk)
 }

@@ -3,8 +3,8 @@ import { reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import { CERTAIN } from '../../verification/credibility.ts'
 import { type Evidence, evidenceOf } from '../../verification/evidence.ts'
-import { isBanned, type WorkerReputation, withStrike } from '../../verification/worker-reputation.ts'
-import { attemptsIn, become, agreedFiles, openAttempts, type RevealedAttempt } from '../attempt.ts'
+import { isBanned, type WorkerReputation, withoutPasses, withStrike } from '../../verification/worker-reputation.ts'
+import { agreedFiles, attemptsIn, become, openAttempts, type RevealedAttempt } from '../attempt.ts'
 import { removeUnpaid } from '../payment/settlement.ts'
 import { endAttempt, endUnneeded, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
@@ -44,6 +44,22 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
   const code = fault === 'result-checker' ? 'RESULT_CHECKER_FAILED' : 'WRONG_RESULT'
   const why = reason(code, `${text}; no worker is struck, because ${BLAMELESS[fault]}`)
   endAttempt(turn, found, 'REJECTED', why, { evidence })
+  doubtWorker(turn, found)
+}
+
+/**
+ * A result of a batch did not pass its audit, and its worker gets no strike. A liar can see to that: it keeps its files
+ * back, or has the app or the comparator blamed. So the worker has to prove itself again, and others check the unpaid
+ * results that rest on it alone. It is paid for those that are right.
+ */
+export function doubtWorker(turn: Turn, { job, attempt: { worker, commitment } }: Found): void {
+  if (commitment?.batch === undefined) return
+  turn.saveReputation(withoutPasses(reputationOf(turn.state, worker), job.appClass))
+  for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
+    const [first, second] = attemptsIn(chunk, 'VERIFIED')
+    if (chunk.state === 'VERIFIED' && first?.worker === worker && second === undefined)
+      reviewResult(turn, job, chunk, undefined)
+  }
 }
 
 const ERRATIC = 'the app itself seems to give different results each time'

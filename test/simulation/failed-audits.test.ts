@@ -1,0 +1,61 @@
+import { describe, expect, it } from 'vitest'
+import type { ResultsChecked } from '../../src/coordinator/events.ts'
+import type { JobRecord } from '../../src/coordinator/state.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const BUDGET = 90_000_000_000n
+
+/** Runs a job on five proven workers, of which one lies in every other chunk that it begins. */
+function expectNoLieAccepted(net: SimulatedNetwork, record: JobRecord): void {
+  const apps = { [appClass(record.spec.app)]: { passes: 20, at: net.now } }
+  for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 100, slots: 1 })
+  net.addWorker('liar', { taskMs: 100, slots: 4, lies: ({ epoch, ran }) => epoch === 1 && ran % 2 === 0 })
+  for (const name of net.workers.keys())
+    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 20, apps })
+  net.quiet(500)
+  net.submit(record, 60)
+  net.run(600_000)
+  expect(net.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+  expect(net.wrong(ID)).toEqual([])
+}
+
+describe('a worker that fails an audit without a strike has no lie of its batch accepted', () => {
+  it.each<[string, Partial<ResultsChecked>]>([
+    ['when the comparator cannot read its lies', { verdict: 'failed' }],
+    ['when it keeps the files of its lies from the comparator', { verdict: undefined, unavailableAt: ['liar'] }]
+  ])('%s', (_, instead) => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    const handle = net.onCoordinator.bind(net)
+    net.onCoordinator = event => {
+      handle(event.kind === 'results-checked' && event.verdict === 'no' ? { ...event, ...instead } : event)
+    }
+    const manifest = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
+    expectNoLieAccepted(net, simulatedJob(ID, { replicas: undefined }, BUDGET, manifest))
+  })
+
+  it('when accomplices have contradicted each other until the app gets the blame', () => {
+    const record = simulatedJob(ID, { replicas: undefined }, BUDGET)
+    const checks = { ...record.checks, comparisons: 20, disagreements: 10 }
+    expectNoLieAccepted(new SimulatedNetwork(1, { unchecked: true }), { ...record, checks })
+  })
+})
+
+it('unpaid results of such a worker are checked after all, and paid where they are right', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined }, BUDGET)
+  const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
+  for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 2000, slots: 1 })
+  net.addWorker('liar', { taskMs: 2000, slots: 1, lies: ({ ran }) => ran === 3 || ran > 20 })
+  for (const name of net.workers.keys())
+    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 100, apps })
+  net.quiet(500)
+  net.submit({ ...record, checks: { ...record.checks, comparisons: 20, disagreements: 20 } }, 120)
+  net.run(45_000)
+  expect(net.wrong(ID)).toHaveLength(1)
+  net.run(600_000)
+  expect(net.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', strikes: 0, checks: { revoked: 0 } })
+  expect(net.wrong(ID)).toEqual([])
+})
