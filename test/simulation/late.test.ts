@@ -187,3 +187,13 @@ describe('the copy of a late chunk', () => {
     expect(endsAfterMs(2)).toBeLessThan(3 * endsAfterMs(0))
   })
 })
+
+it.each([4, 100])('three hosts of seven that keep up to %i chunks do not stop a job among newcomers', slots => {
+  const network = new SimulatedNetwork(77, { platforms: [], unchecked: true })
+  for (let i = 0; i < 4; i++) network.addWorker(`w${i}`, { taskMs: 2000, slots: 4, network: `192.0.2.${i}` })
+  for (let i = 0; i < 3; i++) network.addWorker(`x${i}`, { taskMs: 1e9, slots, network: `198.51.100.${i}` })
+  network.quiet(500)
+  network.submit(simulatedJob(ID, { replicas: undefined, taskTimeout: 3600 }, 1_000_000_000_000n), 40)
+  network.run(200_000)
+  expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
+})

@@ -187,7 +187,7 @@ function areEnoughFree(turn: Turn, job: Job): boolean {
 /** The worker drawn has so many chunk times before another is drawn. */
 const CHUNK_TIMES = 2
 const LEAST_MS = 200
-/** The same until most of those hosts are honest that have shown how long a chunk takes: lies are made at once. */
+/** The same until more hosts have shown how long a chunk takes than may cheat together: lies are made at once. */
 const UNKNOWN_MS = 3_600_000
 
 function longestPatienceOf({ record }: Job): number {
@@ -198,8 +198,9 @@ function patienceOf({ state }: Turn, job: Job): number {
   const { durations, wanting } = job
   const shown = durations.ofSources().toSorted((a, b) => a - b)
   const hosts = Math.max(1, independentAmong(awardedWorkers(state, job)))
-  if (shown.length <= 2 * COALITION * Math.min(durations.size, hosts)) return longestPatienceOf(job)
-  const usualMs = shown[Math.floor(shown.length / 2)] ?? 0
+  // the quickest may all be of a coalition; the next one took no less than an honest host
+  const usualMs = shown[Math.floor(Math.max(shown.length / 2, COALITION * Math.min(durations.size, hosts)))]
+  if (usualMs === undefined) return longestPatienceOf(job)
   // others wait for the same worker
   return Math.max(LEAST_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))
 }

@@ -5,18 +5,19 @@ import { type Chunk, idOf, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
-import { mayRun } from './eligibility.ts'
+import { mayRun, participants } from './eligibility.ts'
 import { canAfford, lease } from './leases.ts'
 import { isFull } from './next-chunk.ts'
-import { canRunReference, drawByHost, isProven } from './trust.ts'
+import { canRunReference, drawByHost, independentAmong, isProven } from './trust.ts'
 
 /**
- * Near the end, when there is nothing left to lease, copies of straggling chunks go to free slots. The first result
+ * Near the end, or when most hosts can get no chunk, copies of straggling chunks go to free slots. The first result
  * counts, the other is paid when it matches. Where right results may differ, the other was work for nothing: a chunk
  * must be very late there.
  */
 export function copyStragglers(turn: Turn, job: Job): void {
-  if (job.wanting.size > 0 || (job.freshFrom < job.chunks.length && !isFull(job)) || job.active.size === 0) return
+  const hasMore = job.wanting.size > 0 || (job.freshFrom < job.chunks.length && !isFull(job))
+  if (job.active.size === 0 || (hasMore && !areMostIdle(turn, job))) return
   const free = [...job.awards.values()].filter(({ worker }) => hasFreeSlot(turn.state.workers.get(worker)))
   // so at most ticks: a look at each chunk would be the coordinator's main work
   if (free.length === 0) return
@@ -49,6 +50,16 @@ export function copyStragglers(turn: Turn, job: Job): void {
       worker: worker.peer
     })
   }
+}
+
+/**
+ * Newcomers begin only a few chunks until these are decided, so that those who hold them back can stop a job long
+ * before its end. A few idle hosts are no sign of that: a coalition keeps itself free for the copies.
+ */
+function areMostIdle({ state }: Turn, job: Job): boolean {
+  const workers = participants(state, job)
+  const idle = workers.filter(({ peer, inFlight }) => inFlight.size === 0 && job.awards.has(peer))
+  return 2 * independentAmong(idle) > independentAmong(workers)
 }
 
 function hasFreeSlot(worker: WorkerView | undefined): worker is WorkerView {
