@@ -95,8 +95,8 @@ async function blockFolderIn(dir: string): Promise<string> {
   return only?.isDirectory() === true && others.length === 0 && only.name !== 'app' ? join(dir, only.name) : dir
 }
 
-/** A block as a tar of its folder. */
-export function blockArchive(
+/** A block as a tar of its folder. It begins when it is read: an error without a reader would end the process. */
+export async function* blockArchive(
   { manifest, files, paramsSchema }: Block,
   open: (file: FileRef) => AsyncIterable<Uint8Array>
 ): AsyncIterable<Uint8Array> {
@@ -111,5 +111,5 @@ export function blockArchive(
     tar.finalize()
   })()
   packing.catch((error: unknown) => tar.destroy(error as Error))
-  return tar as AsyncIterable<Uint8Array>
+  yield* tar as AsyncIterable<Uint8Array>
 }

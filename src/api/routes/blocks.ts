@@ -16,6 +16,7 @@ import type { Orderings } from '../../service/sorting.ts'
 import { type StoredTemplate, TEMPLATE_ORDERINGS } from '../../service/templates.ts'
 import { deadline } from '../../util/deadline.ts'
 import { takeLongBodies } from '../server.ts'
+import { ReadQueues } from '../user-queues.ts'
 import {
   ById,
   DONE,
@@ -142,6 +143,7 @@ export function blockRoutes(server: Routes, service: Service): void {
 
 function kindRoutes(server: Routes, { coordinator, catalog, templates }: Service, kind: 'apps' | 'engines'): void {
   const { content } = coordinator
+  const downloads = new ReadQueues(1)
   const one = kind === 'apps' ? 'an app' : 'an engine'
   const isWanted = ({ block }: OwnedBlock): boolean => (block.manifest.type === 'app') === (kind === 'apps')
   const builtin = kind === 'apps' ? [] : [...BUILT_IN.keys()]
@@ -224,7 +226,8 @@ function kindRoutes(server: Routes, { coordinator, catalog, templates }: Service
     { schema: { summary: 'A tar of its folder, in base64', params: ByTag } },
     async ({ user, params }, reply) => {
       const { tag, active, block } = await find(user, params.tag)
-      const archive = blockArchive(block, file => content.read(file.sha256))
+      // each reader has the manifest in memory, indented
+      const archive = downloads.of(user.id, () => blockArchive(block, file => content.read(file.sha256)))
       const engineStatus = active ? 'active' : 'inactive'
       const answer =
         kind === 'apps'
