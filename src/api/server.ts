@@ -19,6 +19,8 @@ import { answerBrokenRequest, errorBody, fromHttp, sendError } from './errors.ts
 /** Largest JSON body, bytes. Routes that take lists of files, or content, have limits of their own. */
 const BODY_BYTES = 256 * 1024
 const LONG_BODY_BYTES = 32 * 1024 * 1024
+/** For requests whose answer is a stream: hundreds of one user may be open, each with its body in memory, bytes. */
+export const SHORT_BODY_BYTES = 16 * 1024
 /** Largest body of a request without a valid token, bytes. */
 const STRANGERS_BODY_BYTES = 16 * 1024
 const HEADERS_MS = 10_000
@@ -213,10 +215,10 @@ export function requireLocalToken(server: FastifyInstance, token: string, page: 
   })
 }
 
-/** Takes long lists of files and long parameters in this scope. */
+/** Takes long lists of files and long parameters in this scope, where a route has no limit of its own. */
 export function takeLongBodies(scope: FastifyInstance): void {
   scope.addHook('onRoute', route => {
-    route.bodyLimit = Math.max(route.bodyLimit ?? 0, LONG_BODY_BYTES)
+    if (route.bodyLimit === BODY_BYTES) route.bodyLimit = LONG_BODY_BYTES
   })
 }
 

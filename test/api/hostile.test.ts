@@ -124,6 +124,16 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect(answer.toString()).toMatch(/^HTTP\/1.1 413 /)
   })
 
+  it('cannot push a block that lies about the size of a file', async () => {
+    const { sha256 } = JSON.parse((await ask('/computing/content', member, 'pass', 'PUT')).text) as { sha256: string }
+    const block = { manifest: { ...MANIFEST, name: 'liar' }, files: [{ path: 'main.py', size: 5, sha256 }] }
+    expect((await ask('/dev/blocks', member, JSON.stringify(block))).text).toContain('NS_E_BLOB_MISSING')
+  })
+
+  it.each(['/computing/jobs/filter', '/dev/images/pull'])('cannot keep long bodies in memory by %s', async path => {
+    expect((await ask(path, member, JSON.stringify({ more: text(1 / 8) }))).status).toBe(413)
+  })
+
   it('cannot become the owner of the coordinator as one of its administrators', async () => {
     await ask('/auth/users', owner, JSON.stringify({ id: 'ada', role: 'admin' }))
     const keyOf = async (userId: string, token: string) =>

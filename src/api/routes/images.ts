@@ -5,7 +5,7 @@ import { errorView } from '../../model/errors.ts'
 import { type Image, imageBytes } from '../../model/machine.ts'
 import type { Service } from '../../service/service.ts'
 import { sendLasting } from '../lasting-answer.ts'
-import { cutOff, keepBodies, readerGone } from '../server.ts'
+import { cutOff, keepBodies, readerGone, SHORT_BODY_BYTES } from '../server.ts'
 import { streams, type Routes } from './common-schemas.ts'
 import { LIMITS } from '../../model/limits.ts'
 
@@ -65,6 +65,7 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
   server.post(
     '/images/pull',
     {
+      bodyLimit: SHORT_BODY_BYTES,
       schema: {
         summary: 'Pull an image; answers lines of JSON while it comes',
         body: ByName,

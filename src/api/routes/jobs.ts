@@ -3,7 +3,7 @@ import { type Static, type TSchema, Type } from '@sinclair/typebox'
 import type { FastifyReply, FastifyRequest, FastifySchema } from 'fastify'
 import { sendLasting } from '../lasting-answer.ts'
 import { JobFeed } from '../job-feed.ts'
-import { readerGone, takeLongBodies } from '../server.ts'
+import { readerGone, SHORT_BODY_BYTES, takeLongBodies } from '../server.ts'
 import { listText } from '../list-text.ts'
 import { ReadQueues } from '../user-queues.ts'
 import type { OrderChange, OrderedJob } from '../../service/order.ts'
@@ -120,7 +120,7 @@ export function jobRoutes(server: Routes, service: Service): void {
   )
   server.post(
     '/jobs/filter',
-    { schema: { summary: 'Jobs by text and state', body: Filter, response: JobPage } },
+    { bodyLimit: SHORT_BODY_BYTES, schema: { summary: 'Jobs by text and state', body: Filter, response: JobPage } },
     async ({ user, body: { pagination, orderBy, text, state } }, out) => {
       const page = pageOf(pagination ?? {})
       const states = state === undefined ? undefined : [state].flat().flatMap(statesNamed)

@@ -65,7 +65,7 @@ export class BlockRegistry {
     checkResultChecker(manifest, files)
     if (paramsSchema !== undefined) await checkSchema(paramsSchema, 'paramsSchema', pushed.by)
     for (const file of files) {
-      if (!(await this.#blobs.has(file.sha256))) {
+      if ((await this.#blobs.size(file.sha256)) !== file.size) {
         throw new NightshiftError('NS_E_BLOB_MISSING', `the block's file ${file.path} was not uploaded`, {
           remedy: 'upload every file before the block'
         })
