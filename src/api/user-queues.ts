@@ -2,12 +2,15 @@ import { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import pLimit, { type LimitFunction } from 'p-limit'
+import { NightshiftError } from '../model/errors.ts'
 import { OWNER } from '../service/people.ts'
 
 /** Questions of one user that are answered at a time, and commands that are carried out; the others wait. */
 const AT_ONCE = 8
 /** Of commands with longer bodies one is carried out: such a body is in memory several times, bytes. */
 const LONG_BODY_BYTES = 1024 * 1024
+/** Most that wait in one queue: as many as a user has connections. Those whose clients have gone stay in it too. */
+const MOST_WAITING = 256
 
 /**
  * Lets requests of one user wait for each other: their bodies and answers are in memory, and many at a time would fill
@@ -16,6 +19,14 @@ const LONG_BODY_BYTES = 1024 * 1024
 export function queueRequests(server: FastifyInstance): void {
   const queues = new Map<string, LimitFunction>()
   const ends = new WeakMap<FastifyRequest, () => void>()
+  const works = new WeakMap<FastifyRequest, unknown>()
+  server.addHook('onRoute', route => {
+    const { handler } = route
+    route.handler = function (request, reply) {
+      works.set(request, handler.call(this, request, reply))
+      return works.get(request)
+    }
+  })
   server.addHook('preParsing', async (request, { raw }) => {
     const { id } = (request.user as FastifyRequest['user'] | undefined) ?? { id: OWNER }
     if (id === OWNER || request.routeOptions.config.isStream === true) return
@@ -28,20 +39,29 @@ export function queueRequests(server: FastifyInstance): void {
     const { timeout = 0 } = socket
     // nothing is read meanwhile, so the client is not to blame for the silence
     if (socket instanceof Socket) socket.setTimeout(0)
-    await new Promise<void>(begin => {
-      void queue(async () => {
-        begin()
-        if (raw.destroyed) return
-        await new Promise<void>(end => {
-          ends.set(request, end)
-          raw.once('close', end)
-        })
-      })
-    })
+    const end = await placeIn(queue)
+    if (raw.destroyed) {
+      end()
+      throw new NightshiftError('NS_E_ABORTED', 'the client has gone')
+    }
+    ends.set(request, end)
+    // a command goes on when its client has gone, with its body in memory
+    raw.once('close', () => void Promise.allSettled([works.get(request)]).then(end))
     if (socket instanceof Socket) socket.setTimeout(timeout)
   })
   server.addHook('onSend', async (request, _reply, payload) => {
     if (typeof (payload as Readable | null)?.pipe === 'function') ends.get(request)?.()
+  })
+}
+
+/** Waits for a place in a queue, and returns what gives it back. */
+async function placeIn(queue: LimitFunction): Promise<() => void> {
+  if (queue.pendingCount >= MOST_WAITING)
+    throw new NightshiftError('NS_E_TOO_OFTEN', `${MOST_WAITING} requests of this user wait already`, {
+      remedy: 'ask again when the earlier ones are answered'
+    })
+  return await new Promise(begin => {
+    void queue(async () => await new Promise<void>(end => begin(end)))
   })
 }
 
@@ -65,16 +85,7 @@ export class ReadQueues {
   async *of<T>(user: string, items: () => AsyncIterable<T>): AsyncGenerator<T> {
     const queue = this.#queues.get(user) ?? pLimit(this.#atOnce)
     this.#queues.set(user, queue)
-    let end = (): void => undefined
-    const over = new Promise<void>(resolve => {
-      end = resolve
-    })
-    await new Promise<void>(begin => {
-      void queue(async () => {
-        begin()
-        await over
-      })
-    })
+    const end = await placeIn(queue)
     try {
       yield* items()
     } finally {

@@ -1,5 +1,6 @@
+import { connect, type Socket } from 'node:net'
 import fastify from 'fastify'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { ReadQueues, queueRequests } from '../../src/api/user-queues.ts'
 
 const SILENCE_MS = 300
@@ -80,3 +81,47 @@ it('reads for one user a few things at a time, and goes on when a reader has gon
   await Promise.all(firsts)
   expect([open, most]).toEqual([1, 3])
 })
+
+/** A server whose commands last until `finish`, and a client that goes as soon as its request has arrived. */
+async function slowServer() {
+  const server = fastify({ forceCloseConnections: true })
+  onTestFinished(async () => await server.close())
+  let finish = (): void => undefined
+  const finished = new Promise<void>(resolve => {
+    finish = resolve
+  })
+  let client: Socket | undefined
+  let onGone = (): void => undefined
+  server.decorateRequest('user')
+  server.addHook('onRequest', async (request, { raw }) => {
+    request.user = { id: 'eve', name: '', email: '', role: 'member', createdAt: 0 }
+    raw.once('close', onGone)
+    client?.destroy()
+  })
+  queueRequests(server)
+  const command = vi.fn(async () => await finished)
+  server.post('/', command)
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  const askAndGo = async (): Promise<void> =>
+    await new Promise(resolve => {
+      onGone = resolve
+      client = connect(Number(new URL(url).port), '127.0.0.1')
+      client.write('POST / HTTP/1.1\r\nHost: localhost\r\n\r\n')
+    })
+  return { url, command, finish, askAndGo }
+}
+
+it('a command keeps its place when its client goes, and none begins whose client has gone', async () => {
+  const { url, command, finish, askAndGo } = await slowServer()
+  for (let i = 0; i < 20; i++) await askAndGo()
+  expect(command.mock.calls.length).toBe(8)
+  finish()
+  expect((await fetch(url, { method: 'POST' })).status).toBe(200)
+  expect(command.mock.calls.length).toBe(9)
+})
+
+it('requests of clients that have gone do not pile up without end', async () => {
+  const { url, askAndGo } = await slowServer()
+  for (let i = 0; i < 300; i++) await askAndGo()
+  expect(await (await fetch(url, { method: 'POST' })).text()).toContain('NS_E_TOO_OFTEN')
+}, 20_000)
