@@ -35,7 +35,10 @@ export class ConnectionLimit {
     this.#known.set(who, own.add(socket))
     socket.once('close', () => own.delete(socket))
     const [oldest] = own
-    if (own.size > MOST_OF_ONE) oldest?.destroy()
+    if (oldest === undefined || own.size <= MOST_OF_ONE) return
+    // its event comes later, and hundreds of requests can come before it
+    own.delete(oldest)
+    oldest.destroy()
   }
 
   #add(socket: Socket): void {
