@@ -28,9 +28,9 @@ export interface Bucket {
 
 export type BucketRefusal = readonly [why: string, remedy: string]
 
-/** Most files of one input, and characters in their names. */
+/** Most files of one input, and characters in their whole names and their versions. */
 const MAX_FILES = 100_000
-const MAX_CHARS = 16 * 1024 * 1024
+const MAX_CHARS = 32 * 1024 * 1024
 /** Most pages of a list that bring no file of it: a service could send them without end. Full ones have 1000 names. */
 const MAX_VAIN_PAGES = 1000
 
@@ -71,7 +71,7 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
         // tools mark empty folders with an object whose name ends with a slash
         if (path === '' || path.endsWith('/') || !matches(path)) continue
         files.push(remoteFile(object, path))
-        chars += path.length
+        chars += object.key.length + (object.version?.length ?? 0)
       }
       if (files.length > MAX_FILES || chars > MAX_CHARS)
         throw new NightshiftError('NS_E_TOO_LARGE', `${name} has more than ${MAX_FILES} files, or too long names`, {

@@ -112,7 +112,10 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
           ...(next === undefined ? {} : { ContinuationToken: next })
         })
         const page = await client.send(query, { abortSignal })
-        yield (page.Contents ?? []).map(({ Key = '', Size = 0, ETag }) => ({ key: Key, size: Size, version: ETag }))
+        // copies, as a text that was cut out of a page keeps all of it in memory; tags within a value make it an object
+        yield (page.Contents ?? []).map(({ Key = '', Size = 0, ETag }) =>
+          structuredClone({ key: Key, size: Number(Size), version: typeof ETag === 'string' ? ETag : undefined })
+        )
         next = page.NextContinuationToken
       } while (next !== undefined)
     },

@@ -1,7 +1,10 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished } from 'vitest'
+import { type Bucket, bucketStore } from '../../src/sources/bucket.ts'
 import { openConnections } from '../../src/sources/network-guard.ts'
 import { openRemoteStore } from '../../src/sources/remote-stores.ts'
 import { streamOf } from '../support/bytes.ts'
@@ -24,4 +27,46 @@ it('a write to a bucket that does not answer ends when it is told to', async () 
   await once(server, 'request')
   stop.abort()
   await expect(written).rejects.toThrow()
+})
+
+const LONG = 'a'.repeat(60_000)
+
+it.each([
+  ['versions', '', LONG],
+  ['names of folders', `${LONG}/`, '']
+])('a bucket cannot fill the memory with long %s', async (_, path, version) => {
+  const list: Bucket['list'] = async function* () {
+    yield Array.from({ length: 1000 }, (_, i) => ({ key: `${path}${i}`, size: 1, version }))
+  }
+  const store = bucketStore({ kind: 's3', bucket: 'b', path, region: 'r' }, {
+    list,
+    refusalOf: _ => undefined
+  } as Bucket)
+  await expect(store.list(new AbortController().signal)).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
+})
+
+it('the name of a file does not keep its page of the list in memory', async () => {
+  let pages = 0
+  const server = createServer((_, response) => {
+    const next = ++pages < 40 ? '<NextContinuationToken>more</NextContinuationToken>' : ''
+    const file = `<Contents><Key><![CDATA[the file of page ${pages}]]></Key></Contents>`
+    response.end(`<ListBucketResult>${file}${`<!--${LONG}-->`.repeat(50)}${next}</ListBucketResult>`)
+  }).listen(0, '127.0.0.1')
+  const connections = openConnections(true)
+  onTestFinished(async () => {
+    server.close()
+    await connections.close()
+  })
+  await once(server, 'listening')
+  const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  setFlagsFromString('--expose-gc')
+  const used = (): number => {
+    runInNewContext('gc()')
+    return process.memoryUsage().heapUsed
+  }
+  const before = used()
+  const files = await store.list(new AbortController().signal)
+  expect(used() - before).toBeLessThan(50 * 2 ** 20)
+  expect(files).toHaveLength(40)
 })
