@@ -2,6 +2,7 @@ import { IncomingMessage } from 'node:http'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../model/errors.ts'
 import { ByteQueue } from '../util/byte-queue.ts'
+import { MOST_NAME_LENGTH } from '../util/json-memory.ts'
 
 /** Shorter pieces of a body are joined while they wait to be read, up to this size. */
 const JOINED_BYTES = 4096
@@ -78,17 +79,23 @@ async function textOf({ headers, routeOptions }: FastifyRequest, payload: Incomi
   return body.takeAll().toString('utf8')
 }
 
-const [QUOTE, COMMA, BACKSLASH, OPENING, CLOSING] = [0x22, 0x2c, 0x5c, 0x7b, 0x7d]
+const [QUOTE, COMMA, COLON, BACKSLASH, OPENING, CLOSING] = [0x22, 0x2c, 0x3a, 0x5c, 0x7b, 0x7d]
 /** Brackets of lists are those of objects without this bit. */
 const OF_OBJECTS = 0x20
 
 /** Refuses JSON with more in it than can be read and checked in a moment. */
 function requireFewValues(json: string): void {
-  let [values, levels] = [1, 0]
+  let [values, levels, textLength] = [1, 0, 0]
   for (let at = 0; at < json.length; at++) {
     const char = json.charCodeAt(at)
-    if (char === QUOTE) at = endOfText(json, at)
-    else if (char === COMMA) values++
+    if (char === COLON && textLength > MOST_NAME_LENGTH)
+      throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has a name that is too long', {
+        remedy: `send names of at most ${MOST_NAME_LENGTH} characters`
+      })
+    if (char === QUOTE) {
+      textLength = endOfText(json, at) - at - 1
+      at += textLength + 1
+    } else if (char === COMMA) values++
     else if ((char | OF_OBJECTS) === CLOSING) levels--
     else if ((char | OF_OBJECTS) === OPENING) {
       values++

@@ -1,6 +1,7 @@
 import { Readable } from 'node:stream'
 import type { Assembler } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
+import { MOST_NAME_LENGTH } from '../util/json-memory.ts'
 import { describe, OUTPUT, selectFiles, SELECTION } from './parameters.ts'
 
 /** Largest result file. */
@@ -46,6 +47,7 @@ async function read(data: AsyncIterable<Uint8Array>, from: string): Promise<stri
     size.add(part)
     if (size.values > MOST_VALUES) throw unfit(`${from} has more than ${MOST_VALUES} names and values`)
     if (size.deepest > MOST_DEPTH) throw unfit(`${from} has more than ${MOST_DEPTH} objects or lists within each other`)
+    if (size.longestName > MOST_NAME_LENGTH) throw unfit(`${from} has a name of more than ${MOST_NAME_LENGTH} bytes`)
     parts.push(part)
   }
   return Buffer.concat(parts).toString('utf8')
@@ -58,7 +60,9 @@ const [LIST, LIST_END, OBJECT, OBJECT_END] = [0x5b, 0x5d, 0x7b, 0x7d]
 class JsonSize {
   values = 1
   deepest = 0
+  longestName = 0
   #depth = 0
+  #textLength = 0
   #inText = false
   #isEscaped = false
 
@@ -68,8 +72,14 @@ class JsonSize {
         if (this.#isEscaped) this.#isEscaped = false
         else if (byte === BACKSLASH) this.#isEscaped = true
         else if (byte === QUOTE) this.#inText = false
-      } else if (byte === QUOTE) this.#inText = true
-      else if (byte === COMMA || byte === COLON) this.values++
+        if (this.#inText) this.#textLength++
+      } else if (byte === QUOTE) {
+        this.#inText = true
+        this.#textLength = 0
+      } else if (byte === COLON) {
+        this.values++
+        this.longestName = Math.max(this.longestName, this.#textLength)
+      } else if (byte === COMMA) this.values++
       else if (byte === LIST || byte === OBJECT) {
         this.values++
         this.deepest = Math.max(this.deepest, ++this.#depth)

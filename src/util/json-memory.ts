@@ -1,3 +1,6 @@
+/** V8 gives longer names of one length the same hash: thousands of them keep `JSON.parse` busy for seconds. */
+export const MOST_NAME_LENGTH = 16_000
+
 /** What an object or a list takes at least, and what any other value does, bytes. */
 const [HOLDER_BYTES, VALUE_BYTES] = [100, 10]
 

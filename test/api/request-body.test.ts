@@ -71,6 +71,8 @@ describe('the body of a request', () => {
   it.each([
     ['lists without end', '['.repeat(600_000), 413],
     ['very many objects', `[${'{},'.repeat(300_000)}0]`, 413],
+    ['a very long name', `{"${'a'.repeat(20_000)}" :1}`, 413],
+    ['a short name after a long text', JSON.stringify({ a: 'a'.repeat(20_000), b: 1 }), 200],
     ['a text with brackets and quotes', JSON.stringify({ text: '[{",\\'.repeat(100_000) }), 200],
     ['a text that ends with a backslash', '{"a\\\\":["\\"",1]}', 200],
     ['half a text', '{"a\\', 400],
