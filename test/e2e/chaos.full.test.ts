@@ -97,7 +97,7 @@ describe('cluster chaos', () => {
       report: {
         verdict: {
           end: 'job-failed',
-          reasons: [expect.stringMatching(/no cheese[^]*so it does on the coordinator itself/) as string]
+          reasons: [expect.stringMatching(/no cheese[^]*the reference run failed too/) as string]
         }
       }
     })

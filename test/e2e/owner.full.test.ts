@@ -159,6 +159,8 @@ describe('a machine that belongs to somebody', () => {
     await becomes(['suspended', 'MACHINE_IN_USE'])
     await says('{ "onBattery": "run", "traffic": { "gib": 1, "days": 7 } }')
     await sees({ onBattery: true, trafficBytes: 2 ** 31 })
+    await becomes(['suspended', 'TRAFFIC_QUOTA'])
+    await sees({ onBattery: true, trafficBytes: 2 ** 30 })
     await becomes(['finishing', 'TRAFFIC_QUOTA'])
     await says('{ "inUse": { "cpu": 99 }, "idle": { "cpu": 90 } }')
     await vi.waitFor(() => {
