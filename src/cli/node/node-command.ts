@@ -145,7 +145,8 @@ function nodeLog(command: NodeCommand, role: string): Logger {
 }
 
 function reachOptions({ announce, relay, dht, upnp, networkKey }: NodeCommand): ReachOptions {
-  return { announce, serveRelay: relay === true, upnp: upnp === true, dht, networkKey }
+  // without --no-dht the profile decides: a local cluster has no DHT
+  return { announce, serveRelay: relay === true, upnp: upnp === true, dht: dht ? undefined : false, networkKey }
 }
 
 function containerOptions(command: NodeCommand): ContainerOptions {
