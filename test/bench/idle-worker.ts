@@ -29,7 +29,8 @@ export async function benchIdleWorker(): Promise<readonly Figure[]> {
     try {
       const pid = worker.process.pid as number
       const ready = await treeOf(pid)
-      await untilAlone(pid)
+      // in its first half minute a worker is still busy with its start
+      await Promise.all([untilAlone(pid), delay(SANDBOX_IDLE_MS)])
       const [before, start] = [await treeOf(pid), performance.now()]
       await delay(MEASURED_MS)
       const [after, ms] = [await treeOf(pid), performance.now() - start]
