@@ -30,6 +30,8 @@ export interface EndedAttempt extends Lease {
   readonly reason: Reason
   /** content did not get through, which is no fault of the worker: it may have the chunk again from then on */
   retryAtMs?: number
+  /** it was revoked after its worker was paid */
+  readonly isPaid?: true
 }
 
 /** Every attempt has these, whatever became of it. */
@@ -126,6 +128,11 @@ export function attemptsIn<S extends AttemptState>({ attempts }: Attempted, ...s
 /** Attempts whose holds are pending. */
 export function openAttempts({ attempts }: Attempted): Attempt[] {
   return attempts.filter(({ state }) => attemptIsOpen(state))
+}
+
+/** True once its worker has got the price, whether the result still counts or not. */
+export function isPaid(attempt: Attempt): boolean {
+  return attempt.state === 'SETTLED' || 'isPaid' in attempt
 }
 
 /** True for an attempt of a stranger on this host. */

@@ -29,6 +29,7 @@ import { LOOSE } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { auditBatches, dropOverdueResults, onResultsStored, reviewWaitingChunks } from './verification/apply.ts'
 import { onTaskFailed } from './verification/failures.ts'
+import { onPaidRead, readDoubtedChunks } from './verification/paid-results.ts'
 import { onReferenceDone, startReferenceRuns } from './verification/reference-runs.ts'
 import { onResultsChecked, startResultChecks } from './verification/result-checks.ts'
 import { askForReveal, askForReveals, onCommit, sendRevealRequests } from './verification/reveal-requests.ts'
@@ -113,6 +114,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'results-stored':
       onResultsStored(turn, findJob(state, event.jobId), event)
+      break
+    case 'paid-read':
+      onPaidRead(turn, findJob(state, event.jobId), event.read)
       break
 
     case 'tools':
@@ -292,6 +296,7 @@ export function finishCoordinatorTurn(turn: Turn): void {
     if (isOpen(job)) {
       startReferenceRuns(turn, job)
       startResultChecks(turn, job)
+      readDoubtedChunks(turn, job)
     }
     advanceJob(turn, job)
   }

@@ -9,7 +9,7 @@ import type { BlobRef } from '../model/services.ts'
 import type { AttemptId, FailureClass } from '../model/task.ts'
 import type { Message } from '../protocol/control.ts'
 import type { MendedApp } from './job-app.ts'
-import type { JobRecord } from './state.ts'
+import type { Chunk, JobRecord } from './state.ts'
 
 /** Everything that can happen to a coordinator. */
 export type CoordinatorEvent =
@@ -48,6 +48,7 @@ export type CoordinatorEvent =
   | { readonly kind: 'reference-done'; readonly attempt: AttemptId; readonly outcome: ReferenceOutcome }
   | ResultsStored
   | ResultsChecked
+  | { readonly kind: 'paid-read'; readonly jobId: string; readonly read: readonly PaidChunk[] }
   | { readonly kind: 'assembled'; readonly jobId: string; readonly outputs: readonly FileRef[] }
   /** the output is at the job's destination */
   | { readonly kind: 'delivered'; readonly jobId: string }
@@ -106,6 +107,12 @@ export interface ResultsChecked {
   readonly unavailableAt: readonly string[]
 }
 
+/** A chunk as the store has it, with the files of its result. */
+export interface PaidChunk {
+  readonly chunk: Chunk
+  readonly files: readonly FileRef[]
+}
+
 /** A result to be checked, and the workers that have it. */
 export interface ResultToCheck {
   readonly value: string
@@ -143,6 +150,8 @@ export type CoordinatorEffect =
       readonly chunk: number
       readonly results: readonly ResultToCheck[]
     }
+  /** reads these chunks from the store, or the first of them; `paid-read` follows */
+  | { readonly kind: 'read-paid'; readonly jobId: string; readonly chunks: readonly number[] }
   | { readonly kind: 'assemble'; readonly jobId: string }
   /** copies the output to the job's destination */
   | { readonly kind: 'deliver'; readonly jobId: string }

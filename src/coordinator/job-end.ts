@@ -69,6 +69,8 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   for (const batch of job.batches.values()) tellDraw(turn, job, batch)
   job.batches.clear()
   delete job.round
+  delete job.isReadingDoubted
+  if (state !== 'FAILED') job.paidChunks.clear()
   // a failed job keeps its pieces for a retry
   if (state !== 'FAILED') turn.write(UNCLEANED.put(job.record.id, true))
   turn.effect({ kind: 'stop', jobId: job.record.id })

@@ -4,14 +4,14 @@ import type { BlobRef } from '../model/services.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { Median } from '../util/median.ts'
 import { policyOf } from '../verification/worker-reputation.ts'
-import { attemptsIn } from './attempt.ts'
+import { attemptsIn, isPaid } from './attempt.ts'
 import { Awards } from './awards.ts'
-import { adoptApp, appPlace, appTerms, type MendedApp, mendedSpec } from './job-app.ts'
+import { adoptApp, appTerms, type MendedApp, mendedSpec } from './job-app.ts'
 import { failJob, setState } from './job-end.ts'
 import { checkFunds } from './payment/funds.ts'
 import { settleJob } from './payment/settlement.ts'
+import { firstQuorum, restarted } from './scheduling/attempts.ts'
 import { attemptsWanted } from './scheduling/eligibility.ts'
-import { fixedReplicas } from './scheduling/trust.ts'
 import { learnFromEarlierJobs } from './scheduling/work-left.ts'
 import { type CoordinatorState, isStored, type Job, type JobRecord, newChunk } from './state.ts'
 import { CHUNKS, JOB_SPECS, TASK_SPECS } from './tables.ts'
@@ -84,16 +84,12 @@ export function startRunning(
   setState(turn, job, 'RUNNING')
 }
 
-/** Results a chunk needs at first: one until its first worker is known, unless the submitter set a number. */
-function firstQuorum(job: Job): number {
-  return fixedReplicas(job) ?? 1
-}
-
 /** Pays all workers and has the results assembled, once no chunk is left to verify. */
 export function advanceJob(turn: Turn, job: Job): void {
   const { record } = job
   if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
   if (record.verified + record.failed < record.chunkCount || job.late.size > 0) return
+  if (record.doubted !== undefined) return
   if (record.failed > 0 && (!record.spec.config.allowPartial || record.verified === 0)) {
     const failed = job.chunks.find(chunk => chunk.state === 'FAILED')
     failJob(turn, job, {
@@ -135,14 +131,10 @@ export function retryJob(turn: Turn, job: Job, mended?: MendedApp): void {
     startJob(turn, job)
     return
   }
-  const app = appPlace(record.spec)
   job.chunks = job.chunks.map(chunk => {
     if (chunk.state === 'DECIDED') return chunk
-    const fresh = {
-      ...newChunk(chunk.index, chunk.input, firstQuorum(job)),
-      epoch: chunk.epoch,
-      ...(app === 0 ? {} : { app })
-    }
+    // the receipt has to account for all pay
+    const fresh = { ...restarted(job, chunk), attempts: chunk.attempts.filter(isPaid) }
     turn.saveChunk(job, fresh)
     return fresh
   })
@@ -190,6 +182,8 @@ export function newJob(record: JobRecord): Job {
     unpaid: new Set(),
     late: new Set(),
     owed: 0n,
+    paidChunks: new Map(),
+    doubtedChunks: new Set(),
     roundNumber: 0,
     announcedMs: 0,
     nextRoundAt: 0,

@@ -12,7 +12,7 @@ import { openAttempts } from './attempt.ts'
 import { dueReceipt } from './job-end.ts'
 import { indexChunks, newJob, restartPartition } from './jobs.ts'
 import { loadChannels } from './payment/receipts.ts'
-import { addUnpaid } from './payment/settlement.ts'
+import { addUnpaid, notePaid } from './payment/settlement.ts'
 import { endAttempt } from './scheduling/attempts.ts'
 import {
   type KnownMachine,
@@ -47,6 +47,7 @@ import type { Turn } from './turn.ts'
 import { fetchResult, reviewChunk } from './verification/apply.ts'
 import { restoreBatches, untoldBatch } from './verification/audits.ts'
 import { hasResultChecker } from './verification/checker-verdicts.ts'
+import { doubtPaidResults } from './verification/paid-results.ts'
 import { askForReveals } from './verification/reveal-requests.ts'
 import { newWorker } from './workers.ts'
 import { lastChange, type WorkerReputation } from '../verification/worker-reputation.ts'
@@ -160,7 +161,10 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
   for await (const chunk of CHUNKS.values(store, job.record.id)) {
     correctTimes(chunk, now)
     job.chunks[chunk.index] = chunk.state === 'DECIDED' ? retired(chunk) : chunk
-    if (chunk.state === 'DECIDED') continue
+    if (chunk.state === 'DECIDED') {
+      notePaid(state, job, chunk)
+      continue
+    }
     for (const { epoch, result } of chunk.attempts) {
       if (result?.isLong !== true) continue
       delete result.isLong
@@ -253,6 +257,7 @@ function correctTimes(chunk: Chunk, now: number): void {
 
 /** Picks a job up where the store says it is. */
 export function continueJob(turn: Turn, job: Job): void {
+  for (const worker of job.record.doubted ?? []) doubtPaidResults(turn, job, worker)
   switch (job.record.state) {
     case 'SUBMITTED':
       turn.effect({ kind: 'fetch-input', jobId: job.record.id })

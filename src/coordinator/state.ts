@@ -175,6 +175,8 @@ export interface JobRecord {
   readonly checks: { -readonly [key in keyof JobChecks]: JobChecks[key] }
   /** sum over the verified chunks of the chance that each is wrong, millionths */
   risk: number
+  /** workers that were caught, until their paid results have been looked at again */
+  doubted?: readonly string[]
 
   // what came of it
   /** output files, listed under a key of their own */
@@ -248,6 +250,12 @@ export interface Job {
   /** by worker: results that wait to become a batch, as epoch by chunk */
   readonly openBatches: Map<string, { readonly since: number; readonly members: Map<number, number> }>
   readonly batches: Map<string, Batch>
+  /** by worker: chunks that were paid on its word and may be decided again, oldest first */
+  readonly paidChunks: Map<string, number[]>
+  /** paid chunks of the workers in `record.doubted` that are still to be looked at */
+  readonly doubtedChunks: Set<number>
+  /** some of them are being read from the store */
+  isReadingDoubted?: true
   /** chunks whose results wait for the app's result checker, and from when on it is called */
   readonly resultChecksDue: Map<number, number>
   /** why the last check could not be made */

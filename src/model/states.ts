@@ -40,7 +40,7 @@ export function jobEnded(state: JobState): boolean {
  * - PENDING: there is no attempt
  * - ACTIVE: there are attempts, or results without a decision
  * - VERIFIED: a result is accepted; its files are fetched, or it is not paid yet
- * - DECIDED: the result is paid
+ * - DECIDED: the result is paid. When its worker is caught while the job runs, a new chunk takes its place
  * - FAILED: the app fails on this chunk on every worker
  */
 export type ChunkState = 'PENDING' | 'ACTIVE' | 'VERIFIED' | 'DECIDED' | 'FAILED'
@@ -85,7 +85,8 @@ const ATTEMPT_TRANSITIONS: Transitions<AttemptState> = {
   REVEALED: ['VERIFIED', ...LOST],
   // REVEALED again when a late result contradicts it
   VERIFIED: ['SETTLED', 'REVEALED', ...LOST],
-  SETTLED: [],
+  // the pay stays when its worker is caught later
+  SETTLED: ['REVOKED'],
   DECLINED: [],
   EXPIRED: [],
   FAILED: [],

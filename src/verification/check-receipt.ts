@@ -195,7 +195,9 @@ export class JobReceiptCheck {
     if (line.chunk !== index) this.problems.add(where, `its line says it is chunk ${line.chunk}`)
     this.sums.addChunk(line)
     const before = this.problems.count
-    const { app = 0 } = line
+    const { app = 0, revoked = [] } = line
+    if (revoked.some(({ worker }) => worker >= statement.workers.length))
+      this.problems.add(where, 'revoked.worker is not in the list of workers')
     if (line.state === 'decided') {
       this.decidedBy[app] = (this.decidedBy[app] ?? 0) + 1
       this.#decided(where, line, statement)

@@ -133,6 +133,10 @@ export const ChunkLineSchema = Type.Object(
       ),
       { maxItems: 1000 }
     ),
+    /** results that were paid and count no more, because a worker failed a check later */
+    revoked: Type.Optional(
+      Type.Array(Type.Object({ worker: Count, epoch: Count, paid: Units }, closed), { minItems: 1, maxItems: 1000 })
+    ),
     executions: Count,
     check: Type.String()
   },
@@ -161,18 +165,21 @@ export class LineSums {
     this.batches++
   }
 
-  addChunk({ state, by, executions, verified }: ChunkLine): void {
+  addChunk({ state, by, revoked = [], executions, verified }: ChunkLine): void {
     this.chunks++
     this.executions += executions
     if (state === 'failed') this.failed++
+    for (const pay of revoked) this.#addPay(pay, 0)
     if (state !== 'decided') return
     this.decided++
     this.risk += verified?.risk ?? 0
-    for (const { worker, paid } of by) {
-      const sum = this.workers[worker] ?? { chunks: 0, paid: 0n }
-      this.workers[worker] = { chunks: sum.chunks + 1, paid: sum.paid + BigInt(paid) }
-      this.paid += BigInt(paid)
-    }
+    for (const pay of by) this.#addPay(pay, 1)
+  }
+
+  #addPay({ worker, paid }: { readonly worker: number; readonly paid: string }, results: 0 | 1): void {
+    const sum = this.workers[worker] ?? { chunks: 0, paid: 0n }
+    this.workers[worker] = { chunks: sum.chunks + results, paid: sum.paid + BigInt(paid) }
+    this.paid += BigInt(paid)
   }
 
   /** The sums that the statement contains too. */

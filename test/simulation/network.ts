@@ -3,7 +3,7 @@ import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../src/coordin
 import type { CoordinatorEffect, CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
 import type { CoordinatorConfig, CoordinatorState, Job, JobRecord } from '../../src/coordinator/state.ts'
-import { RESULTS } from '../../src/coordinator/tables.ts'
+import { CHUNKS, RESULTS } from '../../src/coordinator/tables.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { balance, checkBalances, escrowAccount, MINT, peerAccount, userAccount } from '../../src/ledger/accounts.ts'
 import { EMPTY_LEDGER, Ledger } from '../../src/ledger/ledger.ts'
@@ -338,6 +338,15 @@ export class SimulatedNetwork {
           ...(unavailableAt.length > 0 ? {} : { verdict })
         })
       })
+    } else if (effect.kind === 'read-paid') {
+      const { jobId } = effect
+      const read = effect.chunks.map(index => ({
+        chunk: CHUNKS.decode(this.#disk.get(CHUNKS.key([jobId, index])) ?? ''),
+        files: RESULTS.decode(this.#disk.get(RESULTS.key([jobId, index])) ?? '[]')
+      }))
+      this.#later(5, () => {
+        this.onCoordinator({ kind: 'paid-read', jobId, read })
+      })
     } else if (effect.kind === 'assemble') {
       this.#later(5, () => {
         this.onCoordinator({ kind: 'assembled', jobId: effect.jobId, outputs: [] })
@@ -361,6 +370,7 @@ export class SimulatedNetwork {
     this.executions.set(`${jobId}/${chunk}`, (this.executions.get(`${jobId}/${chunk}`) ?? 0) + 1)
     this.#at((this.#slots.get(name) as Slots).take(this.now, taskMsOf(behaviour, jobId)), () => {
       if (this.#running.get(key) !== true) return
+      if (behaviour.asksForPay === true) this.#fromWorker(name, { settleRequest: {} })
       this.onWorker(name, {
         kind: 'task-done',
         key: effect.key,

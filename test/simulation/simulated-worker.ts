@@ -24,6 +24,8 @@ export interface WorkerBehaviour {
   readonly breaks?: (task: SimulatedTask) => boolean
   /** commits, but never shows a result */
   readonly hides?: boolean
+  /** asks for its pay after every task */
+  readonly asksForPay?: boolean
   /** all members of a coalition tell the same lie */
   readonly coalition?: string
   /** dies for good at this virtual time */

@@ -83,6 +83,7 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
       schema: {
         summary:
           'The result of each chunk as soon as it is accepted, as newline-delimited JSON, until the job has ended',
+        description: 'A chunk comes again when its worker was caught later: the last line of a chunk counts.',
         params: ById,
         response: streams('application/x-ndjson')
       }

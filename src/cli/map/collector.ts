@@ -23,6 +23,13 @@ const NOTES = '.nightshift/'
 /** Largest note that is read into memory; machines of others write them too. */
 const MOST_NOTE_BYTES = 16 * 1024 ** 2
 
+/** The files in the folder of the chunk: a worker may write as if it were another one. */
+export function ownFiles({ chunk, files }: ChunkResult): readonly FileRef[] {
+  return files.filter(({ path }) => path.startsWith(`${chunk}/`))
+}
+
+const REVOKED = 'its machine was caught with wrong results later, and this was one: do not use what it wrote or printed'
+
 /** Takes the results of chunks: places their files, has their output printed, and notes what has ended. */
 export class Collector {
   readonly #byKey: ReadonlyMap<string, MappedCommand>
@@ -31,8 +38,10 @@ export class Collector {
   readonly #printer: Printer
   readonly #joblog: string | undefined
   readonly #onEnded: (isFailed: boolean) => void
-  readonly #failed: EndedCommand[] = []
+  #failed: EndedCommand[] = []
   readonly #lost: CommandFailure[] = []
+  /** commands whose result was taken and proved wrong, by key */
+  readonly #revoked = new Set<string>()
   /** commands with a result, by key */
   readonly taken = new Set<string>()
   /** how long commands ran, milliseconds */
@@ -67,18 +76,16 @@ export class Collector {
   }
 
   /** Takes a result unless it is of commands that this call does not have, because their files have changed. */
-  async take(client: ApiClient, job: RecordedJob, { chunk, files }: ChunkResult, signal: AbortSignal): Promise<void> {
+  async take(client: ApiClient, job: RecordedJob, result: ChunkResult, signal: AbortSignal): Promise<void> {
+    const { chunk } = result
     const keys = job.chunks[chunk] ?? []
     const commands = keys.flatMap(key => this.#byKey.get(key) ?? [])
     const [first] = commands
     if (first === undefined || commands.length < keys.length || keys.some(key => this.taken.has(key))) return
     const notes = new Map<string, FileRef>()
     const outputs: FileRef[] = []
-    const folder = `${chunk}/`
-    for (const file of files) {
-      // a worker may write as if it were another chunk
-      if (!file.path.startsWith(folder)) continue
-      const path = file.path.slice(folder.length)
+    for (const file of ownFiles(result)) {
+      const path = file.path.slice(`${chunk}/`.length)
       if (path.startsWith(NOTES)) notes.set(path.slice(NOTES.length), file)
       else outputs.push({ ...file, path })
     }
@@ -131,9 +138,24 @@ export class Collector {
       stderr: async () => await client.download(err, 0, signal),
       // not earlier: what was not printed must come again
       onPrinted: () => {
-        for (const [i, key] of keys.entries()) this.#record.commandEnded(key, ended[i]?.exitCode ?? 255)
+        for (const [i, key] of keys.entries())
+          if (!this.#revoked.has(key)) this.#record.commandEnded(key, ended[i]?.exitCode ?? 255)
       }
     })
+  }
+
+  /** Another result took the place of one that was taken. What is printed stays printed, so its commands fail. */
+  revoke(job: RecordedJob, chunk: number): void {
+    for (const key of job.chunks[chunk] ?? []) {
+      const command = this.#byKey.get(key)
+      if (command === undefined || !this.taken.has(key) || this.#revoked.has(key)) continue
+      this.#revoked.add(key)
+      this.#record.commandEnded(key, 255)
+      const others = this.#failed.filter(({ seq }) => seq !== command.args.seq)
+      if (others.length === this.#failed.length) this.succeeded--
+      this.#failed = others
+      this.#lost.push({ command, why: REVOKED })
+    }
   }
 
   /** Shows what a command prints while it runs. Of several in a chunk nothing is known before their end. */

@@ -6,7 +6,7 @@ import type { Nightshift } from '../../api/client/nightshift.ts'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import type { ChunkResult, Manifest } from '../../model/block.ts'
 import { asNightshiftError, errorMessage } from '../../model/errors.ts'
-import type { FileRef } from '../../model/files.ts'
+import { type FileRef, resultHash } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { uploadBlock } from '../../api/client/uploads.ts'
@@ -14,7 +14,7 @@ import { sha256Of } from '../../util/files/file-hash.ts'
 import { formatShortDuration, say } from '../output.ts'
 import { withByteProgress } from '../progress.ts'
 import { chunkBytes, type CommandChunk, cutCommands, mapApp, readChunk, type RunSettings } from './chunks.ts'
-import type { Collector } from './collector.ts'
+import { type Collector, ownFiles } from './collector.ts'
 import type { LocalFile } from './files.ts'
 import type { MappedCommand } from './prepare.ts'
 import type { CommandRecord, RecordedJob } from './record.ts'
@@ -156,8 +156,12 @@ export class MapJobs {
     const logs = this.#options.isLive ? this.#followLogs(job) : undefined
     // its error is thrown below
     logs?.catch(() => undefined)
-    const take = async (result: ChunkResult): Promise<void> => {
+    const take = async (result: ChunkResult, isAgain: boolean): Promise<void> => {
       const client = await this.#following.connect()
+      // files also differ where the worker of another chunk wrote into this one's folder
+      const attempts = isAgain ? (await client.jobs.chunk(job.job, result.chunk)).attempts : []
+      if (attempts.some(({ state }) => state === 'REVOKED' || state === 'REJECTED'))
+        this.#collector.revoke(job, result.chunk)
       await this.#collector.take(client, job, result, this.#following.signal).catch((error: unknown) => {
         if (!UNUSABLE.has((error as NodeJS.ErrnoException).code)) throw error
         unusable.set(result.chunk, errorMessage(error))
@@ -277,22 +281,27 @@ const CHUNKS_AT_ONCE = 4
 
 /**
  * Hands over the results of a job as they come, until it has ended.
- * @param onChunk called once for every chunk with a result
+ * @param onChunk called for every chunk with a result, and again when another result takes its place
  */
 async function followChunks(
   id: string,
   following: MapFollowing,
-  onChunk: (result: ChunkResult) => Promise<void>,
+  onChunk: (result: ChunkResult, isAgain: boolean) => Promise<void>,
   onChange: (job: JobView) => void
 ): Promise<JobView> {
-  const handled = new Map<number, Promise<void>>()
+  const handled = new Map<number, { readonly value: string; readonly done: Promise<void> }>()
   const limit = pLimit(CHUNKS_AT_ONCE)
   const handle = (result: ChunkResult): void => {
-    if (handled.has(result.chunk)) return
-    const done = limit(async () => await onChunk(result))
+    const value = resultHash({ exitCode: 0, files: ownFiles(result) })
+    const before = handled.get(result.chunk)
+    if (before?.value === value) return
+    const done = limit(async () => {
+      await before?.done
+      await onChunk(result, before !== undefined)
+    })
     // its error is thrown below; until then it must not count as unhandled
     done.catch(() => undefined)
-    handled.set(result.chunk, done)
+    handled.set(result.chunk, { value, done })
   }
   const results = (async () => {
     for await (const result of followItems<ChunkResult>(`/v1/computing/jobs/${id}/chunk-results`, following))
@@ -306,7 +315,7 @@ async function followChunks(
   const client = await following.connect()
   // what was accepted last may be assembled already when it is asked for
   for (const result of resultsIn(await client.jobs.outputs(id))) handle(result)
-  await Promise.all(handled.values())
+  await Promise.all([...handled.values()].map(async ({ done }) => await done))
   return job ?? (await client.jobs.get(id))
 }
 

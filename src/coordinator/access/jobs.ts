@@ -300,7 +300,10 @@ export class JobAccess {
     }
   }
 
-  /** The result of each chunk once it is accepted, until the job has ended or `signal` aborts. */
+  /**
+   * The result of each chunk once it is accepted, until the job has ended or `signal` aborts. A chunk comes again when
+   * its result was revoked and it has another.
+   */
   results(id: string, signal: AbortSignal): AsyncIterable<ChunkResult> {
     return this.#resultsOf(this.#find(id), signal)
   }
@@ -308,18 +311,19 @@ export class JobAccess {
   async *#resultsOf(job: Job, signal: AbortSignal): AsyncGenerator<ChunkResult> {
     const { id } = job.record
     const news = new News(this.#io, id, signal)
-    const seen = new Set<number>()
+    /** the last attempt of each chunk when its result was given */
+    const seen = new Map<number, number>()
     try {
       while (!signal.aborted) {
         const isLast = jobEnded(job.record.state)
         const fresh = job.chunks.filter(
-          ({ index, state }) => !seen.has(index) && (state === 'VERIFIED' || state === 'DECIDED')
+          ({ index, state, epoch }) => seen.get(index) !== epoch && (state === 'VERIFIED' || state === 'DECIDED')
         )
         if (fresh.length > 0) await this.#io.flushed()
-        for (const { index } of fresh) {
+        for (const { index, epoch } of fresh) {
           const files = await RESULTS.get(this.#io.store, [id, index])
           if (files === undefined) continue
-          seen.add(index)
+          seen.set(index, epoch)
           yield { chunk: index, files }
         }
         if (isLast) return

@@ -16,7 +16,7 @@ import { partitionJob } from './partition.ts'
 import { placeOfEngine } from './run-engine.ts'
 import { runReference, runResultChecker } from './reference-run.ts'
 import { deliverOutputs, fetchInput } from './remote-data.ts'
-import { fetchResultFiles } from './result-files.ts'
+import { fetchResultFiles, readPaidChunks } from './result-files.ts'
 
 /**
  * Steps that the jobs of one user have at a time: each has some of their data in memory, as long as it waits for a slow
@@ -151,6 +151,12 @@ export class EffectRunner {
             })
           }
         )
+        break
+      case 'read-paid':
+        this.#startStep(effect.jobId, async (_, signal) => {
+          const read = await readPaidChunks(io.store, effect)
+          if (!signal.aborted) io.post({ kind: 'paid-read', jobId: effect.jobId, read })
+        })
         break
       case 'fetch-results':
         this.#startStep(

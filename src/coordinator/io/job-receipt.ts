@@ -15,7 +15,7 @@ import {
   type Way
 } from '../../verification/job-receipt.ts'
 import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/sealed-file.ts'
-import { type Attempt, attemptsIn } from '../attempt.ts'
+import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
 import { specOfApp, taskOf } from '../scheduling/task.ts'
 import type { Chunk, Job, JobRecord } from '../state.ts'
 import { BATCHES, CHUNKS, OUTPUTS, TASK_SPECS } from '../tables.ts'
@@ -145,6 +145,7 @@ async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineS
 
 function lineOf(chunk: Chunk, { workers, batches }: Numbers, isChecked: boolean): ChunkLine {
   const winners = chunk.state === 'DECIDED' ? attemptsIn(chunk, 'SETTLED') : []
+  const revoked = attemptsIn(chunk, 'REVOKED').filter(isPaid)
   return {
     chunk: chunk.index,
     state: chunk.state === 'DECIDED' ? 'decided' : chunk.state === 'FAILED' ? 'failed' : 'open',
@@ -161,6 +162,15 @@ function lineOf(chunk: Chunk, { workers, batches }: Numbers, isChecked: boolean)
       ...(own === true && attestation === '' ? { own } : {}),
       attestation
     })),
+    ...(revoked.length === 0
+      ? {}
+      : {
+          revoked: revoked.map(({ worker, epoch, price }) => ({
+            worker: numberOf(worker, workers),
+            epoch,
+            paid: price.toString()
+          }))
+        }),
     executions: chunk.epoch
   }
 }

@@ -1,6 +1,10 @@
-import { asNightshiftError, errorMessage } from '../../model/errors.ts'
+import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
+import type { Store } from '../../model/services.ts'
 import { Watchdog } from '../../util/deadline.ts'
+import { listSize } from '../attempt.ts'
+import type { PaidChunk } from '../events.ts'
+import { CHUNKS, RESULTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './job-locks.ts'
 
@@ -8,6 +12,27 @@ interface ResultFiles {
   readonly files: readonly FileRef[]
   /** workers that committed to them */
   readonly from: readonly string[]
+}
+
+/** Files in the lists that are read at a time: strangers choose how long theirs are. */
+const MOST_LISTED = 100_000
+
+/** Reads these chunks with the lists of their results, or the first of them where the lists are long. */
+export async function readPaidChunks(
+  store: Pick<Store, 'get'>,
+  { jobId, chunks }: { readonly jobId: string; readonly chunks: readonly number[] }
+): Promise<readonly PaidChunk[]> {
+  const read: PaidChunk[] = []
+  let listed = 0
+  for (const index of chunks) {
+    const chunk = await CHUNKS.get(store, [jobId, index])
+    if (chunk === undefined) throw new NightshiftError('NS_E_DATA_CORRUPT', `chunk ${index} of job ${jobId} is gone`)
+    const files = (await RESULTS.get(store, [jobId, index])) ?? []
+    read.push({ chunk, files })
+    listed += listSize(files)
+    if (listed > MOST_LISTED) break
+  }
+  return read
 }
 
 /** Fetches the files of a verified result, and posts whether they are all stored. */

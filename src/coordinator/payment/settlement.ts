@@ -6,6 +6,7 @@ import { payFor } from '../../market/pricing.ts'
 import { type Attempt, attemptsIn, become, listSize, type RevealedAttempt } from '../attempt.ts'
 import { setChunkState } from '../scheduling/attempts.ts'
 import { calibrationOf } from '../scheduling/estimates.ts'
+import { isAdaptive } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type CoordinatorState, idOf, type Job } from '../state.ts'
 import { SHORT_LIST } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -22,7 +23,7 @@ const TRANSFERS_PER_ENTRY = 256
 /**
  * A chunk has its result, and its workers are owed their price. They are paid with the job's last chunk, after a
  * quarter of an hour, or when one of them is owed half of the credit it gives, whichever is first. Until then a result
- * that proves wrong can still be rejected.
+ * that proves wrong is not paid.
  */
 export function owePay(turn: Turn, job: Job, chunk: Chunk): void {
   const owed = attemptsToPay(chunk)
@@ -229,7 +230,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
     removeUnpaid(turn.state, job, chunk)
     for (const attempt of attemptsIn(chunk, 'VERIFIED')) {
       become<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'SETTLED' })
-      // nothing can take the result back now, and its files are listed with the chunk
+      // its files are listed with the chunk
       if (attempt.result.value === chunk.value) delete attempt.result.files
       record.spent += attempt.price
       if (attempt.own !== true) continue
@@ -238,7 +239,19 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
     }
     setChunkState(job, chunk, 'DECIDED')
     record.decided++
+    notePaid(turn.state, job, chunk)
     turn.saveChunk(job, chunk)
+  }
+}
+
+/** Remembers on whose word a chunk was paid, where reputation decided that: see verification/paid-results.ts. */
+export function notePaid({ self }: CoordinatorState, job: Job, chunk: Chunk): void {
+  const supporters = attemptsIn(chunk, 'SETTLED')
+  if (!isAdaptive(job) || supporters.some(({ worker, own }) => worker === self || own === true)) return
+  for (const { worker } of supporters) {
+    const paid = job.paidChunks.get(worker)
+    if (paid === undefined) job.paidChunks.set(worker, [chunk.index])
+    else paid.push(chunk.index)
   }
 }
 

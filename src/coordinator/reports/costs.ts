@@ -1,4 +1,5 @@
 import { formatByc } from '../../model/bytechip.ts'
+import { isPaid } from '../attempt.ts'
 import type { Chunk } from '../state.ts'
 
 /** What was paid per result, ByteChips in decimal text. */
@@ -97,9 +98,9 @@ export class JobCostCounter {
         const { code } = attempt.reason
         share.lost.set(code, (share.lost.get(code) ?? 0) + 1)
       }
-      if (attempt.state === 'SETTLED' && attempt.worker !== this.#self) {
+      if (isPaid(attempt) && attempt.worker !== this.#self) {
         share.paid += attempt.price
-        share.results++
+        if (attempt.state === 'SETTLED') share.results++
         this.#prices.set(attempt.price, (this.#prices.get(attempt.price) ?? 0) + 1)
       }
     }

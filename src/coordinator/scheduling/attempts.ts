@@ -5,13 +5,14 @@ import { type Backoff, backoff } from '../../util/backoff.ts'
 import { type Evidence, evidenceToWire } from '../../verification/evidence.ts'
 import { withNodeFailure } from '../../verification/worker-reputation.ts'
 import { type Attempt, attemptsIn, become, type EndedAttempt, isOfHost, openAttempts } from '../attempt.ts'
-import { type Chunk, type CoordinatorState, type Found, idOf, type Job } from '../state.ts'
+import { appPlace } from '../job-app.ts'
+import { type Chunk, type CoordinatorState, type Found, idOf, type Job, newChunk } from '../state.ts'
 import { REJECTED } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass } from './comparability.ts'
 import { attemptsWanted } from './eligibility.ts'
-import { canRunReference, reputationOf } from './trust.ts'
+import { canRunReference, fixedReplicas, reputationOf } from './trust.ts'
 
 /** The attempt a message speaks of, if it is this worker's and still open: anything else is stale. */
 export function findAttempt(state: CoordinatorState, worker: string, id: AttemptId | undefined): Found | undefined {
@@ -126,6 +127,17 @@ export function retryLater(turn: Turn, found: Found, to: 'EXPIRED' | 'FAILED', w
   const mayRetry = before < MOST_RETRIES
   if (!mayRetry) exclude(chunk, attempt.worker)
   endAttempt(turn, found, to, why, mayRetry ? { retryAtMs: turn.now + backoff(RETRY_LATER, before + 1, 0.5) } : {})
+}
+
+/** Results a chunk needs at first: one until its first worker is known, unless the submitter set a number. */
+export function firstQuorum(job: Job): number {
+  return fixedReplicas(job) ?? 1
+}
+
+/** The chunk as one that waits for its first attempt, with the job's present app. */
+export function restarted(job: Job, { index, input, epoch }: Chunk): Chunk {
+  const app = appPlace(job.record.spec)
+  return { ...newChunk(index, input, firstQuorum(job)), epoch, ...(app === 0 ? {} : { app }) }
 }
 
 /** Puts a chunk where its attempts say it belongs. */

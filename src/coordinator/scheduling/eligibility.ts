@@ -158,6 +158,8 @@ function countsForHost({ state }: Attempt): boolean {
 /** True while this attempt keeps its own worker from having the chunk again. */
 function blocks(attempt: Attempt, now: number): boolean {
   if ('retryAtMs' in attempt && attempt.retryAtMs !== undefined) return attempt.retryAtMs > now
+  // a result may be revoked for what another worker did, and those to blame are excluded
+  if (attempt.state === 'REVOKED') return false
   return attempt.state !== 'EXPIRED' && attempt.state !== 'DECLINED' && attempt.state !== 'RECALLED'
 }
 

@@ -2,6 +2,7 @@ import { CHECKER_EXIT, resultCheckerOf } from '../../model/block.ts'
 import type { ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import {
+  CERTAIN,
   decideByMajority,
   decideByQuorum,
   type Decision,
@@ -27,6 +28,8 @@ import {
   independentAmong,
   isAdaptive,
   isProven,
+  isStruck,
+  isTrusted,
   mayRunReference,
   passesFor,
   weighedVote
@@ -210,11 +213,11 @@ export function isAuditedHere(chunk: Chunk): boolean {
 function goByQuorum(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
   const votes = votesOf(revealedAttempts(chunk))
-  const isTrusted = votes.some(vote => vote.trusted)
+  const hasTrusted = votes.some(vote => vote.trusted)
   if (votes.length === 0) return { kind: 'wait', missing: chunk.quorum }
   // others said that the app fails on it: one result that came all the same does not count by itself
-  if (chunk.audit === 'trusted' && !isTrusted) return { kind: 'wait', missing: 0 }
-  if (!chunk.disputed || hasReference || isTrusted) return decideByQuorum(votes, chunk.quorum)
+  if (chunk.audit === 'trusted' && !hasTrusted) return { kind: 'wait', missing: 0 }
+  if (!chunk.disputed || hasReference || hasTrusted) return decideByQuorum(votes, chunk.quorum)
   return othersMayCome(state, job, chunk, now) ? decideByMajority(votes, NEWCOMERS) : decideByMajority(votes, 1)
 }
 
@@ -390,7 +393,7 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
  * The chance that an agreed value is wrong after all, millionths.
  * @param votes results of the chunk that still count
  */
-export function riskOf(
+function riskOf(
   state: CoordinatorState,
   job: Job,
   votes: readonly RevealedAttempt[],
@@ -408,6 +411,21 @@ export function riskOf(
   const draw = job.batches.get(only?.commitment?.batch?.id ?? '')?.draw
   if (draw !== undefined) return riskOfBatch({ passes: draw.passes, drawn: draw.drawn.length })
   return riskOfOne(only === undefined ? 0 : passesFor(state, job, only.worker, now))
+}
+
+/** What is left of the support for a chunk's value without the word of struck workers. */
+export function weighSupport(
+  state: CoordinatorState,
+  job: Job,
+  { value = '' }: Chunk,
+  supporters: readonly RevealedAttempt[],
+  now: number
+): { readonly believed: readonly RevealedAttempt[]; readonly risk: number; readonly isEnough: boolean } {
+  const believed = supporters.filter(
+    ({ worker }) => !isStruck(state, worker, now) || isTrusted(state, worker, now, job.record.user)
+  )
+  const risk = believed.length === 0 ? CERTAIN : riskOf(state, job, believed, value, now)
+  return { believed, risk, isEnough: risk <= job.policy.epsilon * CERTAIN }
 }
 
 /** Comparisons before disagreements say anything about the app. */

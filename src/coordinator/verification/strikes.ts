@@ -1,21 +1,27 @@
 import { peerAccount } from '../../ledger/accounts.ts'
 import { reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
-import { CERTAIN } from '../../verification/credibility.ts'
 import { type Evidence, evidenceOf } from '../../verification/evidence.ts'
-import { isBanned, type WorkerReputation, withoutPasses, withStrike } from '../../verification/worker-reputation.ts'
+import {
+  isBanned,
+  isStruckFor,
+  type WorkerReputation,
+  withoutPasses,
+  withStrike
+} from '../../verification/worker-reputation.ts'
 import { agreedFiles, attemptsIn, become, openAttempts, type RevealedAttempt } from '../attempt.ts'
 import { removeUnpaid } from '../payment/settlement.ts'
 import { endAttempt, endUnneeded, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
 import { attestationOf } from '../scheduling/task.ts'
-import { accuserIn, isAdaptive, isStruck, isTrusted, reputationOf } from '../scheduling/trust.ts'
+import { accuserIn, isAdaptive, isTrusted, reputationOf } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Incident, type Job } from '../state.ts'
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { checksEachResult } from './checker-verdicts.ts'
-import { type Blame, riskOf } from './decide.ts'
+import { type Blame, weighSupport } from './decide.ts'
+import { doubtPaidResults } from './paid-results.ts'
 
 /**
  * Ends an attempt whose result differs from the accepted one. Its worker is shown why, and struck if it is to blame.
@@ -49,7 +55,7 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
 
 /**
  * A result of a batch did not pass its audit, and its worker gets no strike. A liar can see to that: it keeps its files
- * back, or has the app or the comparator blamed. So the worker has to prove itself again, and others check the unpaid
+ * back, or has the app or the comparator blamed. So the worker has to prove itself again, and others check the
  * results that rest on it alone. It is paid for those that are right.
  */
 export function doubtWorker(turn: Turn, { job, attempt: { worker, commitment } }: Found): void {
@@ -60,6 +66,7 @@ export function doubtWorker(turn: Turn, { job, attempt: { worker, commitment } }
     if (chunk.state === 'VERIFIED' && first?.worker === worker && second === undefined)
       reviewResult(turn, job, chunk, undefined)
   }
+  doubtPaidResults(turn, job, worker)
 }
 
 const ERRATIC = 'the app itself seems to give different results each time'
@@ -111,6 +118,10 @@ export function strike(turn: Turn, incident: Incident): void {
     distrustLeases(turn, job, worker)
     if (isAdaptive(job)) reviewResults(turn, job, worker, evidence)
   }
+  // a job that has failed may be retried
+  for (const job of turn.state.jobs.values())
+    if (isStruckFor(reputation, turn.now, job.record.user) && (isNews || accuserIn(turn.state, job) === accuser))
+      doubtPaidResults(turn, job, worker)
   recallWhereBanned(turn, reputation)
 }
 
@@ -142,13 +153,9 @@ function reviewResults(turn: Turn, job: Job, worker: string, evidence: Evidence 
 
 /** An accepted result stands while it is sure enough without its struck supporters. Else the chunk is decided again. */
 function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | undefined): void {
-  const { state, now } = turn
   const supporters = attemptsIn(chunk, 'VERIFIED')
-  const believed = supporters.filter(
-    ({ worker }) => !isStruck(state, worker, now) || isTrusted(state, worker, now, job.record.user)
-  )
-  const risk = believed.length === 0 ? CERTAIN : riskOf(state, job, believed, chunk.value ?? '', now)
-  if (risk <= job.policy.epsilon * CERTAIN) {
+  const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
+  if (isEnough) {
     if (chunk.storedAt !== undefined) job.record.risk += risk - (chunk.risk ?? 0)
     chunk.risk = risk
     turn.saveChunk(job, chunk)

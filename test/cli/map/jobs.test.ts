@@ -1,8 +1,10 @@
 import { expect, it, vi } from 'vitest'
 import type { Nightshift } from '../../../src/api/client/nightshift.ts'
-import type { Collector } from '../../../src/cli/map/collector.ts'
+import { Collector } from '../../../src/cli/map/collector.ts'
 import { MapJobs } from '../../../src/cli/map/jobs.ts'
-import { CommandRecord, type RecordedJob } from '../../../src/cli/map/record.ts'
+import { OutputFiles } from '../../../src/cli/map/output-files.ts'
+import { Printer } from '../../../src/cli/map/printing.ts'
+import { CommandRecord, PlacedFiles, type RecordedJob } from '../../../src/cli/map/record.ts'
 import { folder } from '../../support/folder.ts'
 
 it('a coordinator elsewhere does not pass for that of this machine, where a job was begun', async () => {
@@ -33,5 +35,44 @@ it('a coordinator elsewhere does not pass for that of this machine, where a job 
   )
   await jobs.run()
   expect(seen).toMatchObject([{ job: 'j-1', byOthers: true }])
+  vi.unstubAllEnvs()
+})
+
+it.each([
+  ['fails when its result was revoked after it was taken', 'REVOKED', 255],
+  ['stands when only another chunk wrote into its folder', 'SETTLED', 0]
+])('a command %s', async (_, state, exitCode) => {
+  const dir = await folder()
+  vi.stubEnv('NIGHTSHIFT_DATA', dir)
+  const record = await CommandRecord.open(dir, 'test')
+  record.jobStarted({ job: 'j-1', token: 'token', chunks: [['key']] })
+  const commands = new Map([['key', { command: { seq: 1, words: ['true'], files: [] }, args: { seq: 1, values: [] } }]])
+  const printer = new Printer([1], { tag: false, isQuiet: true, isLive: false, beforeWrite: () => undefined })
+  const outputs = new OutputFiles(dir, await PlacedFiles.open(dir), { mayReplace: false })
+  const collector = new Collector(commands, { record, outputs, printer }, { onEnded: () => undefined })
+  const notes = (sha256: string) =>
+    ['out', 'err', 'ends'].map(name => ({ path: `0/.nightshift/${name}`, size: 0, sha256 }))
+  const view = { id: 'j-1', state: 'COMPLETED', chunks: { active: 0, done: 1 } }
+  const client = {
+    jobs: { get: async () => view, outputs: async () => notes('bb'), chunk: async () => ({ attempts: [{ state }] }) },
+    events: async function* () {
+      yield view
+    },
+    lines: async function* () {
+      yield { chunk: 0, files: notes('aa') }
+    },
+    download: async function* ({ path }: { readonly path: string }) {
+      if (path.endsWith('ends')) yield Buffer.from('1 0 1 0 5\n')
+    }
+  }
+  await new MapJobs(
+    commands,
+    { collector, record },
+    { byOthers: true, onChange: () => undefined } as unknown as ConstructorParameters<typeof MapJobs>[2],
+    { connect: async () => client as unknown as Nightshift, signal: new AbortController().signal }
+  ).run()
+  await printer.done()
+  expect(record.exitCodeOf('key')).toBe(exitCode)
+  expect([collector.succeeded, collector.failedCount]).toEqual(exitCode === 0 ? [1, 0] : [0, 1])
   vi.unstubAllEnvs()
 })

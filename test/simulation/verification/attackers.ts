@@ -5,6 +5,7 @@ import type { SimulatedTask, WorkerBehaviour } from '../simulated-worker.ts'
 export const ATTACKS = [
   'naive',
   'on-off',
+  'paid at once',
   'informed coalition',
   'pairing coalition',
   'copier',
@@ -44,6 +45,9 @@ export class Attackers {
         return { taskMs: 1, lies: true }
       case 'on-off':
         return { taskMs, lies: ({ ran }) => ran >= PROVEN && this.#random.fraction() < 0.3 }
+      // it lies so seldom that most batches pass, and has them paid before one fails
+      case 'paid at once':
+        return { taskMs, lies: ({ ran }) => ran >= PROVEN && this.#random.fraction() < 0.1, asksForPay: true }
       case 'informed coalition':
         return { taskMs, lies: task => this.#agree(task), coalition: 'us' }
       case 'pairing coalition':

@@ -41,14 +41,15 @@ const LIAR: WorkerBehaviour = {
   result: (worker, { id }, app) => lie(`${worker.name} ${id.epoch}`, id.jobId, id.chunk, app)
 }
 
-/** Honest until it is trusted, then wrong every other time. */
+/** Honest until it is trusted, then wrong every other time. It asks for its pay before it can be caught. */
 const ON_OFF: WorkerBehaviour = {
   name: 'on-off',
   lies: true,
   result: (worker, { id, coordinator }, app, honest) => {
     const accepted = worker.state?.earnings.get(coordinator)?.accepted ?? 0
     return accepted >= 5 && worker.world.dice.chance(0.5) ? lie(worker.name, id.jobId, id.chunk, app) : honest
-  }
+  },
+  outgoing: (_, __, message) => (message.commit === undefined ? [message] : [message, { settleRequest: {} }])
 }
 
 /** All members give the same wrong answer. */

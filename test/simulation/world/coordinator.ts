@@ -5,7 +5,7 @@ import { LedgerKeeper } from '../../../src/coordinator/io/ledger-keeper.ts'
 import { loadCoordinator, openingTransfer } from '../../../src/coordinator/restore.ts'
 import { findAttempt } from '../../../src/coordinator/scheduling/attempts.ts'
 import type { CoordinatorConfig, CoordinatorState, JobRecord } from '../../../src/coordinator/state.ts'
-import { JOBS, RESULTS } from '../../../src/coordinator/tables.ts'
+import { CHUNKS, JOBS, RESULTS } from '../../../src/coordinator/tables.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import type { FileRef } from '../../../src/model/files.ts'
 import { LIMITS } from '../../../src/model/limits.ts'
@@ -264,6 +264,17 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
       }
       case 'check-results':
         this.#checkResults(effect.jobId, effect.chunk, effect.results, 0)
+        break
+      case 'read-paid':
+        this.#later(effect.jobId, dice.whole(1, 500), () => {
+          this.world.stats.count('paid results looked at again', effect.chunks.length)
+          const { jobId } = effect
+          const read = effect.chunks.map(index => ({
+            chunk: CHUNKS.decode(this.disk.peek(CHUNKS.key([jobId, index])) ?? ''),
+            files: RESULTS.decode(this.disk.peek(RESULTS.key([jobId, index])) ?? '[]')
+          }))
+          this.post({ kind: 'paid-read', jobId, read })
+        })
         break
       case 'assemble':
         this.#later(effect.jobId, dice.whole(5, 500), () => {

@@ -1,0 +1,94 @@
+import { reason } from '../../model/reasons.ts'
+import { LEAST_AUDIT_RATE } from '../../verification/worker-reputation.ts'
+import { attemptsIn, become, type EndedAttempt } from '../attempt.ts'
+import type { PaidChunk } from '../events.ts'
+import { exclude, requeue, restarted } from '../scheduling/attempts.ts'
+import { idOf, type Job } from '../state.ts'
+import { REJECTED, RESULTS } from '../tables.ts'
+import type { Turn } from '../turn.ts'
+import { weighSupport } from './decide.ts'
+
+// A worker may ask for its pay at any time, so pay cannot make a result final: a liar would have each lie paid before
+// an audit catches the next. While a job runs, paid results of a caught worker are decided again. The pay stays with
+// the worker, because receipts only grow. Paid chunks are not in memory, so an effect reads them from the store first.
+
+/** Chunks that one effect reads at most. */
+const READ_AT_ONCE = 256
+
+/** A worker was caught: the job does not end before it has looked at the paid results of that worker. */
+export function doubtPaidResults(turn: Turn, job: Job, worker: string): void {
+  const { record } = job
+  const paid = job.paidChunks.get(worker)
+  if (paid === undefined) return
+  job.paidChunks.delete(worker)
+  for (const index of paid.slice(-mostDoubted(job))) job.doubtedChunks.add(index)
+  record.doubted = [...new Set([...(record.doubted ?? []), worker])]
+  turn.saveJob(job)
+}
+
+/**
+ * On average a liar gets one lie through for each result between two audits before it is caught. Among more results
+ * than these, that is within the share that the job accepts. So one error of an honest machine costs a bounded amount.
+ */
+function mostDoubted({ policy }: Job): number {
+  return Math.round(1 / (LEAST_AUDIT_RATE * policy.epsilon))
+}
+
+/** Has the next doubted chunks read, unless some are being read. */
+export function readDoubtedChunks(turn: Turn, job: Job): void {
+  if (job.record.doubted === undefined || job.isReadingDoubted === true) return
+  if (job.doubtedChunks.size === 0) {
+    delete job.record.doubted
+    turn.saveJob(job)
+    return
+  }
+  job.isReadingDoubted = true
+  turn.effect({ kind: 'read-paid', jobId: job.record.id, chunks: [...job.doubtedChunks].slice(0, READ_AT_ONCE) })
+}
+
+/** A paid result stands while others vouch for it well enough. Else its chunk begins again. */
+export function onPaidRead(turn: Turn, job: Job, read: readonly PaidChunk[]): void {
+  const { record } = job
+  if (job.isReadingDoubted !== true) return
+  delete job.isReadingDoubted
+  for (const paid of read) {
+    const { chunk } = paid
+    job.doubtedChunks.delete(chunk.index)
+    const known = job.chunks[chunk.index]
+    if (known?.state !== 'DECIDED' || known.epoch !== chunk.epoch) continue
+    const supporters = attemptsIn(chunk, 'SETTLED')
+    if (!supporters.some(({ worker }) => record.doubted?.includes(worker))) continue
+    const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
+    const isAlone = supporters.length === 1
+    // a worker that failed an audit without a strike is believed where another agrees with it
+    if (!isAlone && believed.length === supporters.length) continue
+    record.risk -= chunk.risk ?? 0
+    if (isAlone || !isEnough) beginAgain(turn, job, paid)
+    else {
+      record.risk += risk
+      chunk.risk = risk
+      turn.saveChunk(job, chunk)
+    }
+  }
+}
+
+function beginAgain(turn: Turn, job: Job, { chunk: stored, files }: PaidChunk): void {
+  const { record } = job
+  const chunk = { ...restarted(job, stored), attempts: stored.attempts, excluded: stored.excluded }
+  job.chunks[chunk.index] = chunk
+  const supporters = attemptsIn(chunk, 'SETTLED')
+  // only this list names the files, which go with the job's end
+  turn.write(
+    RESULTS.delete([record.id, chunk.index]),
+    REJECTED.put([record.id, chunk.index, supporters[0]?.epoch ?? 0], files)
+  )
+  const why = reason('REVOKED', 'it was paid, and rests on a worker that failed a check later: it does not count')
+  for (const attempt of supporters) {
+    become<EndedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'REVOKED', reason: why, isPaid: true })
+    if (record.doubted?.includes(attempt.worker) === true) exclude(chunk, attempt.worker)
+  }
+  record.verified--
+  record.decided--
+  record.checks.revoked++
+  requeue(turn, job, chunk)
+}

@@ -1,0 +1,99 @@
+import { describe, expect, it } from 'vitest'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
+import type { JobRecord } from '../../src/coordinator/state.ts'
+import { CHUNKS } from '../../src/coordinator/tables.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+import { readReceipt, receiptOf } from './receipt.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const CHUNK_COUNT = 160
+
+/** Three proven workers. One has a single lie paid, and lies always from its 21st task on, so that it is caught. */
+function paidLie(): { readonly net: SimulatedNetwork; readonly record: JobRecord } {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
+  const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
+  for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 2000, slots: 1 })
+  net.addWorker('liar', { taskMs: 2000, slots: 1, asksForPay: true, lies: ({ ran }) => ran === 3 || ran > 20 })
+  for (const name of net.workers.keys())
+    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 100, apps })
+  net.quiet(500)
+  net.submit(record, CHUNK_COUNT)
+  net.run(45_000)
+  const [wrong = -1, ...others] = net.wrong(ID)
+  expect(others).toEqual([])
+  expect(net.coordinator.jobs.get(ID)?.chunks[wrong]?.state).toBe('DECIDED')
+  return { net, record }
+}
+
+/** Holds back the chunks that were read from the store, until the returned function is called. */
+function holdReads(net: SimulatedNetwork): () => void {
+  const handle = net.onCoordinator.bind(net)
+  const held: CoordinatorEvent[] = []
+  net.onCoordinator = event => {
+    if (event.kind === 'paid-read') held.push(event)
+    else handle(event)
+  }
+  return () => {
+    net.onCoordinator = handle
+    for (const event of held) handle(event)
+  }
+}
+
+describe('a worker that is caught after its pay', () => {
+  it('has its results decided again, keeps its pay, and the receipt accounts for both', async () => {
+    const { net, record } = paidLie()
+    const earned = net.earned('liar')
+    net.run(600_000)
+    expect(record).toMatchObject({ state: 'COMPLETED', verified: CHUNK_COUNT, decided: CHUNK_COUNT })
+    expect(net.wrong(ID)).toEqual([])
+    expect(net.earned('liar')).toBeGreaterThanOrEqual(earned)
+    const { statement, chunks } = readReceipt(await receiptOf(net, ID))
+    expect(statement).toMatchObject({ paid: String(record.spent), risk: record.risk })
+    expect(statement.workers.find(({ peer }) => peer === 'liar')?.paid).toBe(String(net.earned('liar')))
+    expect(chunks.filter(({ revoked }) => revoked !== undefined).length).toBeGreaterThan(5)
+  })
+
+  it('loses no result that a proven worker gave too', () => {
+    const { net } = paidLie()
+    const stored = () =>
+      net.written().flatMap(({ key, value = '' }) => (key.startsWith('chunk/') ? [CHUNKS.decode(value)] : []))
+    const shared = stored().filter(
+      ({ state, attempts }) => state === 'DECIDED' && attempts.length > 1 && attempts.some(a => a.worker === 'liar')
+    )
+    expect(shared).not.toEqual([])
+    net.run(600_000)
+    for (const { index, epoch } of shared) expect(stored()[index]).toMatchObject({ state: 'DECIDED', epoch })
+  })
+
+  it('keeps the job from its end until its results were looked at', () => {
+    const { net, record } = paidLie()
+    const release = holdReads(net)
+    net.run(600_000)
+    expect(record).toMatchObject({ state: 'RUNNING', verified: CHUNK_COUNT, doubted: ['liar'] })
+    release()
+    net.run(600_000)
+    expect(record.state).toBe('COMPLETED')
+    expect(net.wrong(ID)).toEqual([])
+  })
+
+  it.each(['before', 'after'])('is not forgotten by a job that fails %s they begin again', async when => {
+    const { net, record } = paidLie()
+    const release = when === 'before' ? holdReads(net) : undefined
+    net.run(
+      600_000,
+      ({ record: { doubted, strikes } }) => strikes > 0 && (doubted !== undefined) === (when === 'before')
+    )
+    net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_DISK', message: 'full' } })
+    net.quiet(100)
+    release?.()
+    expect(readReceipt(await receiptOf(net, ID)).statement.paid).toBe(String(record.spent))
+    net.onCoordinator({ kind: 'retry', jobId: ID })
+    net.run(600_000)
+    expect(record.state).toBe('COMPLETED')
+    expect(net.wrong(ID)).toEqual([])
+    expect(readReceipt(await receiptOf(net, ID)).statement.paid).toBe(String(record.spent))
+  })
+})
