@@ -7,6 +7,7 @@ import {
   NO_CONTAINERS,
   withinDisk
 } from '../execution/containers/owner-settings.ts'
+import type { ContainerExecutor } from '../execution/containers/container-executor.ts'
 import { EngineWatch, passesSelfTest } from '../execution/containers/engine-watch.ts'
 import { closeExecutors, openExecutors } from '../execution/executors.ts'
 import { readHardware } from '../hardware/hardware.ts'
@@ -180,11 +181,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     opened.add('containers', containers)
     const works = containerOptions.enabled && (await passesSelfTest(containers, log, new AbortController().signal))
     const executors = new Map<string, Executor>([...sandboxes, [containers.platform, containers]])
-    const offered = (withContainers: boolean): Offered => ({
-      platforms: [...(withContainers ? [containers.platform] : []), ...sandboxes.keys()],
-      runtimes: withContainers ? (containers.features?.runtimes ?? []) : [],
-      egress: withContainers && containers.features?.egress === true
-    })
+    const offered = (withContainers: boolean): Offered => offeredBy(sandboxes, withContainers && containers, options)
     state.offered = offered(works)
 
     let fail: (error: Error) => void = () => undefined
@@ -367,5 +364,23 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
   } catch (error) {
     await opened.close()
     throw error
+  }
+}
+
+/** What the machine can run. Tells its owner when strangers get no containers; a private network has none of them. */
+function offeredBy(
+  sandboxes: ReadonlyMap<string, Executor>,
+  containers: ContainerExecutor | false,
+  { reach, log }: Pick<WorkerOptions, 'reach' | 'log'>
+): Offered {
+  if (containers === false) return { ...NOTHING_OFFERED, platforms: [...sandboxes.keys()] }
+  const exposure = reach?.networkKey === undefined ? containers.exposure : undefined
+  if (exposure !== undefined)
+    log.warn({ remedy: exposure.remedy }, `this machine takes no containers of strangers: ${exposure.text}`)
+  return {
+    platforms: [containers.platform, ...sandboxes.keys()],
+    runtimes: containers.features?.runtimes ?? [],
+    egress: containers.features?.egress === true,
+    ...(exposure === undefined ? {} : { exposure: exposure.text })
   }
 }

@@ -16,7 +16,7 @@ export function obstacleTo(state: WorkerState, peer: string, announce: Announce,
   return (
     whyNoNewWork(state) ??
     appDenied(state, announce.appName) ??
-    strangersHostApp(state, peer, needs) ??
+    ownersOnly(state, peer, needs.platform) ??
     mismatches(needs, {
       ...lentMachine(state, peer),
       // what is lent to the owner's coordinator is for the owner's apps, and not for those of its other users
@@ -32,11 +32,14 @@ export function needsOf({ requirements }: Announce): RequirementsView {
   return { ...requirements, isolation: requirements?.isolation as Isolation } as RequirementsView
 }
 
-/** Programs of this machine are for apps of its owner alone. */
-function strangersHostApp({ config }: WorkerState, peer: string, { platform }: RequirementsView): Reason | undefined {
-  return platform !== 'host' || config.own?.has(peer) === true
-    ? undefined
-    : reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for a coordinator of its owner')
+/** Programs of this machine are for apps of its owner alone, and so are containers that could harm it. */
+function ownersOnly({ config, offered }: WorkerState, peer: string, platform: string): Reason | undefined {
+  if (config.own?.has(peer) === true) return undefined
+  if (platform === 'host')
+    return reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for a coordinator of its owner')
+  return platform === 'docker' && offered.exposure !== undefined
+    ? reason('NOT_OWN_MACHINE', `this machine runs containers only for a coordinator of its owner: ${offered.exposure}`)
+    : undefined
 }
 
 function toolObstacle({ config, machine }: WorkerState, needs: RequirementsView): Reason | undefined {
@@ -64,7 +67,7 @@ export function lentMachine(state: WorkerState, coordinator: string) {
     memoryMiB: allowance.memoryMiB,
     diskMiB: lentDiskMiB(state),
     gpus: allowance.gpus ? machine.hardware.gpus.filter(isLendable).map(({ model }) => model) : [],
-    platforms: offered.platforms.filter(name => name !== 'host' || isOwn),
+    platforms: offered.platforms.filter(platform => ownersOnly(state, coordinator, platform) === undefined),
     isolation: config.isolation,
     runtimes: [...offered.runtimes],
     egress: isOwn || offered.egress,

@@ -126,6 +126,8 @@ export interface Offered {
   readonly platforms: readonly string[]
   readonly runtimes: readonly string[]
   readonly egress: boolean
+  /** why containers are for the owner's coordinators alone */
+  readonly exposure?: string
 }
 
 /** The machine as it was last seen, and as it is advertised. */

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { checkFolder, checkOpenFiles, checkWatches } from '../../src/cli/doctor/doctor-machine.ts'
+import { checkFolder, checkOpenFiles } from '../../src/cli/doctor/doctor-machine.ts'
 import {
   checkAuctions,
   checkClock,
@@ -205,11 +205,4 @@ describe('a data folder', () => {
     ])
     expect(await checkOpenFiles(2 ** 30)).toMatchObject([{ severity: 'note' }])
   })
-})
-
-it('an app that could end its node by having files watched is told of, unless root runs it', async () => {
-  const dir = await folder({ few: '1000000\n', many: '100000000000\n' })
-  expect(await checkWatches(1000, `${dir}/few`)).toMatchObject([{ code: 'WATCHES', severity: 'note' }])
-  expect(await checkWatches(0, `${dir}/few`)).toEqual([])
-  expect(await checkWatches(1000, `${dir}/many`)).toEqual([])
 })

@@ -19,6 +19,7 @@ const ENGINE: EngineInfo = {
   name: 'docker',
   version: '20',
   cgroupVersion: 2,
+  limitsMemory: true,
   rootless: false,
   remapped: false,
   filters: true,

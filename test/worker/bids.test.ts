@@ -57,3 +57,23 @@ describe('a worker works on the terms of its bid, and on no others', () => {
     expect(refusal(2, UNITS_PER_BYC / 100n, 1, { mostMs: 1000 })).toBe('CREDIT_LIMIT')
   })
 })
+
+it('a worker whose containers could harm it bids for none of a stranger, and takes back its earlier bid', () => {
+  const bench = new Bench()
+  const offered = { platforms: ['docker', 'wasm'], runtimes: [], egress: false }
+  bench.turn({ kind: 'offered', offered })
+  bench.meet()
+  const announce = (round: number) => {
+    const usual = announceOf(JOB, round)
+    return bench
+      .say({
+        announce: { ...usual, requirements: usual.requirements && { ...usual.requirements, platform: 'docker' } }
+      })
+      .at(-1)
+  }
+  expect(announce(2)?.bid).toBeDefined()
+  const [offer] = bench.turn({ kind: 'offered', offered: { ...offered, exposure: 'memory is not counted' } })
+  expect(offer?.offer?.platforms).toEqual(['wasm'])
+  expect(bench.lease(0, 1n)?.decline).toBeDefined()
+  expect(announce(3)?.noBid?.reason?.text).toContain('memory is not counted')
+})

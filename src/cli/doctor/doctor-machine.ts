@@ -2,7 +2,10 @@ import { existsSync } from 'node:fs'
 import { access, constants, open, readdir, readFile, rm } from 'node:fs/promises'
 import os from 'node:os'
 import { dirname, join, resolve } from 'node:path'
-import { connectEngine, findSocket } from '../../execution/containers/engine.ts'
+import { connectEngine, type EngineInfo, findSocket } from '../../execution/containers/engine.ts'
+import { exposureToContainers } from '../../execution/containers/exposure.ts'
+import { processMark } from '../../execution/processes.ts'
+import { ControlGroups } from '../../execution/programs/control-groups.ts'
 import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import { readHardware } from '../../hardware/hardware.ts'
 import { errorMessage } from '../../model/errors.ts'
@@ -105,36 +108,13 @@ export async function checkOpenFiles(pid: number | undefined): Promise<readonly 
   return [limit < FEW_FILES ? warning('OPEN_FILES', text, remedy) : ok('OPEN_FILES', text)]
 }
 
-/** What the kernel needs for a file that it watches for a program, bytes. */
-const WATCH_BYTES = 192
-
-/**
- * The kernel watches a limited number of files for each user, and a node that cannot have a file watched ends. Apps in
- * containers count as the user of the node, unless that is root.
- */
-export async function checkWatches(
-  uid = process.getuid?.(),
-  file = '/proc/sys/fs/epoll/max_user_watches'
-): Promise<readonly Finding[]> {
-  const most = Number(await readFile(file, 'utf8').catch(() => Infinity))
-  if (uid === 0 || most * WATCH_BYTES > os.totalmem()) return []
-  return [
-    note(
-      'WATCHES',
-      'an app in a container could end a worker here: ' +
-        `with ${formatBytes(most * WATCH_BYTES)} of memory it takes all files that the kernel watches for this user`,
-      'if the worker takes containers of strangers, "sudo sysctl -w fs.epoll.max_user_watches=1000000000"'
-    )
-  ]
-}
-
 /** Apps and the node need about this much. */
 const LITTLE_MEMORY_MIB = 768
 const ENGINE_MS = 10_000
 
 /** Checks what every node needs of its machine. */
 export async function checkMachine(): Promise<readonly Finding[]> {
-  return [nodeVersion(), ...(await Promise.all([isolation(), containers(), checkWatches(), capacity()])).flat()]
+  return [nodeVersion(), ...(await Promise.all([isolation(), containers(), capacity()])).flat()]
 }
 
 function nodeVersion(): Finding {
@@ -155,32 +135,49 @@ async function isolation(): Promise<Finding> {
 }
 
 /** Containers need an engine only for the internet, GPUs and other runtimes. */
-async function containers(): Promise<Finding> {
+async function containers(): Promise<readonly Finding[]> {
   const socket = findSocket()
   const runsDirectly = (await detectIsolation()) === 'namespaces'
-  if (socket === undefined && runsDirectly) return ok('ENGINE', 'containers run in bubblewrap, without an engine')
+  if (socket === undefined && runsDirectly)
+    return [ok('ENGINE', 'containers run in bubblewrap, without an engine'), ...(await exposure())]
   if (socket === undefined)
-    return note(
-      'ENGINE',
-      'no container engine answers: this machine runs python-wasm and wasm only',
-      'to run containers too, install the package "bubblewrap", or Docker or Podman'
-    )
+    return [
+      note(
+        'ENGINE',
+        'no container engine answers: this machine runs python-wasm and wasm only',
+        'to run containers too, install the package "bubblewrap", or Docker or Podman'
+      )
+    ]
   try {
     const { info } = await connectEngine(socket, deadline(ENGINE_MS))
-    return ok('ENGINE', `${info.name} ${info.version} at ${socket}`)
+    return [ok('ENGINE', `${info.name} ${info.version} at ${socket}`), ...(await exposure(info))]
   } catch (error) {
     if (runsDirectly)
-      return note(
+      return [
+        note(
+          'ENGINE',
+          `containers run in bubblewrap, because the engine at ${socket} does not work: ${errorMessage(error)}`,
+          'nothing, unless apps need the internet or GPUs: then see that this user may use its socket'
+        ),
+        ...(await exposure())
+      ]
+    return [
+      broken(
         'ENGINE',
-        `containers run in bubblewrap, because the engine at ${socket} does not work: ${errorMessage(error)}`,
-        'nothing, unless apps need the internet or GPUs: then see that this user may use its socket'
+        `the container engine at ${socket} does not work: ${errorMessage(error)}`,
+        'start the engine and see that this user may use its socket; or run the worker with --no-containers'
       )
-    return broken(
-      'ENGINE',
-      `the container engine at ${socket} does not work: ${errorMessage(error)}`,
-      'start the engine and see that this user may use its socket; or run the worker with --no-containers'
-    )
+    ]
   }
+}
+
+/** @param engine undefined: containers run in bubblewrap */
+async function exposure(engine?: EngineInfo): Promise<readonly Finding[]> {
+  const found = exposureToContainers(
+    engine?.limitsMemory ?? (await ControlGroups.open(`${processMark() ?? process.pid}-0`)) !== undefined
+  )
+  if (found === undefined) return []
+  return [note('EXPOSURE', `a worker here takes no containers of strangers: ${found.text}`, found.remedy)]
 }
 
 async function capacity(): Promise<readonly Finding[]> {

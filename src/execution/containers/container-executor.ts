@@ -11,6 +11,7 @@ import { RunningTasks, Slots } from '../slots.ts'
 import { inputBytes } from '../task-layout.ts'
 import { DirectContainers } from './direct-containers.ts'
 import { abortable, engineIsGone, failureOf, findSocket, LABEL, statusOf } from './engine.ts'
+import { type Exposure, exposureToContainers } from './exposure.ts'
 import { type GpuDevice, GpuPool } from './gpu-pool.ts'
 import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
 import { closeWorkspace, openWorkspace, type Workspace } from './workspace.ts'
@@ -112,6 +113,11 @@ export class ContainerExecutor implements Executor {
       egress: egressNetwork !== undefined,
       architecture: engine.info.architecture
     }
+  }
+
+  /** Why apps of strangers must not run in these containers; known once the self-test has passed. */
+  get exposure(): Exposure | undefined {
+    return exposureToContainers((this.#direct ?? this.#workspace?.engine.info)?.limitsMemory === true)
   }
 
   /**

@@ -92,6 +92,11 @@ export class DirectContainers {
     }
   }
 
+  /** Whether the kernel holds containers to their memory. Else they are watched from outside. */
+  get limitsMemory(): boolean {
+    return this.#groups !== undefined
+  }
+
   /** For the self-test. */
   async emptyImage(): Promise<ReadyImage> {
     return { id: await this.#store.emptyRoot(), volumes: [] }

@@ -14,6 +14,8 @@ export interface EngineInfo {
   readonly name: 'docker' | 'podman'
   readonly version: string
   readonly cgroupVersion: 1 | 2
+  /** whether the kernel holds containers to their memory: a rootless engine may have no control groups */
+  readonly limitsMemory: boolean
   readonly rootless: boolean
   /** whether the engine maps users of containers to other users of the host */
   readonly remapped: boolean
@@ -38,6 +40,7 @@ const ANSWER_MS = 10_000
 interface InfoAnswer {
   readonly SecurityOptions?: readonly string[] | null
   readonly CgroupVersion?: string
+  readonly MemoryLimit?: boolean
   readonly Runtimes?: object
   readonly DockerRootDir?: string
 }
@@ -60,6 +63,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         name: podman ? 'podman' : 'docker',
         version: String(version.Version),
         cgroupVersion: info.CgroupVersion === '2' ? 2 : 1,
+        limitsMemory: info.MemoryLimit === true,
         rootless: options.some(option => option.includes('rootless')),
         remapped: options.some(option => option.includes('userns')),
         filters: podman || options.some(option => option.includes('seccomp')),

@@ -1,0 +1,42 @@
+import { existsSync, readFileSync } from 'node:fs'
+import os from 'node:os'
+
+/** Why an app in a container could harm this machine or its node, and what its owner can do. */
+export interface Exposure {
+  readonly text: string
+  readonly remedy: string
+}
+
+/** What the kernel needs for a file that it watches for a program, bytes. */
+const WATCH_BYTES = 192
+const WATCH_LIMIT = '/proc/sys/fs/epoll/max_user_watches'
+
+/**
+ * Undefined where the kernel holds containers well enough for apps of strangers. It has to count their memory: what
+ * they keep in pipes, sockets and files without a name cannot be measured from outside. And they must not be able to
+ * use up the files that it watches for one user, since a node that cannot have a file watched ends. Containers count as
+ * the user of their node, unless that is root.
+ * @param countsMemory whether containers get a control group with a limit
+ */
+export function exposureToContainers(
+  countsMemory: boolean,
+  uid = process.getuid?.(),
+  limitFile = WATCH_LIMIT
+): Exposure | undefined {
+  if (!countsMemory)
+    return {
+      text: 'the kernel does not limit their memory here, so an app could take all of it',
+      remedy: 'run the worker with Docker or Podman, or as a user who may make control groups'
+    }
+  if (uid === 0 || mostWatches(limitFile) * WATCH_BYTES > os.totalmem()) return undefined
+  return {
+    text: 'an app could use up the files that the kernel watches for this user, which ends the worker',
+    remedy:
+      '"sudo sysctl -w fs.epoll.max_user_watches=1000000000", the same line in /etc/sysctl.d, and start the worker again'
+  }
+}
+
+/** Only Linux has the limit. Elsewhere containers run in a virtual machine. */
+function mostWatches(limitFile: string): number {
+  return existsSync(limitFile) ? Number(readFileSync(limitFile, 'utf8')) : Infinity
+}
