@@ -310,6 +310,21 @@ for lease in (fcntl.F_WRLCK, fcntl.F_RDLCK):
     expect(outcome.logs.stdout).toBe(NEST_REFUSED)
   })
 
+  test('cannot take over the first process of its sandbox, with which it would stay after the task', async () => {
+    const script = `
+import ctypes, os
+libc = ctypes.CDLL(None, use_errno=True)
+for pid in (1, os.getpid()):
+    print(libc.process_vm_writev(pid, None, ctypes.c_long(0), None, ctypes.c_long(0), ctypes.c_long(0)))
+for path in ('/proc/1/mem', '/proc/1/task/1/mem'):
+    try:
+        open(path, 'r+b')
+    except OSError:
+        print('refused')`
+    const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
+    expect(outcome.logs.stdout).toBe('-1\n0\nrefused\nrefused\n')
+  })
+
   test('has the network only when it asks', async () => {
     const count = 'tail -n +3 /proc/net/dev | wc -l'
     const all = Number(await shell(count, { ...NO_NEEDS, network: 'egress' }))

@@ -115,7 +115,9 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
       ...SYSTEM_FOLDERS.flatMap(systemFolder),
       ...shown.flatMap(path => ['--ro-bind-try', path, path]),
       ...Object.keys(OWN_SETTINGS).flatMap(name => ['--ro-bind', join(settings, name), `/etc/${name}`]),
-      ...['--proc', '/proc', '--dev', '/dev', '--bind', tmp, '/tmp'],
+      // a file there is the memory of the sandbox's first process, with which an app could stay after its task
+      ...['--proc', '/proc', '--remount-ro', '/proc'],
+      ...['--dev', '/dev', '--bind', tmp, '/tmp'],
       ...['--perms', '1777', '--size', String(memoryMiB * 512 * 1024), '--tmpfs', '/dev/shm', '--remount-ro', '/dev'],
       ...shownAndHidden,
       ...folders.mounts.flatMap(({ host: from, target, writable }) => [

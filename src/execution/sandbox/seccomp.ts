@@ -1,6 +1,13 @@
 type SystemCall = readonly [name: string, x64: number, arm64: number]
 
 /**
+ * No program may call it for the first process of its sandbox. That one is bubblewrap's and takes all others with it
+ * when the task or the node ends: an app that wrote to its memory could have it stay.
+ */
+const WRITE_MEMORY: SystemCall = ['process_vm_writev', 311, 271]
+const FIRST_PROCESS = 1
+
+/**
  * System calls of the network, for the memory of a program's other processes, by which those of MPI talk, and for
  * memory that belongs to no process. Numbers are for x64 and arm64. Runners need none of them.
  */
@@ -13,7 +20,7 @@ const PROGRAMS_ONLY: readonly SystemCall[] = [
   ['memfd_create', 319, 279],
   ['msgget', 68, 186],
   ['process_vm_readv', 310, 270],
-  ['process_vm_writev', 311, 271],
+  WRITE_MEMORY,
   ['semget', 64, 190],
   ['shmget', 29, 194],
   ['socket', 41, 198]
@@ -105,6 +112,7 @@ interface Architecture {
   readonly fcntl: number
   readonly ioctl: number
   readonly socket: number
+  readonly writeMemory: number
   readonly programsOnly: readonly number[]
   readonly forbidden: readonly number[]
 }
@@ -117,6 +125,7 @@ const ARCHITECTURES: Readonly<Partial<Record<NodeJS.Architecture, Architecture>>
     fcntl: 72,
     ioctl: 16,
     socket: 41,
+    writeMemory: WRITE_MEMORY[1],
     programsOnly: [...PROGRAMS_ONLY.map(([, x64]) => x64), ...Object.values(FORKS_X64)],
     forbidden: [...FORBIDDEN.map(([, x64]) => x64), ...Object.values(FORBIDDEN_X64)]
   },
@@ -127,6 +136,7 @@ const ARCHITECTURES: Readonly<Partial<Record<NodeJS.Architecture, Architecture>>
     fcntl: 25,
     ioctl: 29,
     socket: 198,
+    writeMemory: WRITE_MEMORY[2],
     programsOnly: PROGRAMS_ONLY.map(([, , arm64]) => arm64),
     forbidden: FORBIDDEN.map(([, , arm64]) => arm64)
   }
@@ -208,6 +218,10 @@ export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architectu
       ? []
       : [
           ...refuse(IF_AT_LEAST, NEWEST, ERROR | ENOSYS),
+          ...refuseSome(known.writeMemory, [
+            [LOAD, 0, 0, FIRST_ARGUMENT],
+            ...refuse(IF_EQUAL, FIRST_PROCESS, ERROR | EPERM)
+          ]),
           ...refuseSome(known.socket, [
             [LOAD, 0, 0, FIRST_ARGUMENT],
             ...Object.values(OPEN_FAMILIES).flatMap(family => refuse(IF_EQUAL, family, ERROR | EPERM))
