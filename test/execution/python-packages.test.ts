@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest'
 import { createPythonWasmExecutor } from '../../src/execution/python/python-executor.ts'
@@ -85,6 +85,26 @@ describe.runIf(hasPip)('the packages that an app names', () => {
     }
     expect(existsSync(ran)).toBe(false)
   })
+
+  test.runIf(process.platform === 'linux')(
+    'write no file of the user, by a link that pip reads otherwise',
+    async () => {
+      const [app, own, before] = [join(dir, 'greeter/app'), join(dir, 'own'), process.cwd()]
+      writeFileSync(own, 'as it was')
+      // for this process the link stays in the app; pip works in another folder
+      mkdirSync(join(app, dir), { recursive: true })
+      writeFileSync(join(app, own), '')
+      symlinkSync(`/proc/self/cwd${own}`, join(app, 'python-packages.report'))
+      try {
+        process.chdir(app)
+        await read('greeting\n').catch(() => undefined)
+      } finally {
+        process.chdir(before)
+      }
+      expect(readFileSync(own, 'utf8')).toBe('as it was')
+      expect(existsSync(join(app, 'python-packages/greeting'))).toBe(true)
+    }
+  )
 
   test('are refused with what to do where there is none in plain Python', async () => {
     await expect(read('numpy\n')).rejects.toMatchObject({

@@ -1,8 +1,8 @@
 import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { readFile, realpath, rename, rm, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
 import type { BlockKind } from '../../model/block.ts'
@@ -39,11 +39,12 @@ export async function readBlockWithPackages(
   if (requirements === undefined || !/^\s*[^#\s]/m.test(requirements.text)) return found
   const python = pythonVersion()
   const mark = createHash('sha256').update(`${python}\n${requirements.text}`).digest('hex')
-  const folder = join(dir, 'app', PACKAGES_FOLDER)
+  // pip gets no link: one through /proc/self that stays in the folder for this process leads anywhere for another
+  const folder = join(await realpath(join(dir, 'app')), PACKAGES_FOLDER)
   const before = await readFile(join(folder, RECORD), 'utf8').catch(() => undefined)
   if (before !== undefined && (JSON.parse(before) as Fetched).for === mark) return found
   say(`fetching the packages of ${requirements.path}`)
-  const wheels = await install(requirements, resolve(folder), python)
+  const wheels = await install(requirements, folder, python)
   await writeFile(join(folder, RECORD), JSON.stringify({ for: mark, wheels } satisfies Fetched, undefined, 2))
   return await readBlock(dir, kind)
 }
@@ -91,7 +92,11 @@ async function install(
 ): Promise<Fetched['wheels']> {
   const packages = packagesIn(requirements)
   const [fresh, report, list] = [`${folder}.new`, `${folder}.report`, `${folder}.list`]
-  await rm(fresh, { recursive: true, force: true })
+  const clear = async (): Promise<void> => {
+    for (const path of [fresh, report, list]) await rm(path, { recursive: true, force: true })
+  }
+  // a stranger's folder may come with links of these names
+  await clear()
   try {
     await writeFile(list, packages)
     await run(
@@ -111,8 +116,7 @@ async function install(
   } catch (error) {
     throw notFetched(requirements.path, error as Error & { stderr?: string; code?: unknown })
   } finally {
-    await rm(fresh, { recursive: true, force: true })
-    for (const file of [report, list]) await rm(file, { force: true })
+    await clear()
   }
 }
 
