@@ -143,3 +143,9 @@ it('no package comes from an address, where pip and npm would run what they find
     await expect(completeRecipe(dir, recipe), JSON.stringify(recipe)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   await completeRecipe(dir, { ...file('npm:@upscalerjs/esrgan-thick@1.0.0'), npm: ['sharp', '@a/b@^1.2'] })
 })
+
+it('no Debian package is a file, whose name and version could be options of apt', async () => {
+  for (const name of ['./theirs/a.deb', '/tmp/a.deb', '../a.dsc', '.'])
+    await expect(completeRecipe(dir, { debian: [name] }), name).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+  await completeRecipe(dir, { debian: ['libstdc++6', 'python3.11', 'jq=1.6-2.1+deb12u1', 'libc6:amd64'] })
+})

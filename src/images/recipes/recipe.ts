@@ -6,8 +6,9 @@ import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../model/errors.ts'
 
 const Name = Type.String({ minLength: 1, maxLength: 256 })
-/** apt would take a name that begins with a hyphen for an option. */
-const DebianName = Type.String({ minLength: 1, maxLength: 256, pattern: '^[^-]' })
+/** apt takes a name with a hyphen at its start for an option, and a path for a package that may have such a name. */
+const DEBIAN = '[A-Za-z0-9][\\w.+=~:-]*'
+const DebianName = Type.String({ maxLength: 256, pattern: `^${DEBIAN}$` })
 /** For an address in place of a name npm and pip run what they find there, without a question. */
 const NPM = '(@[\\w.~-]+/)?\\w[\\w.~-]*(@[\\w.~^+-]+)?'
 const PYPI = '[A-Za-z0-9][\\w.-]*==[\\w.+!-]+'
@@ -16,7 +17,7 @@ const PYPI = '[A-Za-z0-9][\\w.-]*==[\\w.+!-]+'
 const PackageFileSchema = Type.Object(
   {
     from: Type.String({
-      pattern: `^(debian:[A-Za-z0-9][\\w.+=~:-]*|pypi(-source)?:${PYPI}|npm:${NPM})$`,
+      pattern: `^(debian:${DEBIAN}|pypi(-source)?:${PYPI}|npm:${NPM})$`,
       description:
         'where the files come from: debian:NAME, pypi:NAME==VERSION, pypi-source:NAME==VERSION, npm:NAME@VERSION'
     }),
