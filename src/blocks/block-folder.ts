@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { join, normalize } from 'node:path'
 import { type Block, type BlockKind, checkResultChecker, type Manifest, type Template } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
@@ -32,7 +32,9 @@ export interface BlockFolder {
  * @throws NS_E_MANIFEST_MISSING, NS_E_MANIFEST_INVALID, NS_E_BLOCK_INVALID, NS_E_TEMPLATE_INVALID, NS_E_TOO_LARGE,
  * NS_E_PATH_UNSAFE
  */
-export async function readBlock(dir: string, kind?: BlockKind): Promise<BlockFolder> {
+export async function readBlock(named: string, kind?: BlockKind): Promise<BlockFolder> {
+  // a stranger's template may name it: with ".." behind a link, one folder would be read and another one be trusted
+  const dir = named.split(/[/\\]/).includes('..') ? normalize(named) : named
   const app = join(dir, 'app')
   await checkLinks(dir, ['app', 'manifest.json', 'schema.json'])
   const listing = (await isFolder(app)) ? await listBundle(app) : []

@@ -314,6 +314,17 @@ describe('the files of a block', () => {
 })
 
 describe('the rest of a block', () => {
+  it('is of one folder, also where a template names it by a link and ".."', async () => {
+    const home = await folder({ 'block/keys/main.py': '', 'other/x': '' })
+    const theirs = await folder({ 'block/manifest.json': PLAIN })
+    await symlink(join(home, 'other'), join(theirs, 'link'))
+    await symlink(join(home, 'block/keys'), join(theirs, 'block/app'))
+    await expect(readBlock(`${theirs}/link/../block`)).rejects.toThrow(/leaves its folder/)
+    // trust goes by this name
+    const plain = await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })
+    expect((await readBlock(`${plain}/link/..`)).dir).toBe(plain)
+  })
+
   it('has its schema and its template', async () => {
     const { block, template } = await readBlock(
       await folder({
