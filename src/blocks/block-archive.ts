@@ -64,7 +64,7 @@ async function unpack(archive: Uint8Array, dir: string): Promise<void> {
   let [files, bytes] = [0, 0]
   const writing = (async () => {
     for await (const entry of entries) {
-      const path = entry.header.name.replace(/^(\.\/)+/, '').replace(/\/+$/, '')
+      const path = entry.header.name.replace(/^(\.\/)+/, '').replace(/(?<!\/)\/+$/, '')
       if (entry.header.type === 'file' && path !== '' && !IGNORED.test(path)) {
         const { size = 0 } = entry.header
         const depth = path.split('/').length

@@ -25,3 +25,17 @@ it('an archive cannot keep its reader busy with attributes that pack to nothing'
   expect(await read(1, 1_000_000)).toEqual(['0/'])
   await expect(read(3, 1_000_000)).rejects.toThrow(/too much room/)
 })
+
+it.each(['path', 'linkpath'])('an archive has no %s that takes minutes to tidy', async field => {
+  const readName = async (name: string): Promise<void> => {
+    const tar = pack()
+    tar.entry({ name: 'x', type: 'symlink', linkname: 'y', pax: { [field]: name } })
+    tar.finalize()
+    await pipeline(
+      tar,
+      tarReader().on('entry', (_header, _stream, next) => next())
+    )
+  }
+  await readName('a'.repeat(4096))
+  await expect(readName(`a${'/'.repeat(100_000)}x`)).rejects.toThrow(/a name of more than/)
+})

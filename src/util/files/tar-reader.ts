@@ -3,12 +3,17 @@ import { type Extract, extract } from 'tar-stream'
 /** The part of the library that reads what stands before an entry. */
 interface LongHeaders {
   readonly _header: { readonly type: string }
+  readonly _gnuLongPath: string | null
+  readonly _gnuLongLinkPath: string | null
+  readonly _pax: { readonly path?: string; readonly linkpath?: string } | null
   _decodeLongHeader: (bytes: Uint8Array) => void
 }
 
 /** Bytes of long names and attributes: so many at once, and so many more with each entry. */
 const MOST_HEADER_BYTES = 2 * 1024 * 1024
 const USUAL_HEADER_BYTES = 1024
+/** Linux has no longer paths, and the time to tidy one grows with the square of its length. */
+const MOST_NAME_CHARS = 4096
 
 /**
  * Reads the entries of a tar. Attributes that an archive gives to all its entries are left out, as the library copies
@@ -26,6 +31,9 @@ export function tarReader(): Extract {
     left -= bytes.byteLength
     if (left < 0) throw new Error('its names and attributes take too much room')
     if (reader._header.type !== 'pax-global-header') decode(bytes)
+    const names = [reader._gnuLongPath, reader._gnuLongLinkPath, reader._pax?.path, reader._pax?.linkpath]
+    if (names.some(name => (name?.length ?? 0) > MOST_NAME_CHARS))
+      throw new Error(`it has a name of more than ${MOST_NAME_CHARS} characters`)
   }
   return reader
 }
