@@ -27,19 +27,29 @@ export async function readTemplate(file: string): Promise<Template> {
 }
 
 /**
- * The template of a block folder; undefined without one. It names no place outside of the coordinator: that of a
- * stranger's app could send results elsewhere, and secrets of those who run it.
+ * The template of a block folder; undefined without one. It names no place outside of the coordinator, no other field
+ * of a job, and nothing about money: that of a stranger's app could send results elsewhere, and secrets of those who
+ * run it, and have their purse emptied.
  */
 export async function readBlockTemplate(dir: string): Promise<Template | undefined> {
   const file = join(dir, 'template.json')
   const json = await readJsonObject(file, 'NS_E_TEMPLATE_INVALID')
   if (json === undefined) return undefined
   const { dataSource, dataDestination, ...template } = normaliseTemplate(json.value, file)
+  const { id, description, app, partitioner, assembler, params, config } = template
   return {
-    ...template,
+    ...{ id, description, app, partitioner, assembler, params, config: withoutMoney(config) },
     ...(dataSource === undefined || isRemote(dataSource) ? {} : { dataSource }),
     ...(dataDestination === undefined || isRemote(dataDestination) ? {} : { dataDestination })
   }
+}
+
+/** What decides how much a job costs. */
+const ABOUT_MONEY = new Set(['budget', 'maxPrice', 'replicas', 'confidence'])
+
+/** The settings of somebody else's template that a job may take over. */
+export function withoutMoney(config: Template['config']): Template['config'] {
+  return Object.fromEntries(Object.entries(config).filter(([key]) => !ABOUT_MONEY.has(key)))
 }
 
 /** Brings a template into its one spelling and checks it. Throws NS_E_TEMPLATE_INVALID. */

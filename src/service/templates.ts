@@ -1,4 +1,4 @@
-import { normaliseTemplate } from '../blocks/template.ts'
+import { normaliseTemplate, withoutMoney } from '../blocks/template.ts'
 import type { JsonObject } from '../blocks/json-file.ts'
 import type { DataLocation, Template } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -27,9 +27,6 @@ export const TEMPLATE_ORDERINGS: Orderings<StoredTemplate> = {
 /** Of one user. All templates are in memory. */
 const MAX_TEMPLATES = 10_000
 const MAX_BYTES = 16 * 1024 * 1024
-
-/** What decides how much a job costs. */
-const ABOUT_MONEY = new Set(['budget', 'maxPrice', 'replicas', 'confidence'])
 
 /** Templates of jobs. A user sees their own, and those that others have made public. */
 export class Templates {
@@ -130,7 +127,7 @@ function withoutKeys({ dataSource, dataDestination, ...rest }: StoredTemplate): 
 }
 
 function harmless({ dataSource: _, dataDestination: __, config, ...rest }: StoredTemplate): StoredTemplate {
-  return { ...rest, config: Object.fromEntries(Object.entries(config).filter(([key]) => !ABOUT_MONEY.has(key))) }
+  return { ...rest, config: withoutMoney(config) }
 }
 
 async function allOf<T>(items: AsyncIterable<T>): Promise<readonly T[]> {

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { readTemplate } from '../../src/blocks/template.ts'
+import { readBlockTemplate, readTemplate } from '../../src/blocks/template.ts'
 import { folder } from '../support/folder.ts'
 
 async function read(template: object | string): Promise<unknown> {
@@ -105,4 +105,12 @@ describe('readTemplate', () => {
       message: expect.stringContaining('/no/such.json')
     })
   })
+})
+
+it("the template of a stranger's app chooses neither what a job costs nor who sees the template", async () => {
+  const config = { budget: '100000', maxPrice: '100000', taskTimeout: 5, trust: 'private' }
+  const more = { files: [], isPublic: true }
+  const template = await readBlockTemplate(await folder({ 'template.json': { id: 't', app: 'xy', config, ...more } }))
+  expect(template?.config).toEqual({ taskTimeout: 5, trust: 'private' })
+  for (const key of Object.keys(more)) expect(template).not.toHaveProperty(key)
 })
