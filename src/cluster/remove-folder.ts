@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { readdir, readFile } from 'node:fs/promises'
+import { readdir, readFile, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { abortable, connectEngine, findSocket, removeLeftovers } from '../execution/containers/engine.ts'
@@ -42,6 +42,8 @@ async function nodesBelow(dir: string): Promise<readonly { readonly pid: number;
   const pids = (await readdir('/proc').catch((): string[] => [])).filter(name => /^\d+$/.test(name))
   const found = await Promise.all(
     pids.map(async pid => {
+      // any user can give these words to many processes that do not end, and root would wait for each
+      if ((await stat(`/proc/${pid}`).catch(() => undefined))?.uid !== process.geteuid?.()) return []
       const argv = (await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')).split('\0')
       const dataDir = argv[argv.indexOf('--data') + 1] ?? ''
       return argv.includes('--data') && dataDir.startsWith(dir + sep) ? [{ pid: Number(pid), dataDir }] : []

@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs'
 import { access, mkdir, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { clusterUp, readCluster } from '../../src/cluster/cluster.ts'
 import { nodeIsRunning } from '../../src/cluster/node-process.ts'
@@ -70,6 +71,22 @@ describe('the folder of a cluster whose nodes were killed', () => {
     await ended
     expect(existsSync(dir)).toBe(false)
   })
+
+  it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
+    'waits for no process of another user',
+    async () => {
+      const dir = await folder()
+      const other = spawn('/bin/sh', ['-c', 'read line', '--data', join(dir, 'worker-1')], { uid: 65_534, cwd: '/' })
+      try {
+        await once(other, 'spawn')
+        await delay(100)
+        await removeClusterFolder(dir)
+        expect(other.signalCode).toBeNull()
+      } finally {
+        other.kill()
+      }
+    }
+  )
 })
 
 describe('the folder of a throw-away cluster', () => {
