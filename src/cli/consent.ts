@@ -95,15 +95,11 @@ export async function trustFolder(dir: string): Promise<void> {
 }
 
 /**
- * Asks before an image is made from a folder: the programs that make it run outside of any sandbox.
+ * Asks before an image is made from a folder: the programs that make it run outside of any sandbox. That goes for apt
+ * and npm too, which were not made for names that a stranger chooses, and the hub gets the user's token.
  * @throws NS_E_ISOLATION without a yes
  */
-export async function requireTrustInRecipe({ dir, python, script, files, models }: Recipe): Promise<void> {
-  const runsPrograms =
-    python !== undefined || script !== undefined || files.some(({ from }) => from.startsWith('pypi-source:'))
-  // with the user's token, the hub gives models that only the user may have
-  const hasToken = (process.env['HF_TOKEN'] ?? '') !== ''
-  if (!runsPrograms && models.every(({ folder }) => folder === undefined && !hasToken)) return
+export async function requireTrustInRecipe({ dir }: Recipe): Promise<void> {
   await askForTrust(dir, 'names programs and files for its image: these programs can do everything you can')
 }
 

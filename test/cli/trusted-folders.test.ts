@@ -55,11 +55,11 @@ it("a stranger's folder has no programs run for its image before its user trusts
   expect(told).not.toContain('everything')
 })
 
-it("a stranger's image gets no model with the user's token before the user trusts its folder", async () => {
-  const recipe = { models: [{ name: 'somebody/private' }] }
-  vi.stubEnv('HF_TOKEN', '')
-  expect(await make(recipe, '')).toMatchObject({ message: 'a program would run now' })
-  vi.stubEnv('HF_TOKEN', 'hf_x')
+it.each([
+  ["model with the user's token", { models: [{ name: 'somebody/private' }] }],
+  ['package of apt', { debian: ['jq'] }],
+  ['package of npm', { npm: ['sharp'] }]
+])("a stranger's image gets no %s before the user trusts its folder", async (_, recipe) => {
   expect(await make(recipe, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
