@@ -2,7 +2,7 @@ import type { JobAccess, RunningTask } from '../coordinator/access/jobs.ts'
 import type { JobRecord } from '../coordinator/state.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { memoryOf } from '../util/json-memory.ts'
-import { type Order, type OrderedJob, orderOf } from './order.ts'
+import { type Order, type OrderedJob, orderOf } from './stored-order.ts'
 import { OWNER, type User } from './people.ts'
 import { orderingOf, type Orderings } from './sorting.ts'
 

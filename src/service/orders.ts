@@ -20,7 +20,7 @@ import {
   partsOf,
   submissionOf,
   requireSource
-} from './order.ts'
+} from './stored-order.ts'
 import type { ServiceKey } from './service-key.ts'
 import type { Places } from './places.ts'
 import { ORDERS } from './tables.ts'

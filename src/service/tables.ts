@@ -5,7 +5,7 @@ import type { ApiKey, User } from './people.ts'
 import type { StoredSecret } from './secrets.ts'
 import type { Session } from './sessions.ts'
 import type { StoredTemplate } from './templates.ts'
-import type { Order } from './order.ts'
+import type { Order } from './stored-order.ts'
 import type { Delivery, StoredWebhook } from './webhooks.ts'
 
 // what the service for people keeps in the coordinator's database, beside the coordinator's own tables

@@ -5,7 +5,7 @@ import { FileRefSchema } from '../../model/files.ts'
 import { SubmissionSchema, type JobView } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { JOB_ID_PATTERN } from '../../model/task.ts'
-import type { Order, OrderChange, OrderedJob } from '../../service/order.ts'
+import type { Order, OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import { Time, timeOf } from './common-schemas.ts'
 
 /** The published name of each state of a job. */
