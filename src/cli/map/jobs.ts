@@ -314,7 +314,13 @@ async function followChunks(
   await results
   const client = await following.connect()
   // what was accepted last may be assembled already when it is asked for
-  for (const result of resultsIn(await client.jobs.outputs(id))) handle(result)
+  const last = resultsIn(await client.jobs.outputs(id))
+  for (const result of last) handle(result)
+  if ((job?.verification?.checks.revoked ?? 0) > 0) {
+    // a chunk may have lost its result and got no other
+    const kept = new Set(last.map(({ chunk }) => chunk))
+    for (const chunk of handled.keys()) if (!kept.has(chunk)) handle({ chunk, files: [] })
+  }
   await Promise.all([...handled.values()].map(async ({ done }) => await done))
   return job ?? (await client.jobs.get(id))
 }

@@ -39,9 +39,10 @@ it('a coordinator elsewhere does not pass for that of this machine, where a job 
 })
 
 it.each([
-  ['fails when its result was revoked after it was taken', 'REVOKED', 255],
-  ['stands when only another chunk wrote into its folder', 'SETTLED', 0]
-])('a command %s', async (_, state, exitCode) => {
+  ['fails when its result was revoked after it was taken', 'REVOKED', 255, 'bb'],
+  ['fails when its result was revoked, and no other came', 'REVOKED', 255, undefined],
+  ['stands when only another chunk wrote into its folder', 'SETTLED', 0, 'bb']
+])('a command %s', async (_, state, exitCode, last) => {
   const dir = await folder()
   vi.stubEnv('NIGHTSHIFT_DATA', dir)
   const record = await CommandRecord.open(dir, 'test')
@@ -52,9 +53,18 @@ it.each([
   const collector = new Collector(commands, { record, outputs, printer }, { onEnded: () => undefined })
   const notes = (sha256: string) =>
     ['out', 'err', 'ends'].map(name => ({ path: `0/.nightshift/${name}`, size: 0, sha256 }))
-  const view = { id: 'j-1', state: 'COMPLETED', chunks: { active: 0, done: 1 } }
+  const view = {
+    id: 'j-1',
+    state: 'COMPLETED',
+    chunks: { active: 0, done: 1 },
+    verification: { checks: { revoked: 1 } }
+  }
   const client = {
-    jobs: { get: async () => view, outputs: async () => notes('bb'), chunk: async () => ({ attempts: [{ state }] }) },
+    jobs: {
+      get: async () => view,
+      outputs: async () => (last === undefined ? [] : notes(last)),
+      chunk: async () => ({ attempts: [{ state }] })
+    },
     events: async function* () {
       yield view
     },
