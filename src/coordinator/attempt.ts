@@ -28,7 +28,7 @@ export interface RevealedAttempt extends Lease {
 export interface EndedAttempt extends Lease {
   state: 'DECLINED' | 'EXPIRED' | 'FAILED' | 'REJECTED' | 'RECALLED' | 'REVOKED'
   readonly reason: Reason
-  /** content did not get through, which is no fault of the worker: it may have the chunk again from then on */
+  /** it was no fault of the worker, as when content did not get through: it may have the chunk again from then on */
   retryAtMs?: number
   /** it was revoked after its worker was paid */
   readonly isPaid?: true

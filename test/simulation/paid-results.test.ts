@@ -16,7 +16,13 @@ function paidLie(): { readonly net: SimulatedNetwork; readonly record: JobRecord
   const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
   const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
   for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 2000, slots: 1 })
-  net.addWorker('liar', { taskMs: 2000, slots: 1, asksForPay: true, lies: ({ ran }) => ran === 3 || ran > 20 })
+  net.addWorker('liar', {
+    taskMs: 2000,
+    slots: 1,
+    network: 'one',
+    asksForPay: true,
+    lies: ({ ran }) => ran === 3 || ran > 20
+  })
   for (const name of net.workers.keys())
     net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 100, apps })
   net.quiet(500)
@@ -66,6 +72,17 @@ describe('a worker that is caught after its pay', () => {
     expect(shared).not.toEqual([])
     net.run(600_000)
     for (const { index, epoch } of shared) expect(stored()[index]).toMatchObject({ state: 'DECIDED', epoch })
+  })
+
+  it('is not paid for the same chunks again under another key', async () => {
+    const { net } = paidLie()
+    net.addWorker('twin', { taskMs: 2000, slots: 1, network: 'one' })
+    net.run(600_000)
+    const { statement, chunks } = readReceipt(await receiptOf(net, ID))
+    const twin = statement.workers.findIndex(({ peer }) => peer === 'twin')
+    const ofTwin = chunks.filter(({ by }) => by.some(({ worker }) => worker === twin))
+    expect(ofTwin).not.toEqual([])
+    expect(ofTwin.filter(({ revoked }) => revoked !== undefined)).toEqual([])
   })
 
   it('keeps the job from its end until its results were looked at', () => {

@@ -4,7 +4,7 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsOpen } from '../../model/states.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
 import { circuitOf, circuitReopensAt, isBanned } from '../../verification/worker-reputation.ts'
-import { type Attempt, isOfHost, openAttempts } from '../attempt.ts'
+import { type Attempt, isOfHost, isPaid, openAttempts } from '../attempt.ts'
 import { behindReason } from '../payment/takeover.ts'
 import type { Chunk, CoordinatorState, Expiries, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -150,16 +150,14 @@ export function mayRun(job: Job, chunk: Chunk, worker: WorkerView, now: number):
   )
 }
 
-/** With many keys one host could say many times that the app fails, or have all results of a chunk. */
-function countsForHost({ state }: Attempt): boolean {
-  return attemptIsOpen(state) || state === 'FAILED'
+/** With many keys one host could say many times that the app fails, have all results of a chunk, or be paid twice. */
+function countsForHost(attempt: Attempt): boolean {
+  return attemptIsOpen(attempt.state) || attempt.state === 'FAILED' || isPaid(attempt)
 }
 
 /** True while this attempt keeps its own worker from having the chunk again. */
 function blocks(attempt: Attempt, now: number): boolean {
   if ('retryAtMs' in attempt && attempt.retryAtMs !== undefined) return attempt.retryAtMs > now
-  // a result may be revoked for what another worker did, and those to blame are excluded
-  if (attempt.state === 'REVOKED') return false
   return attempt.state !== 'EXPIRED' && attempt.state !== 'DECLINED' && attempt.state !== 'RECALLED'
 }
 

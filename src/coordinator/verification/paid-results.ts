@@ -1,8 +1,8 @@
 import { reason } from '../../model/reasons.ts'
 import { LEAST_AUDIT_RATE } from '../../verification/worker-reputation.ts'
-import { attemptsIn, become, type EndedAttempt } from '../attempt.ts'
+import { type Attempt, attemptsIn, become, type EndedAttempt, isPaid } from '../attempt.ts'
 import type { PaidChunk } from '../events.ts'
-import { exclude, requeue, restarted } from '../scheduling/attempts.ts'
+import { requeue, restarted, runHereInstead } from '../scheduling/attempts.ts'
 import { idOf, type Job } from '../state.ts'
 import { REJECTED, RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -20,7 +20,6 @@ export function doubtPaidResults(turn: Turn, job: Job, worker: string): void {
   const { record } = job
   const paid = job.paidChunks.get(worker)
   if (paid === undefined) return
-  job.paidChunks.delete(worker)
   for (const index of paid.slice(-mostDoubted(job))) job.doubtedChunks.add(index)
   record.doubted = [...new Set([...(record.doubted ?? []), worker])]
   turn.saveJob(job)
@@ -63,7 +62,7 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly PaidChunk[]): vo
     // a worker that failed an audit without a strike is believed where another agrees with it
     if (!isAlone && believed.length === supporters.length) continue
     record.risk -= chunk.risk ?? 0
-    if (isAlone || !isEnough) beginAgain(turn, job, paid)
+    if (isAlone || !isEnough) beginAgain(turn, job, paid, believed)
     else {
       record.risk += risk
       chunk.risk = risk
@@ -72,7 +71,8 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly PaidChunk[]): vo
   }
 }
 
-function beginAgain(turn: Turn, job: Job, { chunk: stored, files }: PaidChunk): void {
+/** @param believed their workers may have the chunk again; the hosts of the others may not */
+function beginAgain(turn: Turn, job: Job, { chunk: stored, files }: PaidChunk, believed: readonly Attempt[]): void {
   const { record } = job
   const chunk = { ...restarted(job, stored), attempts: stored.attempts, excluded: stored.excluded }
   job.chunks[chunk.index] = chunk
@@ -83,12 +83,19 @@ function beginAgain(turn: Turn, job: Job, { chunk: stored, files }: PaidChunk): 
     REJECTED.put([record.id, chunk.index, supporters[0]?.epoch ?? 0], files)
   )
   const why = reason('REVOKED', 'it was paid, and rests on a worker that failed a check later: it does not count')
+  const isSecondTime = attemptsIn(chunk, 'REVOKED').some(isPaid)
   for (const attempt of supporters) {
-    become<EndedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'REVOKED', reason: why, isPaid: true })
-    if (record.doubted?.includes(attempt.worker) === true) exclude(chunk, attempt.worker)
+    const mayRetry = believed.includes(attempt) ? { retryAtMs: turn.now } : {}
+    become<EndedAttempt>(attempt, idOf({ job, chunk, attempt }), {
+      state: 'REVOKED',
+      reason: why,
+      isPaid: true,
+      ...mayRetry
+    })
   }
   record.verified--
   record.decided--
   record.checks.revoked++
-  requeue(turn, job, chunk)
+  // else hosts could have themselves caught in turn, and be paid for the same work again and again
+  if (!isSecondTime || !runHereInstead(turn, job, chunk)) requeue(turn, job, chunk)
 }

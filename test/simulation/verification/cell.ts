@@ -10,6 +10,8 @@ const EARLIER = 'j-bbbbbbbbbbbbbbbb'
 const HARDWARE_ERROR = 1e-4
 const SLICE_MS = 2000
 const TASK_MS = 100
+/** With these a batch is closed by its age, and has so few audits that lies get through and are paid. */
+const LONG_TASK_MS = 3000
 /** of a job */
 const LONGEST_MS = 100_000_000
 /** New names that one attacker takes, at most. */
@@ -42,12 +44,13 @@ export function runCell({ attack, share, workers, chunksEach, proven }: Cell, se
   const network = new SimulatedNetwork(seed, { unchecked: true })
   const attackers = new Attackers(attack, network, random)
   const bad = Math.round(share * workers)
+  const taskMs = attack === 'paid at once' ? LONG_TASK_MS : TASK_MS
   const names = new Set<string>()
   for (let i = bad; i < workers; i++)
-    network.addWorker(`honest${i}`, { taskMs: TASK_MS, lies: () => random.fraction() < HARDWARE_ERROR })
+    network.addWorker(`honest${i}`, { taskMs, lies: () => random.fraction() < HARDWARE_ERROR })
   const enter = (name: string): void => {
     names.add(name)
-    network.addWorker(name, attackers.behaviour(TASK_MS))
+    network.addWorker(name, attackers.behaviour(taskMs))
   }
   for (let i = 0; i < bad; i++) enter(`attacker${i}`)
   const chunks = workers * chunksEach
