@@ -165,7 +165,8 @@ export function bidProblem(
       `the bid was ${formatByc(bid.price)} BYC for ${bid.announce.workMs} ms`
     return reason('NOT_AS_BID', text)
   }
-  if (price * BigInt(Math.ceil(bid.announce.workMs)) > MOST_BIDS_PAID * bid.price * BigInt(mostMs ?? 1))
+  // a job that is announced to take no time was priced as one of a millisecond
+  if (price * BigInt(Math.max(1, Math.ceil(bid.announce.workMs))) > MOST_BIDS_PAID * bid.price * BigInt(mostMs ?? 1))
     return reason('NOT_AS_BID', `the lease pays more than ${MOST_BIDS_PAID} times what was bid`)
   if (leased >= Math.max(1, bid.slots) * MAX_QUEUED_PER_SLOT)
     return reason('BUSY', `${leased} leases of the job are here already, and the bid was for ${bid.slots} at a time`)

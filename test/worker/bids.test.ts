@@ -25,6 +25,11 @@ describe('a worker works on the terms of its bid, and on no others', () => {
     expect(refusal(2, UNITS_PER_BYC, 1, { mostMs: 3_600_000 })).toBeUndefined()
   })
 
+  it('takes none for many times as much either where the job was announced to take no time', () => {
+    bench.say({ announce: { ...announceOf(JOB, 2), workMs: 0 } })
+    expect(refusal(0, 100n * UNITS_PER_BYC, 1, { mostMs: 1 })).toBe('NOT_AS_BID')
+  })
+
   it('takes none without an auction, long after it, or after a restart', () => {
     expect(refusal(0, 1n, 1, { jobId: 'j-bbbbbbbbbbbbbbbb' })).toBe('BUSY')
     bench.now += 120_001
