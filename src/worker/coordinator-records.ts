@@ -85,30 +85,33 @@ export function saveRecord(turn: WorkerTurn, coordinator: string, change: Partia
 
 /** Coordinators whose receipts are for work that is not known here are remembered up to this many, the latest ones. */
 const MOST_UNEXPLAINED = 16
+/** So much of two receipts that contradict each other counts as one result: they are kept as well. */
+const PROOF_CHARS = 128
 
 /**
  * Forgets the first of too many coordinators that are away and whose receipts pay for more results than they accepted.
  * That is so when this worker has lost its data: they then show it what it signed. Or they made the receipts up, which
- * costs them nothing, and would fill the memory.
+ * costs them nothing, and would fill the memory. A result that waits here spares none: it may have taken a millisecond.
  */
 export function forgetUnexplained(turn: WorkerTurn): void {
-  forgetFirst(turn, MOST_UNEXPLAINED, (peer, { channel }) => {
-    const covered = channel.kept.reduce((sum, { receipt }) => sum + Math.max(1, receipt.covers.length), 0)
+  forgetFirst(turn, MOST_UNEXPLAINED, (peer, { channel, proof }) => {
+    const inProof =
+      proof === undefined ? 0 : Math.floor((proof.first.body.length + proof.second.body.length) / PROOF_CHARS)
+    const covered = channel.kept.reduce((sum, { receipt }) => sum + Math.max(1, receipt.covers.length), inProof)
     // a verdict may have been lost
     return covered > 2 * (turn.state.earnings.get(peer)?.accepted ?? 0)
   })
 }
 
-/** Forgets all but the latest of the coordinators of a kind that are away and have no work here. */
+/** Forgets all but the latest of the coordinators of a kind that are away. */
 export function forgetFirst(
   turn: WorkerTurn,
   most: number,
   isOfKind: (peer: string, record: CoordinatorRecord) => boolean
 ): void {
-  const { records, coordinators, attempts } = turn.state
+  const { records, coordinators } = turn.state
   if (records.size <= most) return
-  const busy = new Set([...coordinators.keys(), ...[...attempts.values()].map(({ coordinator }) => coordinator)])
-  const found = [...records].filter(([peer, record]) => !busy.has(peer) && isOfKind(peer, record))
+  const found = [...records].filter(([peer, record]) => !coordinators.has(peer) && isOfKind(peer, record))
   for (const [peer, { channel }] of found.slice(0, -most)) {
     records.delete(peer)
     turn.state.earnings.delete(peer)

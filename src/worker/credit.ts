@@ -103,7 +103,12 @@ const MOST_REMEMBERED = 1000
 
 export function forgetNewcomers(turn: WorkerTurn): void {
   const { state } = turn
-  forgetFirst(turn, MOST_REMEMBERED, peer => !isOwn(state, peer) && paidBy(state, peer) < state.config.creditLimit)
+  const busy = new Set(turn.tally.parts.filter(part => part.live + part.results > 0).map(part => part.coordinator))
+  forgetFirst(
+    turn,
+    MOST_REMEMBERED,
+    peer => !busy.has(peer) && !isOwn(state, peer) && paidBy(state, peer) < state.config.creditLimit
+  )
 }
 
 /**

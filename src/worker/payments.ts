@@ -41,8 +41,10 @@ export function onReceipt(turn: WorkerTurn, peer: string, wire: Receipt): void {
     if (taken.kind === 'equivocation') return rejectForGood(turn, peer, taken.proof)
     if (taken.kind === 'refused') {
       const restored = restoreFromAck(channel, signed, hex(wire.countersignature), signer)
-      if (restored !== undefined) saveRecord(turn, peer, { channel: restored })
-      else if (taken.code !== 'OLD')
+      if (restored !== undefined) {
+        saveRecord(turn, peer, { channel: restored })
+        forgetUnexplained(turn)
+      } else if (taken.code !== 'OLD')
         return turn.warn(`receipt ${signed.receipt.seq} is rejected: ${taken.text}`, { coordinator: peer })
     }
     if (taken.kind === 'accepted') {
@@ -64,7 +66,7 @@ export function onReceipt(turn: WorkerTurn, peer: string, wire: Receipt): void {
           )
         )
       for (const { key, attempt } of paid) finishPaid(turn, key, attempt)
-      if (paid.length === 0) forgetUnexplained(turn)
+      if (paid.length < Math.max(1, signed.receipt.covers.length)) forgetUnexplained(turn)
     }
     acknowledge(turn, peer)
   } catch (error) {
@@ -141,6 +143,7 @@ function acknowledge(turn: WorkerTurn, peer: string): void {
 function rejectForGood(turn: WorkerTurn, coordinator: string, proof: EquivocationProof): void {
   if (recordOf(turn.state, coordinator).proof !== undefined) return
   saveRecord(turn, coordinator, { proof })
+  forgetUnexplained(turn)
   const view = turn.state.coordinators.get(coordinator)
   if (view !== undefined) rejectCoordinator(turn, view, equivocationReason(coordinator))
 }

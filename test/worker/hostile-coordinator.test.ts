@@ -6,6 +6,7 @@ import {
   incarnationToWire,
   NO_RECEIPT_HASH,
   receiptToWire,
+  signAck,
   type SignedReceipt,
   signReceipt
 } from '../../src/ledger/payment-receipt.ts'
@@ -140,6 +141,51 @@ describe('a coordinator that wants to fill the memory of a worker', () => {
     for (let i = 0; i < 24; i++) payForNothing(bench, `stranger-${i}`)
     expect(bench.state.records.size).toBeLessThan(20)
     expect(recordOf(bench.state, 'stranger-23').channel.seq).toBe(2)
+  })
+
+  const madeUp = Array.from({ length: 200 }, (_, i) => i.toString(16).padStart(32, '0'))
+
+  it.each([
+    ['pay for a moment of real work too', [accounts.holdIdOf({ jobId: JOB, chunk: 0, epoch: 1 }), ...madeUp]],
+    ['come beside a result that it leaves undecided', madeUp]
+  ])('is forgotten with such receipts also where they %s', (_, covers) => {
+    const bench = new Bench()
+    for (let i = 0; i < 24; i++) {
+      bench.peer = `stranger-${i}`
+      bench.meet(0, '', '8.8.8.8')
+      bench.lease(0, 1n)
+      bench.finish(0)
+      bench.say({ receipt: receiptToWire(receiptOf(bench.peer, 1, NO_RECEIPT_HASH, covers)) })
+      bench.turn({ kind: 'peer-down', peer: bench.peer })
+    }
+    expect(bench.state.records.size).toBeLessThan(20)
+  })
+
+  it('is forgotten again when it comes back with such a receipt that the worker has countersigned', () => {
+    const bench = new Bench()
+    for (let i = 0; i < 24; i++) {
+      bench.peer = `stranger-${i}`
+      bench.turn({ kind: 'peer-up', peer: bench.peer, role: 'coordinator' })
+      const signed = receiptOf(bench.peer, 2, NO_RECEIPT_HASH, madeUp)
+      bench.say({ receipt: receiptToWire(signed, signAck(signed.hash, namedSigner('w'))) })
+      bench.turn({ kind: 'peer-down', peer: bench.peer })
+    }
+    expect(bench.state.records.size).toBeLessThan(20)
+  })
+
+  it('is forgotten with a long receipt that contradicts a short one for real work', () => {
+    const bench = new Bench()
+    for (let i = 0; i < 24; i++) {
+      bench.peer = `stranger-${i}`
+      bench.meet(0, '', '8.8.8.8')
+      bench.lease(0, 1n)
+      bench.finish(0)
+      for (const covers of [[accounts.holdIdOf({ jobId: JOB, chunk: 0, epoch: 1 })], madeUp])
+        bench.say({ receipt: receiptToWire(receiptOf(bench.peer, 1, NO_RECEIPT_HASH, covers)) })
+      expect(recordOf(bench.state, bench.peer).proof).toBeDefined()
+      bench.turn({ kind: 'peer-down', peer: bench.peer })
+    }
+    expect(bench.state.records.size).toBeLessThan(20)
   })
 
   it('is not shown one result thousands of times', () => {
