@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { parseAttempt } from '../../src/model/task.ts'
 import { viewAuctions } from '../../src/worker/auction-history.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -30,6 +31,23 @@ it('nor does one that comes and goes', () => {
     network.quiet(100)
   }
   expect(network.coordinator.jobs.get(ID)?.roundNumber).toBeLessThan(25)
+})
+
+it('a worker that gives its leases back one by one keeps no other from being asked for a new bid', () => {
+  const network = new SimulatedNetwork(36, { unchecked: true })
+  network.addWorker('hoarder', { taskMs: 1_000_000_000, slots: 100 })
+  network.addWorker('honest', { taskMs: 2000, slots: 1 })
+  network.quiet(1000)
+  network.submit(simulatedJob(ID, { replicas: 1, taskTimeout: 300 }, 90_000_000_000n), 400)
+  network.quiet(1000)
+  const { inFlight } = network.coordinator.workers.get('hoarder') ?? expect.fail()
+  for (const key of [...inFlight].slice(0, 80)) {
+    const decline = { attempt: parseAttempt(key), reason: { code: 'BUSY', text: '' } }
+    network.onCoordinator({ kind: 'message', peer: 'hoarder', message: { decline } })
+    network.quiet(2500)
+  }
+  // its first bid holds for 60 chunks
+  expect(network.ran.get('honest')).toBeGreaterThan(90)
 })
 
 it('a job remembers nothing of workers that left while it asked for bids', () => {
