@@ -1,5 +1,7 @@
 import { describe, expect, it } from 'vitest'
+import { chunkPrice } from '../../src/market/pricing.ts'
 import { parseAttempt } from '../../src/model/task.ts'
+import type { Message } from '../../src/protocol/control.ts'
 import { viewAuctions } from '../../src/worker/auction-history.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -48,6 +50,19 @@ it('a worker that gives its leases back one by one keeps no other from being ask
   }
   // its first bid holds for 60 chunks
   expect(network.ran.get('honest')).toBeGreaterThan(90)
+})
+
+it('a bid is measured by the time that was announced, though chunks prove longer while its round is open', () => {
+  const network = new SimulatedNetwork(37, { platforms: [] })
+  const tell = (message: Message): void => network.onCoordinator({ kind: 'message', peer: 'usurer', message })
+  network.addWorker('usurer', { taskMs: 1, priceLevel: 5000 })
+  network.quiet(1000)
+  network.submit(simulatedJob(ID, { replicas: 1, estimate: 1 }), 1)
+  const job = network.coordinator.jobs.get(ID) ?? expect.fail()
+  for (let i = 0; i < 5; i++) job.durations.add(60_000)
+  const price = chunkPrice(job.needs, 60_000, 4000)
+  tell({ bid: { jobId: ID, round: job.roundNumber, price, slots: 1, validForMs: 60_000 } })
+  expect(job.outcomes.get('usurer')?.kind).toBe('too-dear')
 })
 
 it('a job remembers nothing of workers that left while it asked for bids', () => {

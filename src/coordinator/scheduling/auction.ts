@@ -67,16 +67,19 @@ function announcement(state: CoordinatorState, job: Job, peer: string, pending: 
 }
 
 /** The most one chunk may cost: the submitter's limit, else four times the suggested tariff within the budget. */
-export function priceCeiling(job: Job): bigint {
+export function priceCeiling(job: Job, forMs = workMs(job)): bigint {
   const { spec, maxPrice } = job.record
   if (spec.config.maxPrice !== undefined) return maxPrice
-  const fair = 4n * chunkPrice(job.needs, workMs(job), 1000)
+  const fair = 4n * chunkPrice(job.needs, forMs, 1000)
   return fair < maxPrice ? fair : maxPrice
 }
 
-/** Own machines may ask any price, because it is not paid. */
+/**
+ * Own machines may ask any price, because it is not paid. That of others is for the announced time, which gives their
+ * rate: the estimate may leap while the round is open.
+ */
 function priceCeilingFor(state: CoordinatorState, job: Job, peer: string): bigint {
-  return worksForFree(state, job, peer) ? MOST_UNITS : priceCeiling(job)
+  return worksForFree(state, job, peer) ? MOST_UNITS : priceCeiling(job, job.announcedMs)
 }
 
 export function pendingChunks(job: Job): number {
