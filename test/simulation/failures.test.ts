@@ -186,6 +186,27 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(job.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
   })
 
+  it('have no record of a chunk grow by doing so with ever new keys, nor the chunk given up after that', () => {
+    const network = new SimulatedNetwork(82, { platforms: [], unchecked: true })
+    network.submit(simulatedJob(ID, { replicas: 1 }), 1)
+    const job = network.coordinator.jobs.get(ID) ?? expect.fail()
+    for (let i = 0; i < 40; i++) {
+      const peer = `x${i}`
+      network.addWorker(peer, { taskMs: 10_000_000, network: '8.8.8.8', diesAt: network.now + 1000 })
+      network.run(800)
+      for (let times = 0; times < 3 && i < 39; times++) {
+        network.onCoordinator({ kind: 'message', peer, message: { resume: { live: [] } } })
+        network.run(20)
+      }
+      network.run(200)
+    }
+    expect(job.record.executions).toBeGreaterThan(100)
+    expect(job.chunks[0]?.attempts.length).toBeLessThan(12)
+    network.addWorker('honest', { taskMs: 100_000 })
+    network.run(200_000)
+    expect(job.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+  })
+
   it('have no chunk given up by saying that its app fails, where the coordinator can see for itself', () => {
     const network = new SimulatedNetwork(75)
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 500 })

@@ -89,12 +89,14 @@ export function freePlace(turn: Turn, found: Found): void {
   else worker?.inFlight.delete(key, slotsOf(worker), turn.now)
 }
 
-/** Declined attempts kept in the record of a chunk. */
+/** Attempts that were declined, or that their worker came back without, kept in the record of a chunk. */
 const MOST_DECLINED = 8
 
-/** Workers that decline a chunk over and over must not let its record grow. */
+/** Both cost a stranger with new keys nothing. They must not let the record of a chunk grow, nor wear the chunk out. */
 function forgetDeclined(chunk: Chunk): void {
-  const declined = attemptsIn(chunk, 'DECLINED')
+  const declined = attemptsIn(chunk, 'DECLINED', 'EXPIRED').filter(
+    ({ state, reason }) => state === 'DECLINED' || reason.code === 'LEASE_LOST'
+  )
   if (declined.length <= MOST_DECLINED) return
   const forgotten = new Set<Attempt>(declined.slice(0, -MOST_DECLINED))
   chunk.attempts = chunk.attempts.filter(attempt => !forgotten.has(attempt))
