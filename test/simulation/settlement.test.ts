@@ -99,6 +99,15 @@ describe('pay', () => {
     expect(Number(network.earned('idler')) / honest).toBeLessThanOrEqual(4.1)
   })
 
+  it('is not taken from a worker by another that says the same chunk took no time', () => {
+    const network = new SimulatedNetwork(9)
+    network.addWorker('honest', { taskMs: 10_000 })
+    network.addWorker('spoiler', { taskMs: 10_000, claimsMs: 0 })
+    network.submit(simulatedJob(ID, { replicas: 2 }), 1)
+    network.run(HOUR)
+    expect(network.earned('honest')).toBe(UNITS_PER_BYC / 360n)
+  })
+
   it.runIf(FULL)('does not follow the sleep of a worker that is believed alone', () => {
     const network = new SimulatedNetwork(8)
     for (let i = 0; i < 5; i++) network.addWorker(`w${i}`, { taskMs: 500 })

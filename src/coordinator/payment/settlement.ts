@@ -65,7 +65,7 @@ const MOST_MEDIANS = 4
  */
 export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   const accepted = attemptsIn(chunk, 'VERIFIED').filter(({ own, holdId }) => own === true || holdId !== '')
-  const times = accepted.map(ranMs).sort((a, b) => a - b)
+  const times = accepted.map(attempt => Math.max(ranMs(attempt), leastMs(attempt))).sort((a, b) => a - b)
   const [only] = accepted
   const half = times[Math.floor((times.length - 1) / 2)] ?? 0
   const mostMs = MOST_MEDIANS * (accepted.length === 1 && only !== undefined ? usualMs(turn.state, job, only) : half)
@@ -135,6 +135,17 @@ function bookInParts(turn: Turn, what: string, transfers: readonly Transfer[]): 
 /** The time a worker says that it ran, if it had the chunk for so long. */
 function ranMs({ usage, leasedAt, commitment }: Attempt): number {
   return Math.max(0, Math.min(usage?.wallMs ?? 0, (commitment?.at ?? leasedAt) - leasedAt))
+}
+
+/** For the way of a lease and of its commitment, milliseconds. */
+const WAY_MS = 1000
+
+/**
+ * The least that a run counts as when others are measured by it. Else a worker that says it took no time has those
+ * beside it work for nothing, until they give the coordinator no more credit and leave the job to its accomplices.
+ */
+function leastMs({ leasedAt, commitment, ahead }: Attempt): number {
+  return ((commitment?.at ?? leasedAt) - leasedAt - WAY_MS) / (1 + ahead)
 }
 
 /** Adds a stored chunk to those that are to be paid. */
