@@ -25,6 +25,8 @@ export interface SessionContext {
   readonly strangeness: (peer: string) => number
   /** the rate of all strangers of a host, see `STRANGERS_RATE` */
   readonly strangers: HostRates
+  /** what waits to be sent to all strangers */
+  readonly backlogs: Backlogs
   /** called for every frame, in and out */
   readonly countFrame: () => void
 }
@@ -62,8 +64,10 @@ export class ControlSession {
     this.heardAt = context.clock.now()
     this.#reader = new StreamReader(stream, READ_AHEAD_BYTES)
     this.#asStranger = context.strangers.shareAt(connection.remoteAddr)
+    const isStranger = context.strangeness(this.peer) > 0
     this.#outbox = new Outbox({
       stream,
+      onMemory: isStranger ? bytes => context.backlogs.set(this, bytes) : () => undefined,
       countFrame: context.countFrame,
       signal: this.#stop.signal,
       onError: error => this.end(error)
@@ -87,6 +91,7 @@ export class ControlSession {
   /** Makes `run` end, with this as the reason. */
   end(why: Error): void {
     this.#stop.abort(why)
+    this.#context.backlogs.set(this, 0)
   }
 
   /** Serves the stream until it ends. Returns why it ended: a PeerFault when the peer is to blame. Never rejects. */
@@ -98,7 +103,7 @@ export class ControlSession {
       return this.#stop.signal.aborted ? toError(this.#stop.signal.reason) : toError(error)
     } finally {
       const why = new Error('the control stream ended')
-      this.#stop.abort(why)
+      this.end(why)
       this.#stream.abort(why)
       this.#asStranger.end()
     }
@@ -217,11 +222,33 @@ function helloOf({ messages }: ReceivedFrame): Hello {
 const FRAME_TARGET_BYTES = 200 * 1024
 const MESSAGE_OVERHEAD_BYTES = 6
 const STALL_MS = 60_000
+/** What a message that waits takes beside its bytes. An answer to a heartbeat has six. */
+const MESSAGE_MEMORY_BYTES = 256
+const BACKLOG_BYTES = 64 * 1024 * 1024
+
+/** The memory of unsent messages to all strangers together: each may read just enough not to count as stalled. */
+export class Backlogs {
+  /** first the one that has had some for the longest time */
+  readonly #bytes = new Map<ControlSession, number>()
+  #all = 0
+
+  /** Notes what waits for a peer. When all together is too much, the sessions end that are behind longest. */
+  set(session: ControlSession, bytes: number): void {
+    this.#all += bytes - (this.#bytes.get(session) ?? 0)
+    if (bytes === 0) this.#bytes.delete(session)
+    else this.#bytes.set(session, bytes)
+    if (this.#all <= BACKLOG_BYTES) return
+    const [longest] = this.#bytes.keys()
+    longest?.end(new PeerFault('DEADLINE_PASSED', 'the peer reads too slowly, and others need the memory'))
+  }
+}
 
 interface OutboxInit {
   readonly stream: Stream
   readonly countFrame: () => void
   readonly signal: AbortSignal
+  /** told what the messages take that wait, bytes, until the signal aborts */
+  readonly onMemory: (bytes: number) => void
   /** Called once, when the stream can no longer be written. */
   readonly onError: (error: Error) => void
 }
@@ -231,6 +258,8 @@ class Outbox {
   readonly #init: OutboxInit
   #waiting: Uint8Array<ArrayBuffer>[] = []
   #bytes = 0
+  /** of what waits, and of all that is being sent: that stays until the last of it has left */
+  #memoryBytes = 0
   #flushing = false
   #next: NodeJS.Immediate | undefined
 
@@ -244,8 +273,14 @@ class Outbox {
     if (this.#init.signal.aborted || this.#bytes + size > LIMITS.controlQueueBytes) return false
     this.#waiting.push(message)
     this.#bytes += size
+    this.#countMemory(this.#memoryBytes + message.length + MESSAGE_MEMORY_BYTES)
     if (!this.#flushing) this.#schedule()
     return true
+  }
+
+  #countMemory(bytes: number): void {
+    this.#memoryBytes = bytes
+    if (!this.#init.signal.aborted) this.#init.onMemory(bytes)
   }
 
   /** Sends queued messages now instead of at the end of this turn, in which the stream may end. */
@@ -267,7 +302,7 @@ class Outbox {
     this.#next = undefined
     try {
       let next = 0
-      const batch = this.#waiting
+      const [batch, batchBytes] = [this.#waiting, this.#memoryBytes]
       this.#waiting = []
       while (next < batch.length && !signal.aborted) {
         const end = frameEnd(batch, next)
@@ -277,6 +312,7 @@ class Outbox {
         for (const { length } of messages) this.#bytes -= length + MESSAGE_OVERHEAD_BYTES
         next = end
       }
+      this.#countMemory(this.#memoryBytes - batchBytes)
     } catch (error) {
       if (!signal.aborted) onError(toError(error))
       return

@@ -9,7 +9,7 @@ import { BlobClient } from './blob-client.ts'
 import { type Authorize, BlobServer } from './blob-server.ts'
 import { ConnectedPeers } from './connected-peers.ts'
 import { ConnectionPlaces } from './connection-places.ts'
-import { STRANGERS_RATE } from './control-session.ts'
+import { Backlogs, STRANGERS_RATE } from './control-session.ts'
 import { ControlStreams } from './control-streams.ts'
 import { DialPolicy } from './dial-policy.ts'
 import { Dialer, parseAddresses } from './dialer.ts'
@@ -130,6 +130,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       strangeness: peer =>
         local || isNamed(peer) ? 0 : role === 'coordinator' && isKnown(peer) ? KNOWN_STRANGENESS : 1,
       strangers: new HostRates(STRANGERS_RATE),
+      backlogs: new Backlogs(),
       countFrame: () => {
         frames++
       }

@@ -380,6 +380,21 @@ describe('strangers cannot fill the memory', () => {
     await until(() => a.downs.length === 1)
   })
 
+  it.each([
+    ['short', 1, 260_000, { heartbeatAck: { unknown: [], ttlMs: 1, sentAtMs: 0 } }],
+    ['long', 9, 135, { log: { attempt: commitAck.commitAck?.attempt, stream: 'stdout', text: 'x'.repeat(60_000) } }]
+  ])('with %s messages that wait for them', async (_, peers, messages, message: Message) => {
+    const a = await startNode({ role: 'coordinator', profile: 'open' })
+    const slow = await Promise.all(Array.from({ length: peers }, rawPeer))
+    for (const peer of slow) (await greet(peer, a)).pause()
+    const honest = await startNode({ peers: [a.address] })
+    await until(() => a.ups.length === peers + 1)
+    for (const { peerId } of slow) for (let i = 0; i < messages; i++) a.transport.send(peerId, message)
+    expect(a.transport.send(honest.transport.self, commitAck)).toBe(true)
+    await until(() => messagesOf(honest).length === 1 && a.downs.length > 0, 5000)
+    expect(a.downs.map(({ peer }) => peer)).toEqual([slow[0]?.peerId])
+  })
+
   it('with addresses of one peer', async () => {
     const { node } = await rawPeer()
     const { peerId } = (await rawPeer()).node
