@@ -28,6 +28,8 @@ interface PlacesInit {
   readonly isKnown: (peer: string) => boolean
   /** whether this node has chosen to stay connected to a peer; the number of those has its own limit */
   readonly isWanted: (peer: string) => boolean
+  /** whether it does so because its owner gave the address; default: for none */
+  readonly isTold?: (peer: string) => boolean
   readonly clock: Clock
   readonly log: Logger
 }
@@ -90,13 +92,24 @@ export class ConnectionPlaces {
   }
 
   #closeOldDials(): void {
-    const { node, isWanted } = this.#init
+    const { node, isWanted, isTold } = this.#init
     const open = node.getConnections().filter(({ status }) => status === 'open')
     const relays = new Set(open.map(({ remoteAddr }) => relayOf(remoteAddr)))
-    const spare = this.#strangers(open).filter(
-      ({ direction, remotePeer }) =>
-        direction === 'outbound' && !relays.has(remotePeer.toString()) && !isWanted(remotePeer.toString())
-    )
+    const spare: Connection[] = []
+    const wanted = new Map<string, number>()
+    for (const connection of this.#strangers(open)) {
+      const peer = connection.remotePeer.toString()
+      if (connection.direction !== 'outbound' || relays.has(peer) || isTold?.(peer) === true) continue
+      if (!isWanted(peer)) {
+        spare.push(connection)
+        continue
+      }
+      // a host can have any number of coordinators found, and each may take megabytes
+      const site = siteAt(connection)
+      const count = (wanted.get(site) ?? 0) + 1
+      wanted.set(site, count)
+      if (count > mostAtSite(connection)) this.#close(connection, `${count - 1} strangers at ${site} are connected`)
+    }
     // no warning: this happens all the time in a large network
     for (const old of spare.slice(0, -DIALLED_STRANGERS))
       old.abort(new Error('this node has dialled many others since'))
@@ -134,17 +147,23 @@ function mostFrom({ remoteAddr }: Connection): number {
   return isRelayed(remoteAddr) ? STRANGERS_BY_RELAY : STRANGERS_PER_HOST
 }
 
+function siteAt({ remoteAddr }: Connection): string {
+  return siteOf(hostAt(remoteAddr))
+}
+
+function mostAtSite(connection: Connection): number {
+  return mostFrom(connection) * (siteAt(connection).endsWith('/48') ? HOSTS_PER_SITE : 1)
+}
+
 /**
  * A connection of the site that uses most of what it may have, or the new one where its own uses as much. Else twenty
  * hosts could keep all others out.
  */
 function ofLargestShare(strangers: readonly Connection[], newest: Connection): Connection {
   const used = new Map<string, number>()
-  const siteAt = ({ remoteAddr }: Connection): string => siteOf(hostAt(remoteAddr))
   for (const connection of strangers) {
     const site = siteAt(connection)
-    const most = mostFrom(connection) * (site.endsWith('/48') ? HOSTS_PER_SITE : 1)
-    used.set(site, (used.get(site) ?? 0) + 1 / most)
+    used.set(site, (used.get(site) ?? 0) + 1 / mostAtSite(connection))
   }
   const partOf = (connection: Connection): number => used.get(siteAt(connection)) ?? 0
   return strangers.reduce((one, other) => (partOf(other) > partOf(one) ? other : one), newest)

@@ -85,6 +85,11 @@ export class Dialer {
     return [...this.#targets].some(target => target.peer === peer)
   }
 
+  /** Whether the owner named an address of this peer. */
+  isTold(peer: string): boolean {
+    return [...this.#targets].some(target => target.peer === peer && !isDiscovered(target))
+  }
+
   /**
    * Dials a peer that was found, unless it is of no use. A known peer that is away is also tried at these addresses.
    */

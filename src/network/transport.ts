@@ -116,7 +116,15 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
 
   const isWanted = (peer: string): boolean =>
     dialer.isWanted(peer) || node.services.relays.reservationEnd(peer) !== undefined
-  const places = new ConnectionPlaces({ node, isNamed, isKnown, isWanted, clock, log })
+  const places = new ConnectionPlaces({
+    node,
+    isNamed,
+    isKnown,
+    isWanted,
+    isTold: peer => dialer.isTold(peer),
+    clock,
+    log
+  })
 
   let frames = 0
   const ready = Promise.withResolvers<void>()

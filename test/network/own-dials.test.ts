@@ -37,6 +37,33 @@ it('a node that strangers lead to many peers keeps the latest, and those that it
   expect(kept).toEqual([...needed, ...strangers.slice(-64)])
 })
 
+it('a node that finds hundreds of coordinators on one host stays with the first few, and with those of others', () => {
+  const open: { readonly remotePeer: string; status: string }[] = []
+  const node = Object.assign(new EventTarget(), { getConnections: () => open })
+  new ConnectionPlaces({
+    node: node as never,
+    isNamed: peer => peer === 'named',
+    isKnown: peer => peer === 'known',
+    isWanted: () => true,
+    clock: { now: () => 0 },
+    log: createLogger('silent')
+  }).start()
+  const strangers = Array.from({ length: 200 }, (_, i) => `stranger ${i}`)
+  for (const remotePeer of [...strangers, 'named', 'known', 'other']) {
+    const connection = {
+      remotePeer,
+      remoteAddr: multiaddr(`/ip4/192.88.98.${remotePeer === 'other' ? 2 : 1}/tcp/1`),
+      direction: 'outbound',
+      status: 'open',
+      abort: () => (connection.status = 'aborted')
+    }
+    open.push(connection)
+    node.dispatchEvent(new CustomEvent('connection:open', { detail: connection }))
+  }
+  const kept = open.filter(({ status }) => status === 'open').map(({ remotePeer }) => remotePeer)
+  expect(kept).toEqual([...strangers.slice(0, 16), 'named', 'known', 'other'])
+})
+
 it('no part of a node floods a host with dials, but what its owner named is always dialled', async () => {
   let dials = 0
   const victim = createServer(socket => {
