@@ -191,7 +191,7 @@ interface BlobStream {
 }
 
 interface Pool {
-  readonly idle: Array<BlobStream & { readonly since: number }>
+  readonly idle: Array<BlobStream & { readonly since: number; readonly onMessage: () => void }>
   open: number
   readonly waiting: Array<() => void>
 }
@@ -215,8 +215,9 @@ class BlobStreams {
     for (;;) {
       const idle = pool.idle.pop()
       if (idle === undefined) break
+      idle.stream.removeEventListener('message', idle.onMessage)
       if (usable(idle)) return { stream: idle.stream, reader: idle.reader, reused: true }
-      this.#gone(peer, pool)
+      this.discard(peer, idle, new Error('it cannot be used again'))
     }
     pool.open++
     try {
@@ -227,10 +228,19 @@ class BlobStreams {
     }
   }
 
-  /** For a stream whose last request was answered. */
-  giveBack(peer: string, { stream, reader }: BlobStream): void {
+  /** For a stream whose last request was answered. It ends when more comes: megabytes of that would wait in memory. */
+  giveBack(peer: string, taken: BlobStream): void {
+    const discard = (): void => this.discard(peer, taken, new Error('it cannot be used again'))
+    if (!usable(taken)) return discard()
     const pool = this.#pool(peer)
-    pool.idle.push({ stream, reader, reused: true, since: performance.now() })
+    const onMessage = (): void => {
+      if (!pool.idle.includes(idle)) return
+      pool.idle.splice(pool.idle.indexOf(idle), 1)
+      discard()
+    }
+    const idle = { ...taken, since: performance.now(), onMessage }
+    taken.stream.addEventListener('message', onMessage)
+    pool.idle.push(idle)
     pool.waiting.shift()?.()
   }
 

@@ -1,7 +1,10 @@
 import { createHash, randomBytes } from 'node:crypto'
+import type { Stream } from '@libp2p/interface'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import type { BlobRef } from '../../src/model/services.ts'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
+import { framed } from '../../src/network/stream-io.ts'
+import { BlobReply, BlobStatus } from '../../src/protocol/blob.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { startNode, startPair, tempDir, type TestNode, until } from './support/nodes.ts'
@@ -101,6 +104,21 @@ describe('blobs', () => {
     await expect(b.transport.fetch(peer.peerId, refOf(randomBytes(9)), b.blobs, never)).rejects.toMatchObject({
       code: 'NS_E_BLOB_CORRUPT'
     })
+  })
+
+  it.each(['with', 'after'])('keeps nothing that a peer sends %s the content', async when => {
+    const [peer, b, content] = [await rawPeer(), await startNode(), randomBytes(9)]
+    const reply = BlobReply.encode({ status: BlobStatus.FOUND, size: 9, length: 9 })
+    const streams: Stream[] = []
+    await peer.node.handle(BLOB_PROTOCOL, stream => {
+      streams.push(stream)
+      stream.send(framed(reply, Buffer.concat([content, Buffer.alloc(when === 'with' ? 1000 : 0)])).subarray())
+    })
+    await greet(peer, b)
+    await until(() => b.ups.length === 1)
+    await b.transport.fetch(peer.peerId, refOf(content), b.blobs, never)
+    if (when === 'after') streams[0]?.send(new Uint8Array(1000))
+    await until(() => streams[0]?.status === 'reset', 2000)
   })
 
   it('says NS_E_UNREACHABLE when the peer hangs up within the content', async () => {
