@@ -182,10 +182,12 @@ const MOST_STORING = 1024
 /** Posts the messages of a frame. An input that travels inside a lease is verified and stored first. */
 export class LeaseInbox {
   readonly #init: LeaseInboxInit
+  readonly #notes: NoteLog
   #storing = 0
 
   constructor(init: LeaseInboxInit) {
     this.#init = init
+    this.#notes = new NoteLog(init.log)
   }
 
   receive({ peer, messages }: ReceivedFrame): void {
@@ -201,7 +203,7 @@ export class LeaseInbox {
   }
 
   async #store(peer: string, message: Message, { sha256, inline }: Ref): Promise<void> {
-    const { blobs, given, log, post } = this.#init
+    const { blobs, given, post } = this.#init
     const expect = hex(sha256)
     this.#storing++
     try {
@@ -209,7 +211,11 @@ export class LeaseInbox {
       given.add(peer, expect)
     } catch (error) {
       // the task will fetch the content by its hash, and report what it finds
-      log.warn({ peer, why: errorMessage(error) }, 'a lease carried content that is not what its hash says')
+      this.#notes.write(
+        'warn',
+        { peer, why: errorMessage(error) },
+        'a lease carried content that is not what its hash says'
+      )
     }
     this.#storing--
     post({ kind: 'message', peer, message })
