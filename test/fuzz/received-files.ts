@@ -8,15 +8,22 @@ import { toString } from 'uint8arrays/to-string'
 import { checkReceiptFile } from '../../src/cli/receipt/receipt.ts'
 import { ImageTree } from '../../src/images/image-tree.ts'
 import { unpackLayer } from '../../src/images/unpack-layer.ts'
+import { holdIdOf } from '../../src/ledger/accounts.ts'
+import { channelId, NO_RECEIPT_HASH, signAck, signReceipt } from '../../src/ledger/payment-receipt.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 import { readJoinCode, writeJoinCode } from '../../src/network/join-code.ts'
-import { sealLine } from '../../src/verification/sealed-file.ts'
+import { hex } from '../../src/util/hex.ts'
+import { MerkleTree } from '../../src/util/merkle-tree.ts'
+import { ReceiptCheck } from '../../src/verification/check-receipt.ts'
+import { signAttestation } from '../../src/verification/commitment.ts'
+import { checkEvidence, evidenceOf, readEvidence } from '../../src/verification/evidence.ts'
+import { SEAL_END, sealHead, sealLine } from '../../src/verification/sealed-file.ts'
 import { tar } from '../containers/support/image.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
 import { receiptOf } from '../simulation/receipt.ts'
 import { namedSigner } from '../support/signer.ts'
-import { mutateBytes, mutateJson } from './mutate.ts'
+import { mutateBytes, mutateJson, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
 import { takes, takesLater } from './verdicts.ts'
 
@@ -101,6 +108,64 @@ export async function jobReceipts(): Promise<Target> {
     },
     close: async () => {
       await rm(dir, { recursive: true, force: true })
+    }
+  }
+}
+
+const HASH = 'a'.repeat(64)
+const WORK = {
+  jobId: 'j-aaaaaaaaaaaaaaaa',
+  chunk: 7,
+  epoch: 1,
+  inputHash: HASH,
+  appHash: HASH,
+  paramsHash: HASH,
+  specHash: HASH,
+  resultHash: HASH
+}
+
+/** Evidence against a worker, as somebody shows it. */
+export function evidence(): Target {
+  const ran = (worker: string, resultHash: string) => {
+    const attestation = { ...WORK, worker, coordinator: 'c', resultHash, exitCode: 0 }
+    return [attestation, signAttestation(attestation, namedSigner(worker))] as const
+  }
+  const sample = evidenceOf(...ran('liar', HASH), ...ran('c', 'b'.repeat(64)))
+  return {
+    name: 'evidence',
+    every: 1,
+    feed: dice => {
+      const shown = dice.chance(0.95) ? mutateJson(dice, sample) : sample
+      return takes(() => checkEvidence(readEvidence(shown), namedSigner('anybody')), NightshiftError)
+    }
+  }
+}
+
+/** Receipts of workers, who sign whatever they like. */
+export function workerReceipts(): Target {
+  const signer = namedSigner('w')
+  const first = { channel: channelId('c', 'w'), seq: 1, prevHash: NO_RECEIPT_HASH, ledger: { seq: 1, hash: HASH } }
+  const { body, signature, hash } = signReceipt(
+    { ...first, payer: 'c', payee: 'w', cumulative: 5n, covers: [holdIdOf(WORK)] },
+    namedSigner('c')
+  )
+  const attestation = signAttestation({ ...WORK, worker: 'w', coordinator: 'c', exitCode: 0 }, signer)
+  const works = [{ ...WORK, price: '5', attestation }]
+  const payment = { coordinator: 'c', body, signature, countersignature: signAck(hash, signer), works }
+  const coordinators = [{ coordinator: 'c', seq: 1, cumulative: '5', earned: '5', accepted: 1, rejected: 0 }]
+  return {
+    name: 'receipts of workers',
+    every: 5,
+    feed: dice => {
+      const line = sealLine(dice.chance(0.5) ? { coordinator: 'c', ...(mutateJson(dice, payment) as object) } : payment)
+      const tree = new MerkleTree()
+      tree.add(line.leaf)
+      const statement = { worker: 'w', at: 1, coordinators, receipts: 1, works: 1, root: hex(tree.root()) }
+      const said = dice.chance(0.5) ? mutateText(dice, statement) : JSON.stringify(statement)
+      const check = new ReceiptCheck({ signer, recipe: () => [] })
+      const text = `${sealHead('worker', said, '{}', signer)}${line.text}\n${SEAL_END}`
+      for (const each of text.trimEnd().split('\n')) if (!check.line(each)) break
+      return check.end().count === 0
     }
   }
 }

@@ -6,7 +6,7 @@ import { blockFolders, endpoints, identities, journals, mirrors } from './files.
 import { workerHttp } from './http-worker.ts'
 import { http, rawHttp } from './http.ts'
 import { joinsAndSecrets, peerPort } from './peer-port.ts'
-import { jobReceipts, joinCodes, layers } from './received-files.ts'
+import { evidence, jobReceipts, joinCodes, layers, workerReceipts } from './received-files.ts'
 import type { Target } from './run.ts'
 import {
   blobReplies,
@@ -17,6 +17,7 @@ import {
   peerLists,
   receipts,
   resultLists,
+  routers,
   runnerFrames
 } from './wire.ts'
 
@@ -38,6 +39,7 @@ export const targets: readonly Listed[] = [
   listed('requests to dial back', dialBackRequests),
   listed('answers to requests to dial back', dialBackResponses),
   listed('lists of peers', peerLists),
+  listed('answers of a router', routers),
   listed('joins and secrets', joinsAndSecrets),
   listed('bytes to the port for peers', peerPort),
   listed('receipts', receipts),
@@ -52,6 +54,8 @@ export const targets: readonly Listed[] = [
   listed('image layers', layers),
   listed('join codes', joinCodes),
   listed('receipts of jobs', jobReceipts),
+  listed('receipts of workers', workerReceipts),
+  listed('evidence', evidence),
   listed('block folders', blockFolders),
   listed('partitioner inputs', partitioners),
   listed('assembler inputs', assemblers),

@@ -20,6 +20,7 @@ import { PeerFault } from '../../src/network/peer-faults.ts'
 import { parseMessage } from '../../src/network/questions.ts'
 import { DIAL_BACK, planDials } from '../../src/network/reach/dial-back.ts'
 import { PEERS, readPeers } from '../../src/network/reach/peer-exchange.ts'
+import { locationIn, serviceIn } from '../../src/network/reach/port-forwarding.ts'
 import { plausibleResults } from '../../src/network/reach/reachability.ts'
 import { BlobReply, BlobRequest, BlobStatus } from '../../src/protocol/blob.ts'
 import { encodeBody } from '../../src/protocol/codec.ts'
@@ -159,6 +160,28 @@ export async function peerLists(): Promise<Target> {
             throw new Error(`nobody signed that ${id.toString()} is at ${multiaddrs.join(' ')}`)
         }
       })
+    }
+  }
+}
+
+/** What any machine of the local network can say as a router. It may send this node to no other. */
+export function routers(): Target {
+  const ip = '192.168.0.1'
+  const answer = `HTTP/1.1 200 OK\r\nLOCATION: http://${ip}:5000/root.xml\r\n\r\n`
+  const description =
+    '<service><serviceType>urn:schemas-upnp-org:service:WANIPConnection:1</serviceType>' +
+    `<controlURL>http://${ip}/control?a&amp;b</controlURL></service>`
+  return {
+    name: 'answers of a router',
+    every: 1,
+    feed: dice => {
+      const changed = (text: string): string =>
+        dice.chance(0.5) ? Buffer.from(mutateBytes(dice, Buffer.from(text))).toString('latin1') : text
+      const location = locationIn(changed(answer), ip)
+      const service = location === undefined ? undefined : serviceIn(changed(description), location)
+      for (const url of [location, service?.url])
+        if (url !== undefined && url.hostname !== ip) throw new Error(`it would ask ${url.href}`)
+      return service !== undefined
     }
   }
 }

@@ -140,10 +140,8 @@ async function findRouters(
   const socket = createSocket('udp4')
   const failed = once(socket, 'error').then(([error]) => Promise.reject(error as Error))
   socket.on('message', (bytes, from) => {
-    const location = /^location: *(\S+)/im.exec(bytes.toString('latin1'))?.[1] ?? ''
-    const url = URL.canParse(location) ? new URL(location) : undefined
-    if (url?.protocol === 'http:' && url.hostname === from.address && found.size < MOST_ROUTERS)
-      found.set(from.address, url)
+    const url = locationIn(bytes.toString('latin1'), from.address)
+    if (url !== undefined && found.size < MOST_ROUTERS) found.set(from.address, url)
   })
   const question = [
     'M-SEARCH * HTTP/1.1',
@@ -163,15 +161,27 @@ async function findRouters(
   return [...found.values()]
 }
 
+export function locationIn(answer: string, from: string): URL | undefined {
+  const location = /^location: *(\S+)/im.exec(answer)?.[1] ?? ''
+  const url = URL.canParse(location) ? new URL(location) : undefined
+  return url?.protocol === 'http:' && url.hostname === from ? url : undefined
+}
+
 async function serviceAt(description: URL, signal: AbortSignal): Promise<Service> {
-  for (const part of (await textOf(await fetch(description, bounded(signal)))).split('<service>')) {
+  const service = serviceIn(await textOf(await fetch(description, bounded(signal))), description)
+  if (service === undefined) throw new Error(`the router at ${description.hostname} forwards no ports by UPnP`)
+  return service
+}
+
+export function serviceIn(text: string, description: URL): Service | undefined {
+  for (const part of text.split('<service>')) {
     const type = /<serviceType>\s*(urn:schemas-upnp-org:service:WAN(?:IP|PPP)Connection:\d)\s*</.exec(part)?.[1]
     const path = /<controlURL>\s*([^<\s]+)/.exec(part)?.[1]?.replaceAll('&amp;', '&')
     if (type === undefined || path === undefined || !URL.canParse(path, description)) continue
     const url = new URL(path, description)
     if (url.hostname === description.hostname) return { type, url }
   }
-  throw new Error(`the router at ${description.hostname} forwards no ports by UPnP`)
+  return undefined
 }
 
 async function call(
