@@ -16,7 +16,8 @@ export function obstacleTo(state: WorkerState, peer: string, announce: Announce,
   return (
     whyNoNewWork(state) ??
     appDenied(state, announce.appName) ??
-    ownersOnly(state, peer, needs.platform) ??
+    // strangers do not learn which programs there are either
+    ownersOnly(state, peer, needs.programs.length + needs.pythonModules.length > 0 ? 'host' : needs.platform) ??
     mismatches(needs, {
       ...lentMachine(state, peer),
       // what is lent to the owner's coordinator is for the owner's apps, and not for those of its other users
