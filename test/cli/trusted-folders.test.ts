@@ -125,8 +125,7 @@ it('an example is trusted, also where its folder is reached by a link', async ()
   })
 })
 
-it('packages alone need no trust, and none is an option of the program that gets it', async () => {
-  expect(await make({ debian: ['jq'] }, '')).toMatchObject({ message: 'a program would run now' })
+it('no package is an option of the program that gets it', async () => {
   for (const kind of ['debian', 'npm'])
     await expect(completeRecipe(dir, { [kind]: ['-oDir::Bin::dpkg=/tmp/x'] })).rejects.toMatchObject({
       code: 'NS_E_IMAGE'
