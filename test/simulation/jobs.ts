@@ -1,4 +1,6 @@
 import { createHash } from 'node:crypto'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
+import { CHUNKS, RESULTS } from '../../src/coordinator/tables.ts'
 import { taskOf } from '../../src/coordinator/scheduling/task.ts'
 import type { JobRecord } from '../../src/coordinator/state.ts'
 import type { Block, Manifest } from '../../src/model/block.ts'
@@ -107,4 +109,16 @@ export function leaseAhead(network: SimulatedNetwork, worker: string): void {
   network.run(20_000)
   const view = network.coordinator.workers.get(worker)
   if (view !== undefined) view.overheadMs = 1000
+}
+
+/** The answer to `read-paid`, from a disk that can be read at once. */
+export function paidRead(
+  { jobId, chunks }: { readonly jobId: string; readonly chunks: readonly number[] },
+  peek: (key: string) => string | undefined
+): CoordinatorEvent {
+  const read = chunks.map(index => ({
+    chunk: CHUNKS.decode(peek(CHUNKS.key([jobId, index])) ?? ''),
+    files: RESULTS.decode(peek(RESULTS.key([jobId, index])) ?? '[]')
+  }))
+  return { kind: 'paid-read', jobId, read }
 }

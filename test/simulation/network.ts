@@ -3,7 +3,7 @@ import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../src/coordin
 import type { CoordinatorEffect, CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
 import type { CoordinatorConfig, CoordinatorState, Job, JobRecord } from '../../src/coordinator/state.ts'
-import { CHUNKS, RESULTS } from '../../src/coordinator/tables.ts'
+import { RESULTS } from '../../src/coordinator/tables.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { balance, checkBalances, escrowAccount, MINT, peerAccount, userAccount } from '../../src/ledger/accounts.ts'
 import { EMPTY_LEDGER, Ledger } from '../../src/ledger/ledger.ts'
@@ -25,7 +25,7 @@ import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
 import { Agenda } from './agenda.ts'
 import { checkChannels } from './channels.ts'
-import { inputsOf, taskRef } from './jobs.ts'
+import { inputsOf, paidRead, taskRef } from './jobs.ts'
 import { SeededRandom } from './random.ts'
 import { failure, fileOf, Slots, success, taskMsOf, type WorkerBehaviour } from './simulated-worker.ts'
 
@@ -339,14 +339,8 @@ export class SimulatedNetwork {
         })
       })
     } else if (effect.kind === 'read-paid') {
-      const { jobId } = effect
-      const read = effect.chunks.map(index => ({
-        chunk: CHUNKS.decode(this.#disk.get(CHUNKS.key([jobId, index])) ?? ''),
-        files: RESULTS.decode(this.#disk.get(RESULTS.key([jobId, index])) ?? '[]')
-      }))
-      this.#later(5, () => {
-        this.onCoordinator({ kind: 'paid-read', jobId, read })
-      })
+      const read = paidRead(effect, key => this.#disk.get(key))
+      this.#later(5, () => this.onCoordinator(read))
     } else if (effect.kind === 'assemble') {
       this.#later(5, () => {
         this.onCoordinator({ kind: 'assembled', jobId: effect.jobId, outputs: [] })

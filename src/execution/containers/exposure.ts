@@ -32,7 +32,8 @@ export function exposureToContainers(
   return {
     text: 'an app could use up the files that the kernel watches for this user, which ends the worker',
     remedy:
-      '"sudo sysctl -w fs.epoll.max_user_watches=1000000000", the same line in /etc/sysctl.d, and start the worker again'
+      'run "sudo sysctl -w fs.epoll.max_user_watches=1000000000", put the setting into /etc/sysctl.d, ' +
+      'and start the worker again'
   }
 }
 

@@ -5,7 +5,7 @@ import { LedgerKeeper } from '../../../src/coordinator/io/ledger-keeper.ts'
 import { loadCoordinator, openingTransfer } from '../../../src/coordinator/restore.ts'
 import { findAttempt } from '../../../src/coordinator/scheduling/attempts.ts'
 import type { CoordinatorConfig, CoordinatorState, JobRecord } from '../../../src/coordinator/state.ts'
-import { CHUNKS, JOBS, RESULTS } from '../../../src/coordinator/tables.ts'
+import { JOBS, RESULTS } from '../../../src/coordinator/tables.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import type { FileRef } from '../../../src/model/files.ts'
 import { LIMITS } from '../../../src/model/limits.ts'
@@ -14,7 +14,7 @@ import { jobEnded } from '../../../src/model/states.ts'
 import { attemptKey } from '../../../src/model/task.ts'
 import type { Message } from '../../../src/protocol/control.ts'
 import { MemoryArchive } from '../../support/archive.ts'
-import { taskRef } from '../jobs.ts'
+import { paidRead, taskRef } from '../jobs.ts'
 import type { CoordinatorBehaviour } from './behaviours.ts'
 import { CoordinatorAudit } from './coordinator-audit.ts'
 import { SimulatedProcess } from './process.ts'
@@ -268,12 +268,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
       case 'read-paid':
         this.#later(effect.jobId, dice.whole(1, 500), () => {
           this.world.stats.count('paid results looked at again', effect.chunks.length)
-          const { jobId } = effect
-          const read = effect.chunks.map(index => ({
-            chunk: CHUNKS.decode(this.disk.peek(CHUNKS.key([jobId, index])) ?? ''),
-            files: RESULTS.decode(this.disk.peek(RESULTS.key([jobId, index])) ?? '[]')
-          }))
-          this.post({ kind: 'paid-read', jobId, read })
+          this.post(paidRead(effect, key => this.disk.peek(key)))
         })
         break
       case 'assemble':
