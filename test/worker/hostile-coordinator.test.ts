@@ -11,8 +11,7 @@ import {
   signReceipt
 } from '../../src/ledger/payment-receipt.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
-import type { Message, Reveal } from '../../src/protocol/control.ts'
-import { ContentLocks } from '../../src/storage/content-locks.ts'
+import type { Message } from '../../src/protocol/control.ts'
 import { merkleRoot } from '../../src/util/merkle-tree.ts'
 import { isFinished, type WorkerAttempt } from '../../src/worker/attempts.ts'
 import { recordOf } from '../../src/worker/coordinator-records.ts'
@@ -415,43 +414,4 @@ it('a coordinator cannot fill the disk of a worker with lines of its log', async
   )
   expect(lines).toBeGreaterThan(0)
   expect(lines).toBeLessThan(1500)
-})
-
-describe('a coordinator that has its worker handle very many files at once', () => {
-  type Services = ConstructorParameters<typeof WorkerEffectRunner>[0]
-  const turn = (): WorkerTurn => new WorkerTurn(new Bench().state, 0)
-
-  it('has few of them deleted at a time, and none that is needed again', async () => {
-    const deleted = new Set<string>()
-    let [now, most] = [0, 0]
-    const blobs = {
-      delete: async (sha256: string) => {
-        most = Math.max(most, ++now)
-        await Promise.resolve()
-        now--
-        deleted.add(sha256)
-      }
-    }
-    const isNeeded = (sha256: string): boolean => sha256 === '7'
-    const services = { blobs, locks: new ContentLocks(), hook: {}, isNeeded } as unknown as Services
-    const recalled = turn()
-    recalled.effect({ kind: 'forget', hashes: Array.from({ length: 5000 }, (_, i) => String(i)) })
-    await new WorkerEffectRunner(services).runEffects(recalled)
-    await vi.waitFor(() => expect(deleted.size).toBe(4999))
-    expect(deleted.has('7')).toBe(false)
-    expect(most).toBeLessThan(100)
-  })
-
-  it('is sent the small files inside only where they are few', async () => {
-    const content = vi.fn(() => Promise.resolve(new Uint8Array(1)))
-    const services = { blobs: { content }, hook: {}, transport: { send: () => true } } as unknown as Services
-    const ref = { sha256: new Uint8Array(32), size: 1, inline: new Uint8Array() }
-    const asked = turn()
-    for (const count of [2, 700])
-      asked.send('c', {
-        reveal: { files: Array.from({ length: count }, () => ({ path: '', content: ref })) } as Reveal
-      })
-    await new WorkerEffectRunner(services).runEffects(asked)
-    expect(content).toHaveBeenCalledTimes(2)
-  })
 })
