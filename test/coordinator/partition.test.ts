@@ -1,6 +1,7 @@
-import { expect, it, onTestFinished } from 'vitest'
-import { countChunks } from '../../src/coordinator/io/partition.ts'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { countChunks, partitionJob } from '../../src/coordinator/io/partition.ts'
 import { deadline } from '../../src/util/deadline.ts'
+import { noSpace } from '../../src/util/files/disk-reserve.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
 
@@ -19,4 +20,21 @@ it.each([
   await expect(countChunks(bench.io, { user, spec: planned }, undefined, signal)).rejects.toMatchObject({
     name: 'TimeoutError'
   })
+})
+
+it('a chunk that cannot be stored while the next one is read fails the job, and does not end the process', async () => {
+  const bench = await Bench.open()
+  const unheard = vi.fn()
+  process.on('unhandledRejection', unheard)
+  onTestFinished(async () => {
+    process.off('unhandledRejection', unheard)
+    await bench.close()
+  })
+  const job = await bench.job('j-1', 'PARTITIONING')
+  const { spec } = job.record
+  const params = { ...spec.params, partitioner: { n: 10 } }
+  job.record.spec = { ...spec, partitioner: { builtin: 'replicate' }, params, source: [await bench.put('a line')] }
+  vi.spyOn(bench.io.blobs, 'put').mockRejectedValue(noSpace('the coordinator'))
+  await expect(partitionJob(bench.io, job, 0, deadline(10_000))).rejects.toMatchObject({ code: 'NS_E_DISK' })
+  expect(unheard).not.toHaveBeenCalled()
 })
