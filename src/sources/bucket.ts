@@ -92,6 +92,8 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
         throw told('NS_E_INPUT_UNREADABLE', error)
       }),
     write: async (path, data, size, signal) => {
+      // a stream that is made too late fails before anybody listens, which would end the process
+      signal.throwIfAborted()
       const body = Readable.from(data, { objectMode: false, signal })
       try {
         await bucket.write(folderName(place.path) + checkRelativePath(path), body, size, signal)

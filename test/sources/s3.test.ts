@@ -1,9 +1,10 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { setTimeout as delay } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { type Bucket, bucketStore } from '../../src/sources/bucket.ts'
 import { openConnections } from '../../src/sources/network-guard.ts'
 import { openRemoteStore } from '../../src/sources/remote-stores.ts'
@@ -69,4 +70,22 @@ it('the name of a file does not keep its page of the list in memory', async () =
   const files = await store.list(new AbortController().signal)
   expect(used() - before).toBeLessThan(50 * 2 ** 20)
   expect(files).toHaveLength(40)
+})
+
+it('a write that was stopped before its start does not end the process', async () => {
+  const uncaught = vi.fn()
+  process.on('uncaughtException', uncaught)
+  onTestFinished(() => void process.off('uncaughtException', uncaught))
+  // as one that asks its service something before it reads
+  const write: Bucket['write'] = async (_key, data) => {
+    await delay(20)
+    await data.toArray()
+  }
+  const store = bucketStore({ kind: 's3', bucket: 'b', path: '', region: 'r' }, {
+    write,
+    refusalOf: _ => undefined
+  } as Bucket)
+  const written = store.write('a.txt', streamOf(Buffer.from('a')), 1, AbortSignal.abort())
+  await expect(written).rejects.toThrow(/aborted/)
+  expect(uncaught).not.toHaveBeenCalled()
 })
