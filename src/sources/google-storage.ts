@@ -1,7 +1,7 @@
-import { addAbortSignal } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { type ApiError, type File, type GetFilesResponse, IdempotencyStrategy, Storage } from '@google-cloud/storage'
+import { fetch } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
 import { bucketStore, type BucketRefusal, type StoredObject } from './bucket.ts'
 import type { Place } from './locations.ts'
@@ -21,12 +21,13 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
       remedy: 'store one with "nightshift secret set ID --type gcs", and name it; public files can be read by https://'
     })
   const apiEndpoint = ownEndpoint(login.params['endpoint'], connections)
-  const bucket = new Storage({
+  const storage = new Storage({
     ...accountOf(login.secretKey),
     // a second try writes the same
     retryOptions: { idempotencyStrategy: IdempotencyStrategy.RetryAlways },
     ...(apiEndpoint === undefined ? {} : { apiEndpoint })
-  }).bucket(place.bucket)
+  })
+  const bucket = storage.bucket(place.bucket)
   const objectOf = ({ name, metadata }: File): StoredObject => ({
     key: name,
     size: Number(metadata.size),
@@ -52,9 +53,19 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
         next = page[1]
       }
     },
-    async read({ key, version }, start, signal) {
-      const data = bucket.file(key, { generation: version }).createReadStream({ start, validation: false })
-      return addAbortSignal(signal, data)
+    // not with the stream of the library: it ends the process when it is stopped early, or a refusal breaks off
+    async read({ key, version = '' }, start, signal) {
+      const path = `b/${encodeURIComponent(bucket.name)}/o/${encodeURIComponent(key)}`
+      const uri = `${storage.baseUrl}/${path}?alt=media&generation=${encodeURIComponent(version)}`
+      const headers = { ...(await loginHeaders(storage, uri)), range: `bytes=${start}-` }
+      const { ok, status, body } = await fetch(uri, { headers, signal, dispatcher: connections.dispatcher }).catch(
+        (error: unknown) => {
+          throw (error as Error).cause ?? error
+        }
+      )
+      if (ok && body !== null) return body as AsyncIterable<Uint8Array>
+      await body?.cancel()
+      throw Object.assign(new Error(`its service answered ${status}`), { code: status })
     },
     async write(key, data, size, signal) {
       const file = bucket.file(key)
@@ -62,6 +73,16 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
       else await pipeline(data, file.createWriteStream({ resumable: true, chunkSize: PART_BYTES }), { signal })
     },
     refusalOf: error => REASONS[(error as ApiError).code ?? 0]
+  })
+}
+
+/** What the library would send to say who asks. */
+async function loginHeaders(storage: Storage, uri: string): Promise<Readonly<Record<string, string>>> {
+  return await new Promise((resolve, reject) => {
+    storage.makeAuthenticatedRequest(
+      { uri },
+      { onAuthenticated: (error, request) => (error === null ? resolve({ ...request?.headers }) : reject(error)) }
+    )
   })
 }
 

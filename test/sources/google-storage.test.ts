@@ -1,0 +1,47 @@
+import { once } from 'node:events'
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { text } from 'node:stream/consumers'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { deadline } from '../../src/util/deadline.ts'
+import { openConnections } from '../../src/sources/network-guard.ts'
+import { openRemoteStore, type RemoteFile } from '../../src/sources/remote-stores.ts'
+
+/** The one file of a service that answers so when it is asked for the content. */
+async function fileAt(answer: RequestListener): Promise<RemoteFile> {
+  const server = createServer((request, response) => {
+    if (request.url?.includes('alt=media') === true) answer(request, response)
+    else response.setHeader('content-type', 'application/json').end('{"name":"in/a b","size":"5","generation":"7"}')
+  }).listen(0, '127.0.0.1')
+  const connections = openConnections(true)
+  onTestFinished(async () => {
+    server.closeAllConnections()
+    server.close()
+    await connections.close()
+  })
+  await once(server, 'listening')
+  const params = { endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}` }
+  const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params }
+  const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: 'in/a b', login }, connections)
+  return (await store.list(deadline(10_000)))[0] as RemoteFile
+}
+
+it('reads the version that was listed, from the byte that is named', async () => {
+  const file = await fileAt(({ url, headers }, response) => response.writeHead(206).end(`${url} ${headers.range}`))
+  expect(await text(file.open(2, deadline(10_000)))).toBe(
+    '/storage/v1/b/data/o/in%2Fa%20b?alt=media&generation=7 bytes=2-'
+  )
+})
+
+it('a refusal that breaks off ends the read, and not the process', async () => {
+  const unheard = vi.fn()
+  process.on('unhandledRejection', unheard)
+  onTestFinished(() => void process.off('unhandledRejection', unheard))
+  const file = await fileAt((_, response) => {
+    response.writeHead(403, { 'content-length': 100 }).write('no')
+    setTimeout(() => response.destroy(), 100)
+  })
+  const failure = await text(file.open(0, deadline(2000))).catch((error: unknown) => error)
+  expect(unheard).not.toHaveBeenCalled()
+  expect(failure).toMatchObject({ message: expect.stringContaining('access is denied') as string })
+})
