@@ -131,13 +131,14 @@ function validatorCompiler(role: Role): (route: { schema: unknown }) => Validate
   addFormats.default(ajv)
   return ({ schema }) => {
     let check: ValidateFunction | undefined
-    const validate = (...input: Parameters<ValidateFunction>): boolean => {
+    const validate = (...input: Parameters<ValidateFunction>): true | { readonly error: unknown } => {
       check ??= ajv.compile(schema as object)
-      const isValid = check(...input)
-      validate.errors = check.errors
-      return isValid
+      if (check(...input)) return true
+      const error = check.errors
+      // they have the body in them, and each route would keep its last ones
+      check.errors = null
+      return { error }
     }
-    validate.errors = undefined as ValidateFunction['errors']
     // fastify then also says where the value stands, so that it can be replaced
     validate.schemaEnv = true
     return validate as unknown as ValidateFunction

@@ -90,6 +90,10 @@ export function schemaCheck(schema: TSchema): (value: unknown) => readonly Error
   let validate: ValidateFunction | undefined
   return value => {
     validate ??= new Ajv({ allErrors: true, useDefaults: true, strict: false, verbose: true }).compile(schema)
-    return validate(value) ? undefined : (validate.errors ?? [])
+    if (validate(value)) return undefined
+    const errors = validate.errors ?? []
+    // they have the value in them, and would stay until the next check
+    validate.errors = null
+    return errors
   }
 }

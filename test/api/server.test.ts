@@ -10,6 +10,7 @@ import { readEndpoint } from '../../src/api/endpoint.ts'
 import { processMetrics, serveMetrics } from '../../src/api/metrics.ts'
 import { createServer as createApi } from '../../src/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
+import { isKept } from '../support/memory.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 
 it('a request that names a field twice, in two spellings, is refused as such', () => {
@@ -17,6 +18,18 @@ it('a request that names a field twice, in two spellings, is refused as such', (
   expect(() => tolerantInput(schema, { dataSource: 'a', data_source: 'b' })).toThrow(
     expect.objectContaining({ code: 'NS_E_USAGE' })
   )
+})
+
+it('keeps nothing of a body that it has refused', async () => {
+  const server = createApi('coordinator', createLogger('error', {}))
+  onTestFinished(async () => await server.close())
+  const bodies: WeakRef<object>[] = []
+  server.addHook('preValidation', async ({ body }) => void bodies.push(new WeakRef(body as object)))
+  server.post('/', { schema: { body: Type.Object({ name: Type.String() }) } }, async () => ({}))
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  const answer = await fetch(url, { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' })
+  expect(await answer.text()).toContain('name is missing')
+  expect(await Promise.all(bodies.map(isKept))).toEqual([false])
 })
 
 it.each([
