@@ -2,6 +2,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
 import type { Turn } from '../../src/coordinator/turn.ts'
 import type { RemoteStore } from '../../src/sources/remote-stores.ts'
+import { isKept } from '../support/memory.ts'
 import { Bench } from './support.ts'
 
 it('a user whose data is at slow servers has a few jobs there at a time, and keeps no others waiting', async () => {
@@ -35,4 +36,11 @@ it('a user whose data is at slow servers has a few jobs there at a time, and kee
   expect(asked).toHaveLength(17)
   answers[0]?.()
   await vi.waitFor(() => expect(asked).toHaveLength(18))
+
+  // one that is removed while it waits counts against no limit any more
+  const removed = new WeakRef(bench.io.state.jobs.get('j-eve-19') as object)
+  bench.io.state.openJobs.clear()
+  bench.io.state.jobs.delete('j-eve-19')
+  await runner.run({ sends: [], effects: [{ kind: 'stop', jobId: 'j-eve-19' }] } as unknown as Turn)
+  expect(await isKept(removed)).toBe(false)
 })

@@ -1,4 +1,4 @@
-import pLimit, { type LimitFunction } from 'p-limit'
+import { Slots } from '../../execution/slots.ts'
 import { asNightshiftError, errorView, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { attemptKey } from '../../model/task.ts'
@@ -33,7 +33,7 @@ export class EffectRunner {
   /** aborts the steps of a job that run */
   readonly #steps = new Map<string, AbortController>()
   /** by user, kind of step and where it runs */
-  readonly #turns = new Map<string, LimitFunction>()
+  readonly #turns = new Map<string, Slots>()
   readonly #work = new Set<Promise<void>>()
   readonly #closing = new AbortController()
   /** jobs whose content is still to be removed */
@@ -176,12 +176,16 @@ export class EffectRunner {
       const { user, spec } = job.record
       const place = kind === 'partition' || kind === 'assemble' ? placeOfEngine(kind, spec) : ''
       const name = `${user} ${kind} ${place}`
-      const turn = this.#turns.get(name) ?? pLimit(AT_ONCE[kind])
+      const turn = this.#turns.get(name) ?? new Slots(AT_ONCE[kind])
       this.#turns.set(name, turn)
-      await turn(async () => {
+      // a job that ends leaves the line at once: there it would stay in memory after its removal
+      if (!(await turn.acquire(signal))) return
+      try {
         signal.throwIfAborted()
         await step(job, signal)
-      })
+      } finally {
+        turn.release()
+      }
     })
   }
 
