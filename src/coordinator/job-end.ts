@@ -2,6 +2,7 @@ import { balance, escrowAccount, userAccount } from '../ledger/accounts.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import type { JobError } from '../model/job.ts'
+import { LIMITS } from '../model/limits.ts'
 import { reason, type Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import { jobEnded, type JobState, moveJob } from '../model/states.ts'
@@ -31,8 +32,21 @@ export function completeJob(turn: Turn, job: Job): void {
 
 export function failJob(turn: Turn, job: Job, error: JobError): void {
   if (jobEnded(job.record.state)) return
-  job.record.error = error
+  const { code, message, remedy } = error
+  job.record.error = {
+    code,
+    message: shortened(message),
+    ...(remedy === undefined ? {} : { remedy: shortened(remedy) })
+  }
   endJob(turn, job, 'FAILED')
+}
+
+/** An error may quote megabytes of what a user or a server said, and all news of its job would have them. */
+function shortened(text: string): string {
+  if (text.length <= LIMITS.reasonChars) return text
+  const half = LIMITS.reasonChars / 2
+  // a copy, as what was cut out of a text keeps all of it in memory
+  return structuredClone(`${text.slice(0, half)} … ${text.slice(-half)}`)
 }
 
 export function abortJob(turn: Turn, job: Job): void {

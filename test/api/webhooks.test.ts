@@ -92,6 +92,18 @@ it('tells of the end of a job, signed, and over a restart until it is heard', as
   expect(again?.headers['webhook-signature']).toBe(`v1,${createHmac('sha256', key).update(signed).digest('base64')}`)
 }, 120_000)
 
+it('tells of a failure in a few lines, however long the address is that it names', async () => {
+  const base = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}`
+  const { webhook } = await api.call('POST', '/v1/computing/webhooks', { url: `${base}/jobs` })
+  const app = await pushPython(api, 'app', 'pass\n')
+  const dataSource = { dataSourceDescriptor: 'url', params: { url: `${base}/${'a'.repeat(20_000)}` } }
+  const { job } = await api.call('POST', '/v1/computing/jobs', { app, dataSource, run: true })
+  const told = (): string => messages.find(({ body }) => body.includes(job.id as string))?.body ?? ''
+  await vi.waitFor(() => expect(told()).toContain('aaa: its server answered 431'), 20_000)
+  expect(told().length).toBeLessThan(5000)
+  await api.call('DELETE', `/v1/computing/webhooks/${webhook.id}`)
+})
+
 it('tells a user at once, however many addresses of another one do not answer', async () => {
   const base = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}`
   const app = await pushPython(api, 'app', 'pass\n')
