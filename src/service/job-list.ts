@@ -59,14 +59,14 @@ export class JobList {
   isVisible(user: User, id: string): boolean {
     if (!this.#orders.has(id)) this.#matchJobs()
     const order = this.#orders.get(id)
-    return order !== undefined && maySee(user, order)
+    return order !== undefined && this.#isThere(order) && maySee(user, order)
   }
 
   /** The user's jobs, newest first or as asked for; those of everybody for an administrator. */
   page(
     user: User,
     { offset, limit, orderBy, wanted }: JobsWanted
-  ): { readonly total: number; readonly page: readonly OrderedJob[] } {
+  ): { readonly total: number; readonly ids: readonly string[] } {
     this.#matchJobs()
     const all = (this.#newestFirst ??= [...this.#orders.values()].sort((a, b) => b.createdAt - a.createdAt))
     const { states } = wanted ?? {}
@@ -79,14 +79,13 @@ export class JobList {
     const found = wanted === undefined && user.role === 'admin' ? all : all.filter(isWanted)
     const ordering = orderingOf(orderBy, this.#orderings)
     const page = (ordering === undefined ? found : [...found].sort(ordering)).slice(offset, offset + limit)
-    return { total: found.length, page: page.map(order => this.#withJob(order)) }
+    return { total: found.length, ids: page.map(({ id }) => id) }
   }
 
-  /** Adds what each job takes on the disk. */
-  async withSizes(page: readonly OrderedJob[]): Promise<readonly OrderedJob[]> {
-    const sized = await this.#jobs.withSizes(page.flatMap(({ job }) => job ?? []))
-    const byId = new Map(sized.map(job => [job.id, job]))
-    return page.map(({ job, ...rest }) => ({ ...rest, ...(job === undefined ? {} : { job: byId.get(job.id) ?? job }) }))
+  /** What each of these jobs takes on the disk, bytes. */
+  async sizesOf(ids: readonly string[]): Promise<ReadonlyMap<string, number | undefined>> {
+    const sized = await this.#jobs.withSizes(ids.filter(id => this.#jobs.has(id)).map(id => this.#jobs.get(id)))
+    return new Map(sized.map(({ id, bytes }) => [id, bytes]))
   }
 
   /** Tasks that machines have at the moment, of all the jobs that the user may see. */

@@ -225,9 +225,11 @@ function kindRoutes(server: Routes, { coordinator, catalog, templates }: Service
     `/${kind}/:tag/download`,
     { schema: { summary: 'A tar of its folder, in base64', params: ByTag } },
     async ({ user, params }, reply) => {
-      const { tag, active, block } = await find(user, params.tag)
-      // each reader has the manifest in memory, indented
-      const archive = downloads.of(user.id, () => blockArchive(block, file => content.read(file.sha256)))
+      // each reader has the manifest in memory, indented; those that wait keep nothing of it
+      const { tag, active } = await find(user, params.tag).then(({ tag, active }) => ({ tag, active }))
+      const archive = downloads.of(user.id, async function* () {
+        yield* blockArchive((await find(user, tag)).block, file => content.read(file.sha256))
+      })
       const engineStatus = active ? 'active' : 'inactive'
       const answer =
         kind === 'apps'

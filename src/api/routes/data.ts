@@ -7,6 +7,7 @@ import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { type FileRef, Sha256 } from '../../model/files.ts'
 import { jobEnded } from '../../model/states.ts'
 import type { RemoteFile } from '../../sources/remote-stores.ts'
+import type { User } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, type Routes } from './common-schemas.ts'
 import { fileLinks } from './links.ts'
@@ -36,24 +37,28 @@ export function dataRoutes(server: Routes, service: Service): void {
   const { orders, jobList, uploads, places, coordinator } = service
   const links = fileLinks(service)
   const [lists, archives] = [new ReadQueues(4), new ReadQueues(2)]
+  /** Only its id: an answer that waits would keep a job in memory after its removal. */
+  const endedJob = (user: User, id: string): string => {
+    const { order, job } = jobList.get(user, id)
+    if (job !== undefined && jobEnded(job.state)) return order.id
+    // published clients ask again as long as the message says this
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} has not yet been completed`, {
+      remedy: 'ask again when it has ended'
+    })
+  }
 
   server.get(
     '/jobs/:id/results',
     { schema: { summary: 'Output files, with links that need no token', params: ById, response: Results } },
     async (request, reply) => {
-      const { order, job } = jobList.get(request.user, request.params.id)
-      // published clients ask again as long as the message says this
-      if (job === undefined || !jobEnded(job.state))
-        throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} has not yet been completed`, {
-          remedy: 'ask again when it has ended'
-        })
+      const id = endedJob(request.user, request.params.id)
       const shown = (file: FileRef): string => {
-        const link = links.download(request, order.id, file)
+        const link = links.download(request, id, file)
         return JSON.stringify({ name: file.path, link, url: link, size: String(file.size), sha256: file.sha256 })
       }
       const text = lists.of(request.user.id, async function* () {
-        const archive = links.archive(request, order.id)
-        yield* listText({ archive }, 'results', await coordinator.jobs.outputs(order.id), shown)
+        const archive = links.archive(request, id)
+        yield* listText({ archive }, 'results', await coordinator.jobs.outputs(id), shown)
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }

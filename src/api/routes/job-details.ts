@@ -1,5 +1,6 @@
 import { Readable } from 'node:stream'
 import { type Static, Type } from '@sinclair/typebox'
+import type { FastifyReply } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
 import type { User } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
@@ -17,6 +18,9 @@ const TaskQuery = Type.Object({
   state: Type.Optional(Type.String({ maxLength: 64 }))
 })
 
+/** Time between two looks whether the job of a lasting answer is still there, milliseconds. */
+const LOOK_MS = 2000
+
 /** Below a job that runs or has run: its chunks, tasks, events, logs and receipt. */
 export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, content } }: Service): void {
   const [readings, lists] = [new ReadQueues(8), new ReadQueues(4)]
@@ -27,6 +31,14 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
     throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} was made, but not run yet`, {
       remedy: `run it with POST /v1/computing/jobs/${order.id}/run`
     })
+  }
+  /** Ends a lasting answer once its job is removed: a reader that takes nothing would keep the job in memory. */
+  const endWithJob = (id: string, { raw }: FastifyReply): void => {
+    if (raw.destroyed) return
+    const looking = setInterval(() => {
+      if (!jobs.has(id)) raw.destroy()
+    }, LOOK_MS)
+    raw.once('close', () => clearInterval(looking))
   }
 
   server.get(
@@ -73,7 +85,9 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
       }
     },
     async (request, reply) => {
-      const changes = jobs.changes(startedJob(request), readerGone(reply))
+      const id = startedJob(request)
+      endWithJob(id, reply)
+      const changes = jobs.changes(id, readerGone(reply))
       return await sendLasting(reply, 'events', changes, job => `event: job\ndata: ${JSON.stringify(job)}\n\n`)
     }
   )
@@ -89,12 +103,9 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
       }
     },
     async (request, reply) => {
-      const results = jobs.results(startedJob(request), readerGone(reply))
-      return await sendLasting(
-        reply,
-        'lines',
-        readings.of(request.user.id, () => results)
-      )
+      const id = startedJob(request)
+      const results = readings.of(request.user.id, () => jobs.results(id, readerGone(reply)))
+      return await sendLasting(reply, 'lines', results)
     }
   )
   server.get(
@@ -109,11 +120,9 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
     },
     async (request, reply) => {
       const { chunk, follow = false } = request.query
-      const lines = jobs.log(
-        startedJob(request),
-        { ...(chunk === undefined ? {} : { chunk }), follow },
-        readerGone(reply)
-      )
+      const id = startedJob(request)
+      endWithJob(id, reply)
+      const lines = jobs.log(id, { ...(chunk === undefined ? {} : { chunk }), follow }, readerGone(reply))
       return await sendLasting(reply, 'lines', lines)
     }
   )

@@ -67,11 +67,20 @@ export function jobRoutes(server: Routes, service: Service): void {
   const links = fileLinks(service)
   const feed = new JobFeed(service)
   const lists = new ReadQueues(4)
+  /** Each job is looked up when its turn comes: a list that waits for its reader would keep removed ones in memory. */
+  const textsOf = function* (user: User, { ids, sizes }: FoundJobs): Generator<string> {
+    const textOf = (id: string): string => {
+      const { job, ...rest } = jobList.get(user, id)
+      const bytes = sizes?.get(id)
+      const sized = job === undefined ? {} : { job: bytes === undefined ? job : { ...job, bytes } }
+      return JSON.stringify(publishedJob({ ...rest, ...sized }))
+    }
+    for (const id of ids) if (jobList.isVisible(user, id)) yield textOf(id)
+  }
   const sendList = async (out: FastifyReply, user: User, page: Page, found: FoundJobs): Promise<FastifyReply> => {
     // all that a user's jobs were given may be in it
     const text = lists.of(user.id, async function* () {
-      const pagination = paginationOf(found.total, page)
-      yield* listText({ pagination }, 'data', found.page, job => JSON.stringify(publishedJob(job)))
+      yield* listText({ pagination: paginationOf(found.total, page) }, 'data', textsOf(user, found), job => job)
     })
     return await out.type('application/json').send(Readable.from(text, { objectMode: false }))
   }
@@ -114,8 +123,8 @@ export function jobRoutes(server: Routes, service: Service): void {
     { schema: { summary: 'Jobs, newest first', querystring: JobQuery, response: JobPage } },
     async ({ user, query }, out) => {
       const found = jobList.page(user, { ...pageOf(query), orderBy: query.orderBy })
-      const page = query.sizes === true ? await jobList.withSizes(found.page) : found.page
-      return await sendList(out, user, pageOf(query), { ...found, page })
+      const sized = query.sizes === true ? { sizes: await jobList.sizesOf(found.ids) } : {}
+      return await sendList(out, user, pageOf(query), { ...found, ...sized })
     }
   )
   server.post(
@@ -227,4 +236,4 @@ export function jobRoutes(server: Routes, service: Service): void {
 }
 
 type Page = ReturnType<typeof pageOf>
-type FoundJobs = ReturnType<Service['jobList']['page']>
+type FoundJobs = ReturnType<Service['jobList']['page']> & { readonly sizes?: ReadonlyMap<string, number | undefined> }
