@@ -4,8 +4,8 @@ import helmet from '@fastify/helmet'
 import rateLimit from '@fastify/rate-limit'
 import swagger from '@fastify/swagger'
 import files from '@fastify/static'
-import type { TSchema } from '@sinclair/typebox'
-import type { FastifyInstance } from 'fastify'
+import type { TObject, TSchema } from '@sinclair/typebox'
+import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../model/errors.ts'
 import { OWNER, type User } from '../service/people.ts'
 import type { Service } from '../service/service.ts'
@@ -123,7 +123,7 @@ export function createCoordinatorApi(
   server.addHook('onRequest', async request => {
     if (needsNoToken(request)) {
       // a signed link is as good as a token
-      if (given === undefined && !Object.hasOwn(request.query as object, 'signature')) await requireOwnName(request)
+      if (given === undefined && !asksForSignature(request)) await requireOwnName(request)
       return
     }
     const session = sessionOf(request, page)
@@ -157,6 +157,9 @@ export function createCoordinatorApi(
   })
   return server
 }
+
+const asksForSignature = ({ routeOptions: { schema } }: FastifyRequest): boolean =>
+  (schema?.querystring as TObject | undefined)?.required?.includes('signature') === true
 
 /** Figures for Prometheus, where it looks for them. */
 function metricsRoute(server: FastifyInstance, { coordinator }: Service): void {

@@ -110,7 +110,8 @@ describe('the port of the API', () => {
     }
     for (const [at, path] of [
       [port, '/metrics'],
-      [Number(url.port), '/v1/computing/info']
+      [Number(url.port), '/v1/computing/info'],
+      [Number(url.port), '/v1/computing/info?signature=a']
     ] as const) {
       expect(await asked(at, path, `evil.example:${at}`)).toBe(403)
       for (const own of ['127.0.0.1', 'localhost', '[::1]']) expect(await asked(at, path, `${own}:${at}`)).toBe(200)
