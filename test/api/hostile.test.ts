@@ -9,6 +9,7 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { readEndpoint } from '../../src/api/endpoint.ts'
 import { DiskReserve, noSpace } from '../../src/util/files/disk-reserve.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
+import { SLOW } from '../support/full.ts'
 
 const MANIFEST = { name: 'tool', version: '0.1', platform: 'python-wasm', entrypoint: 'main.py' }
 
@@ -71,7 +72,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect((await ask(path, member, JSON.stringify(body))).status).toBe(413)
   })
 
-  it('cannot fill its memory with lists of long jobs that it does not read', async () => {
+  it.runIf(SLOW)('cannot fill its memory with lists of long jobs that it does not read', async () => {
     const ids: string[] = []
     for (let i = 0; i < 30; i++) {
       const made = await ask(

@@ -6,6 +6,7 @@ import type { FastifyInstance } from 'fastify'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { createServer } from '../../src/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
+import { SLOW } from '../support/full.ts'
 
 describe('the body of a request', () => {
   let server: FastifyInstance
@@ -29,7 +30,7 @@ describe('the body of a request', () => {
   const inBytes = (text: string): string => text.replaceAll(/./gs, '1\r\n$&\r\n')
   const CHUNKED = 'Transfer-Encoding: chunked\r\n\r\n'
 
-  it('takes little more memory than its size, also when it comes in single bytes', async () => {
+  it.runIf(SLOW)('takes little more memory than its size, also when it comes in single bytes', async () => {
     setFlagsFromString('--expose-gc')
     const collect = runInNewContext('gc') as () => void
     // the first request loads what all of them need

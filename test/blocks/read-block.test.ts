@@ -7,6 +7,7 @@ import { readBlock } from '../../src/blocks/block-folder.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
+import { SLOW } from '../support/full.ts'
 
 const PLAIN = {
   name: 'demo',
@@ -300,7 +301,7 @@ describe('the files of a block', () => {
     })
   })
 
-  it('are not too many', async () => {
+  it.runIf(SLOW)('are not too many', async () => {
     const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': 'x' })
     await mkdir(join(dir, 'app/many'))
     await Promise.all(

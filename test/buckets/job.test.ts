@@ -12,7 +12,7 @@ import { type DataServer, SERVERS, startDataServer, WITHOUT } from '../support/d
 import { HASHER } from '../support/hasher.ts'
 import { Api, ended, type StartedNode } from '../support/nodes.ts'
 import { compileWat, pushWasm } from '../support/wasm.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 
 const FILES = ['ä b.txt', 'three.txt', 'two.txt']
 
@@ -119,7 +119,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
       }
     )
 
-    it('keeps the results when its destination refuses them, and writes them at the next try', async () => {
+    it.runIf(SLOW)('keeps the results when its destination refuses them, and writes them at the next try', async () => {
       await storeSecret('reader', server.login.secretKey)
       await storeSecret('writer', 'a wrong one')
       const id = await runJob()

@@ -9,9 +9,10 @@ import { openConnections } from '../../src/sources/network-guard.ts'
 import { openRemoteStore, readRemoteFile, type RemoteStore } from '../../src/sources/remote-stores.ts'
 import { bytesOf, streamOf, textOf } from '../support/bytes.ts'
 import { type DataServer, SERVERS, startDataServer, WITHOUT } from '../support/data-servers.ts'
+import { SLOW } from '../support/full.ts'
 
 const signal = new AbortController().signal
-const KINDS = ['s3', 'gcs', 'azure'] as const
+const KINDS = SLOW ? (['s3', 'gcs', 'azure'] as const) : (['s3'] as const)
 const SMALL = ['logs/2026-01.txt', 'logs/2026-02.txt', 'logs/2025 (old).txt', 'logs/deep/über uns.txt']
 
 for (const kind of KINDS)

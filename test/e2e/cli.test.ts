@@ -4,7 +4,7 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { CommandFolder, type Ended, until } from '../support/command.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 
 interface StartedNode {
   readonly pid: number
@@ -118,7 +118,7 @@ describe('the command', () => {
     expect((await nightshift(['app', 'validate', 'broken'])).code).toBe(2)
   })
 
-  it('brings a cluster up, works with it, and takes it down without a trace', async () => {
+  it.runIf(SLOW)('brings a cluster up, works with it, and takes it down without a trace', async () => {
     const up = await nightshift(['cluster', 'up', '--workers', '1', '--output', 'json'])
     expect(up, up.stderr).toMatchObject({ code: 0 })
     expect((await nightshift(['cluster', 'up'])).stderr).toContain('runs already')

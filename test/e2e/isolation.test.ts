@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { cacheFolder } from '../../src/util/paths.ts'
 import { Api, startNode } from '../support/nodes.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 const SENTENCE = 'this app can do everything you can'
@@ -55,7 +55,7 @@ describe('a machine without bubblewrap and without a container engine', () => {
     expect(ran, ran.stderr).toMatchObject({ code: 0, stderr: expect.stringContaining(SENTENCE) as string })
   })
 
-  it('does not open a debugger for an app that asks a node to', async () => {
+  it.runIf(SLOW)('does not open a debugger for an app that asks a node to', async () => {
     const node = await startNode('coordinator', join(dir, 'asked'), ['--no-containers'])
     const api = await Api.of(node.dataDir)
     try {

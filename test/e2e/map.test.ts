@@ -6,6 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { CommandFolder, endOf, until } from '../support/command.ts'
+import { SLOW } from '../support/full.ts'
 
 let folder: CommandFolder
 /** Says the path that was asked for; but /late only when the test says so. */
@@ -137,7 +138,7 @@ it('lines show while their command runs, which reads its input without a copy', 
   expect((await stat(at('made.sh'))).mode & 0o100).toBe(0o100)
 })
 
-it('commands run in an image that is made from a list of packages, with the network too', async () => {
+it.runIf(SLOW)('commands run in an image that is made from a list of packages, with the network too', async () => {
   await mkdir(at('tools'))
   await writeFile(at('tools', 'image.json'), '{"debian": ["hello"]}')
   const line = 'hello -g {/}; wget -qO- {}; echo {/} >{/}.txt'

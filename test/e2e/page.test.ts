@@ -6,7 +6,7 @@ import { serveWorker } from '../../src/api/worker.ts'
 import type { WorkerNode } from '../../src/node/worker-node.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { askNode, barriers, enter, hasBrowser, openBrowser, openPage, signIn, tabTo } from '../support/browser.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 
 /** One of them is an error in every ten. */
@@ -185,7 +185,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
     expect(await barriers(page)).toEqual([])
   })
 
-  it('gives a machine no more work until it is taken back, and new ByteChips by a coupon', async () => {
+  it.runIf(SLOW)('gives a machine no more work until it is taken back, and new ByteChips by a coupon', async () => {
     const page = await open(coordinator)
     await page.goto(new URL(`/machines/${worker.peerId}`, page.url()).href)
     await page.getByRole('button', { name: 'More' }).click()
@@ -226,29 +226,32 @@ describe.skipIf(!hasBrowser)('the page', () => {
     expect(found).toEqual([])
   })
 
-  it('adds a person with a limit, whose key opens the page for them, and says what machine is missing', async () => {
-    const page = await open(coordinator)
-    await enter(page, 'People')
-    await enter(page, 'Add a person')
-    await page.getByRole('dialog').getByLabel('Name').and(page.locator(':focus')).waitFor()
-    await page.keyboard.type('Ada Lovelace')
-    await page.keyboard.press('Enter')
-    const key = await page.getByText(/^ns_[\w-]+$/).innerText()
-    const { page: hers } = await openPage(browser)
-    await hers.goto(new URL('/', page.url()).href)
-    await hers.getByText('Or use an API key').waitFor()
-    // a link also works in the tab that asks to sign in
-    await signIn(hers, coordinator)
-    await enter(hers, 'Sign out')
-    await tabTo(hers, 'Or use an API key')
-    await hers.keyboard.type(key)
-    await hers.keyboard.press('Enter')
-    await hers.getByText('Ada Lovelace').waitFor()
-    await hers.goto(new URL('/people', page.url()).href)
-    await hers.getByText('You have no right to see this').waitFor()
-    await worker.close({ drain: false })
-    await enter(page, 'Done')
-    await enter(page, 'Home')
-    await page.getByText(/ is missing$/).waitFor()
-  })
+  it.runIf(SLOW)(
+    'adds a person with a limit, whose key opens the page for them, and says what machine is missing',
+    async () => {
+      const page = await open(coordinator)
+      await enter(page, 'People')
+      await enter(page, 'Add a person')
+      await page.getByRole('dialog').getByLabel('Name').and(page.locator(':focus')).waitFor()
+      await page.keyboard.type('Ada Lovelace')
+      await page.keyboard.press('Enter')
+      const key = await page.getByText(/^ns_[\w-]+$/).innerText()
+      const { page: hers } = await openPage(browser)
+      await hers.goto(new URL('/', page.url()).href)
+      await hers.getByText('Or use an API key').waitFor()
+      // a link also works in the tab that asks to sign in
+      await signIn(hers, coordinator)
+      await enter(hers, 'Sign out')
+      await tabTo(hers, 'Or use an API key')
+      await hers.keyboard.type(key)
+      await hers.keyboard.press('Enter')
+      await hers.getByText('Ada Lovelace').waitFor()
+      await hers.goto(new URL('/people', page.url()).href)
+      await hers.getByText('You have no right to see this').waitFor()
+      await worker.close({ drain: false })
+      await enter(page, 'Done')
+      await enter(page, 'Home')
+      await page.getByText(/ is missing$/).waitFor()
+    }
+  )
 })

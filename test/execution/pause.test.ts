@@ -10,6 +10,7 @@ import { RunClock } from '../../src/execution/run-watch.ts'
 import type { Executor, RunGate } from '../../src/model/task.ts'
 import { createWasmExecutor } from '../../src/execution/wasm/wasm-executor.ts'
 import { cacheDir, MIB, pythonTask, run as runTask, wasmTask } from './support/tasks.ts'
+import { SLOW } from '../support/full.ts'
 
 class Gate implements RunGate {
   isOpen = true
@@ -228,35 +229,39 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
 })
 
 describe('an executor that rests', () => {
-  it('keeps no interpreter ready, and has them ready again after its next task; they step back behind other programs', async () => {
-    const executor = await createPythonWasmExecutor({ cacheDir, slots: 1, ready: 2, niceness: () => 7 })
-    try {
-      await executor.selfTest(new AbortController().signal)
-      await executor.setResting?.(true)
-      await vi.waitFor(
-        () => {
-          expect(interpreters()).toEqual([])
-        },
-        { timeout: 20_000, interval: 20 }
-      )
-      await executor.setResting?.(false)
-      await executor.selfTest(new AbortController().signal)
-      await vi.waitFor(
-        () => {
-          expect(interpreters().length).toBeGreaterThanOrEqual(2)
-          expect(interpreters().every(pid => getPriority(pid) === 7)).toBe(true)
-          // where memory runs out, and where one crashes, the owner's programs and disk come first
-          for (const pid of interpreters()) {
-            expect(read(String(pid), 'oom_score_adj')).toBe('500\n')
-            expect(read(String(pid), 'limits')).toMatch(/^Max core file size +0 /m)
-          }
-          // the priority of its session, where the kernel has one: it comes first
-          for (const pid of interpreters()) expect(read(String(pid), 'autogroup') || 'nice 7').toContain('nice 7')
-        },
-        { timeout: 20_000, interval: 20 }
-      )
-    } finally {
-      await executor.close()
-    }
-  }, 120_000)
+  it.runIf(SLOW)(
+    'keeps no interpreter ready, and has them ready again after its next task; they step back behind other programs',
+    async () => {
+      const executor = await createPythonWasmExecutor({ cacheDir, slots: 1, ready: 2, niceness: () => 7 })
+      try {
+        await executor.selfTest(new AbortController().signal)
+        await executor.setResting?.(true)
+        await vi.waitFor(
+          () => {
+            expect(interpreters()).toEqual([])
+          },
+          { timeout: 20_000, interval: 20 }
+        )
+        await executor.setResting?.(false)
+        await executor.selfTest(new AbortController().signal)
+        await vi.waitFor(
+          () => {
+            expect(interpreters().length).toBeGreaterThanOrEqual(2)
+            expect(interpreters().every(pid => getPriority(pid) === 7)).toBe(true)
+            // where memory runs out, and where one crashes, the owner's programs and disk come first
+            for (const pid of interpreters()) {
+              expect(read(String(pid), 'oom_score_adj')).toBe('500\n')
+              expect(read(String(pid), 'limits')).toMatch(/^Max core file size +0 /m)
+            }
+            // the priority of its session, where the kernel has one: it comes first
+            for (const pid of interpreters()) expect(read(String(pid), 'autogroup') || 'nice 7').toContain('nice 7')
+          },
+          { timeout: 20_000, interval: 20 }
+        )
+      } finally {
+        await executor.close()
+      }
+    },
+    120_000
+  )
 })

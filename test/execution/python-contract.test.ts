@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { createPythonWasmExecutor } from '../../src/execution/python/python-executor.ts'
 import type { Executor } from '../../src/model/task.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 import { cacheDir, inMemory, MIB, pythonTask, run, scratch } from './support/tasks.ts'
 
 describe('the contract of a Python task', () => {
@@ -129,7 +129,7 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
     expect(files.get('out')?.subarray(0, 5).toString()).toBe('start')
   })
 
-  it('gives the same bytes twice, whether or not it started from a snapshot', async () => {
+  it.runIf(SLOW)('gives the same bytes twice, whether or not it started from a snapshot', async () => {
     const source =
       "import os, random, json\nr = {'hash': hash('nightshift'), 'set': " +
       "list({'a', 'b', 'c', 'd'}), 'random': random.random(), 'env': dict(os.environ), 'dir': " +

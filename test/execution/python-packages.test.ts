@@ -6,6 +6,7 @@ import { createPythonWasmExecutor } from '../../src/execution/python/python-exec
 import { readBlockWithPackages } from '../../src/execution/python/python-packages.ts'
 import { folder } from '../support/folder.ts'
 import { cacheDir, pythonTask, run, scratch } from './support/tasks.ts'
+import { SLOW } from '../support/full.ts'
 
 const WHEEL = `
 import sys, zipfile
@@ -86,7 +87,7 @@ describe.runIf(hasPip)('the packages that an app names', () => {
     expect(existsSync(ran)).toBe(false)
   })
 
-  test.runIf(process.platform === 'linux')(
+  test.runIf(SLOW && process.platform === 'linux')(
     'write no file of the user, by a link that pip reads otherwise',
     async () => {
       const [app, own, before] = [join(dir, 'greeter/app'), join(dir, 'own'), process.cwd()]

@@ -16,6 +16,7 @@ import { pack } from 'tar-stream'
 import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest'
 import { ImageTree } from '../../src/images/image-tree.ts'
 import { type LayerEntry, unpackLayer } from '../../src/images/unpack-layer.ts'
+import { SLOW } from '../support/full.ts'
 
 type Entry = readonly [name: string, content?: string | { to: string; type?: 'symlink' | 'link' | 'character-device' }]
 
@@ -83,7 +84,7 @@ describe('an image that is unpacked into a folder', () => {
     await expect(build(names)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   })
 
-  test('does not fill the memory with names, of which each layer may have a million', async () => {
+  test.runIf(SLOW)('does not fill the memory with names, of which each layer may have a million', async () => {
     const names = new Array<LayerEntry>(1_000_001).fill({ kind: 'folder', path: 'x', mode: 0o755 })
     const tree = new ImageTree()
     await tree.apply({ entries: names, bytes: 0 }, dir)

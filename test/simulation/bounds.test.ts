@@ -10,6 +10,7 @@ import type { BlobRef } from '../../src/model/services.ts'
 import { newWorkerReputation, withStrike } from '../../src/verification/worker-reputation.ts'
 import { inputsOf, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import { SLOW } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const GIB = 1024 ** 3
@@ -138,25 +139,28 @@ describe('strangers with new keys', () => {
   })
 })
 
-it('thousands of jobs of one user that no worker can run keep no turn busy, and no job of others waiting', () => {
-  const network = new SimulatedNetwork(1, { unchecked: true })
-  for (let i = 0; i < 50; i++) network.addWorker(`w${i}`, { taskMs: 100, slots: 1 })
-  network.quiet(1000)
-  const { jobs, openJobs, ledger } = network.coordinator
-  const transfer = { kind: 'direct', debit: MINT, credit: userAccount('zoe'), amount: 10n ** 12n, ref: {} } as const
-  ledger.apply({ key: 'zoe', at: 0, incarnation: 1, transfers: [transfer] })
-  const [input] = inputsOf(1, 10)
-  for (let i = 0; i < 2000; i++) {
-    const record = simulatedJob(`j-${i}`, {}, 1000n, { device_requirements: { min_cpu: 4000 } })
-    const job = newJob({ ...record, user: 'eve', state: 'RUNNING', chunkCount: 1 })
-    job.chunks.push(newChunk(0, input as BlobRef, 1))
-    jobs.set(record.id, job)
-    openJobs.add(job)
+it.runIf(SLOW)(
+  'thousands of jobs of one user that no worker can run keep no turn busy, and no job of others waiting',
+  () => {
+    const network = new SimulatedNetwork(1, { unchecked: true })
+    for (let i = 0; i < 50; i++) network.addWorker(`w${i}`, { taskMs: 100, slots: 1 })
+    network.quiet(1000)
+    const { jobs, openJobs, ledger } = network.coordinator
+    const transfer = { kind: 'direct', debit: MINT, credit: userAccount('zoe'), amount: 10n ** 12n, ref: {} } as const
+    ledger.apply({ key: 'zoe', at: 0, incarnation: 1, transfers: [transfer] })
+    const [input] = inputsOf(1, 10)
+    for (let i = 0; i < 2000; i++) {
+      const record = simulatedJob(`j-${i}`, {}, 1000n, { device_requirements: { min_cpu: 4000 } })
+      const job = newJob({ ...record, user: 'eve', state: 'RUNNING', chunkCount: 1 })
+      job.chunks.push(newChunk(0, input as BlobRef, 1))
+      jobs.set(record.id, job)
+      openJobs.add(job)
+    }
+    const begun = process.cpuUsage()
+    network.submit({ ...simulatedJob('j-zoe', { replicas: 1 }), user: 'zoe' }, 10)
+    network.quiet(5000)
+    expect(jobs.get('j-zoe')?.record.state).toBe('COMPLETED')
+    // a look at each of them in every turn took ten times as long
+    expect(process.cpuUsage(begun).user / 1e6).toBeLessThan(5)
   }
-  const begun = process.cpuUsage()
-  network.submit({ ...simulatedJob('j-zoe', { replicas: 1 }), user: 'zoe' }, 10)
-  network.quiet(5000)
-  expect(jobs.get('j-zoe')?.record.state).toBe('COMPLETED')
-  // a look at each of them in every turn took ten times as long
-  expect(process.cpuUsage(begun).user / 1e6).toBeLessThan(5)
-})
+)

@@ -4,6 +4,7 @@ import { available, userAccount } from '../../src/ledger/accounts.ts'
 import { formatByc } from '../../src/model/bytechip.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import { SLOW } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 /** what a simulated network starts with, units */
@@ -38,15 +39,18 @@ describe('the purse', () => {
     expect(OPENING - purse(net)).toBe(net.earned('w1'))
   })
 
-  it('lasts for all checks of a job when it lasts for its work, however long its tasks might have run', () => {
-    const net = new SimulatedNetwork(1)
-    for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 100 })
-    // a hundredth of it is enough; what ten minutes of each task would cost is not there
-    net.submit(simulatedJob(ID, { replicas: undefined, taskTimeout: 600 }, 12_000_000_000n), 400)
-    net.run(120_000)
-    expect(stateOf(net)).toMatchObject({ state: 'COMPLETED', verified: 400 })
-    expect(stateOf(net)?.spent).toBeLessThan(120_000_000n)
-  })
+  it.runIf(SLOW)(
+    'lasts for all checks of a job when it lasts for its work, however long its tasks might have run',
+    () => {
+      const net = new SimulatedNetwork(1)
+      for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 100 })
+      // a hundredth of it is enough; what ten minutes of each task would cost is not there
+      net.submit(simulatedJob(ID, { replicas: undefined, taskTimeout: 600 }, 12_000_000_000n), 400)
+      net.run(120_000)
+      expect(stateOf(net)).toMatchObject({ state: 'COMPLETED', verified: 400 })
+      expect(stateOf(net)?.spent).toBeLessThan(120_000_000n)
+    }
+  )
 
   it('is called empty when it is, at the submission and by a job that runs, which goes on after a top-up', () => {
     const net = new SimulatedNetwork(2)

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import { SLOW } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const HOUR = 3_600_000
@@ -22,7 +23,7 @@ describe('an honest worker', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', executions: runs })
   })
 
-  it('does not wait for its pay where results have thousands of files', () => {
+  it.runIf(SLOW)('does not wait for its pay where results have thousands of files', () => {
     const files = Array.from({ length: 3000 }, (_, i) => ({
       path: `${'folder/'.repeat(70)}${i}.bin`,
       size: 1,

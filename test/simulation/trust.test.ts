@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { drawByHost } from '../../src/coordinator/scheduling/trust.ts'
 import { newWorker } from '../../src/coordinator/workers.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { SeededRandom } from './random.ts'
@@ -178,7 +178,7 @@ describe('many keys of one liar', () => {
   })
 })
 
-it('two that lie wherever both have a chunk do not outvote the others, nor have them struck', () => {
+it.runIf(SLOW)('two that lie wherever both have a chunk do not outvote the others, nor have them struck', () => {
   const honest = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [`w${i}`, FAST]))
   const net = network(11, honest, [], [])
   const plots = new Map<number, boolean>()
@@ -216,7 +216,7 @@ it.runIf(FULL)(
   }
 )
 
-it('three hosts that lie only while all others are asked for new bids have no lie accepted', () => {
+it.runIf(SLOW)('three hosts that lie only while all others are asked for new bids have no lie accepted', () => {
   const net = new SimulatedNetwork(2, { platforms: [], unchecked: true })
   const deliver = net.onWorker.bind(net)
   // a worker that never answers keeps the round open
@@ -316,10 +316,13 @@ it.each([['a second', 1000, 40], ...(FULL ? [['a minute', 60_000, 40] as const] 
   }
 )
 
-it('a job whose few workers contradict each other says so, also when none of them may begin another chunk', () => {
-  const net = network(11, { w1: FAST, w2: FAST, liar: { ...FAST, lies: true } }, [], [])
-  expect(run(net, 40).record).toMatchObject({ state: 'STALLED', reason: { code: 'TOO_FEW_WORKERS' } })
-})
+it.runIf(SLOW)(
+  'a job whose few workers contradict each other says so, also when none of them may begin another chunk',
+  () => {
+    const net = network(11, { w1: FAST, w2: FAST, liar: { ...FAST, lies: true } }, [], [])
+    expect(run(net, 40).record).toMatchObject({ state: 'STALLED', reason: { code: 'TOO_FEW_WORKERS' } })
+  }
+)
 
 describe('trust in a worker for an app', () => {
   it('is not had under the name of another app', () => {

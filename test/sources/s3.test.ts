@@ -9,6 +9,7 @@ import { type Bucket, bucketStore } from '../../src/sources/bucket.ts'
 import { openConnections } from '../../src/sources/network-guard.ts'
 import { openRemoteStore } from '../../src/sources/remote-stores.ts'
 import { streamOf } from '../support/bytes.ts'
+import { SLOW } from '../support/full.ts'
 
 it('a write to a bucket that does not answer ends when it is told to', async () => {
   const server = createServer().listen(0, '127.0.0.1')
@@ -46,7 +47,7 @@ it.each([
   await expect(store.list(new AbortController().signal)).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
 })
 
-it('the name of a file does not keep its page of the list in memory', async () => {
+it.runIf(SLOW)('the name of a file does not keep its page of the list in memory', async () => {
   let pages = 0
   const server = createServer((_, response) => {
     const next = ++pages < 40 ? '<NextContinuationToken>more</NextContinuationToken>' : ''

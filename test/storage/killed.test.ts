@@ -10,7 +10,7 @@ import { checkMirror } from '../../src/storage/mirror-files.ts'
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { SeededRandom } from '../simulation/random.ts'
 import { damageLargest, DATABASE_FILES } from '../support/data-folder.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 
 const MORTAL = fileURLToPath(new URL('support/mortal.ts', import.meta.url))
 /** Steps tried with every change; all of them in test:full. */
@@ -75,25 +75,29 @@ describe('a store whose process is killed at any step', () => {
     }
   }
 
-  it('during a repair has the damaged database or the whole one, and can be repaired again', async () => {
-    const good = join(dir, 'good')
-    const store = await openIt(good)
-    for (let i = 0; i < 100; i++) await store.batch([{ key: `k${i % 30}`, value: `value ${i}` }])
-    await store.close()
-    const expected = await content(good)
-    await damageLargest(state(good), DATABASE_FILES, 64)
-    await expect(openIt(good)).rejects.toMatchObject({ code: 'NS_E_DATA_CORRUPT' })
-    await atEachStep('repair', good, 12, async (base, { killed }, step) => {
-      const found = await content(base).catch((error: { code?: string }) => error.code)
-      if (found !== 'NS_E_DATA_CORRUPT' || !killed) expect(found, `after step ${step}`).toEqual(expected)
-      await repairFromMirror(state(base), mirror(base), () => undefined)
-      expect(await content(base), `repaired after step ${step}`).toEqual(expected)
-      expect(
-        (await readdir(base)).filter(name => /building|repaired/.test(name)),
-        'leftovers'
-      ).toEqual([])
-    })
-  }, 600_000)
+  it.runIf(SLOW)(
+    'during a repair has the damaged database or the whole one, and can be repaired again',
+    async () => {
+      const good = join(dir, 'good')
+      const store = await openIt(good)
+      for (let i = 0; i < 100; i++) await store.batch([{ key: `k${i % 30}`, value: `value ${i}` }])
+      await store.close()
+      const expected = await content(good)
+      await damageLargest(state(good), DATABASE_FILES, 64)
+      await expect(openIt(good)).rejects.toMatchObject({ code: 'NS_E_DATA_CORRUPT' })
+      await atEachStep('repair', good, 12, async (base, { killed }, step) => {
+        const found = await content(base).catch((error: { code?: string }) => error.code)
+        if (found !== 'NS_E_DATA_CORRUPT' || !killed) expect(found, `after step ${step}`).toEqual(expected)
+        await repairFromMirror(state(base), mirror(base), () => undefined)
+        expect(await content(base), `repaired after step ${step}`).toEqual(expected)
+        expect(
+          (await readdir(base)).filter(name => /building|repaired/.test(name)),
+          'leftovers'
+        ).toEqual([])
+      })
+    },
+    600_000
+  )
 
   it('while it writes and takes snapshots keeps what it has acknowledged, in both copies', async () => {
     const empty = join(dir, 'empty')

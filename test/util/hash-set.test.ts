@@ -1,10 +1,11 @@
 import { createHash } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { HashSet } from '../../src/util/hash-set.ts'
+import { SLOW } from '../support/full.ts'
 
 const hash = (i: number): string => createHash('sha256').update(String(i)).digest('hex')
 
-it('has all that was added and nothing else, in a tenth of the memory of texts', () => {
+it.runIf(SLOW)('has all that was added and nothing else, in a tenth of the memory of texts', () => {
   const before = process.memoryUsage().arrayBuffers
   const set = new HashSet()
   for (let i = 0; i < 100_000; i++) set.add(hash(i))

@@ -11,7 +11,7 @@ import { SEAL_END, sealHead, sealLine } from '../../src/verification/sealed-file
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
 import { receiptOf } from '../simulation/receipt.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 import { namedSigner } from '../support/signer.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -96,7 +96,7 @@ describe('the receipt of a job', () => {
     await changeBits(bytes, 0, bytes.length, 400)
   })
 
-  it('never holds with any bit of its batches changed', async () => {
+  it.runIf(SLOW)('never holds with any bit of its batches changed', async () => {
     await changeBits(Buffer.from(text), text.indexOf('{"batch":0'), text.indexOf('{"chunk":0'), 40)
   })
 

@@ -10,6 +10,7 @@ import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { KEEP_RESULT_MS } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
+import { SLOW } from '../support/full.ts'
 
 const PAYER = namedSigner('c')
 const HEAD = { seq: 1, hash: '0'.repeat(64) }
@@ -326,7 +327,7 @@ describe('what a worker remembers of coordinators', () => {
     expect([...bench.state.records.keys()]).toEqual(expect.arrayContaining(['c', 'c1099', 'd']))
   })
 
-  it('has an end where all they ever had done was a moment of work', () => {
+  it.runIf(SLOW)('has an end where all they ever had done was a moment of work', () => {
     const bench = new Bench()
     for (let key = 0; key < 1100; key++) {
       bench.peer = `c${key}`
