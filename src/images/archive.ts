@@ -258,7 +258,7 @@ export function packArchive(
   source: ArchiveSource
 ): { readonly stream: Pack; readonly done: Promise<void> } {
   const stream = pack()
-  // its reader may go before it has begun, and an error that nobody hears would end the process
+  // its reader may go before it has begun, and an error without a listener would end the process
   stream.on('error', () => undefined)
   const done = fill(stream, image, name, source)
   done.catch((error: unknown) => stream.destroy(error as Error))

@@ -220,7 +220,7 @@ async function* store(
     const start = await head(chunk, chunk.place === undefined ? LIMITS.inlineBytes : BORROWED_BYTES)
     if ('whole' in start) {
       const stored = content.put(start.whole, { signal })
-      // it is waited for later, and a failure that nobody hears of until then would end the process
+      // it is waited for later, and a failure without a listener until then would end the process
       stored.catch(() => undefined)
       window.push(stored)
       if (start.whole.length > LIMITS.inlineBytes) await stored
