@@ -1,10 +1,11 @@
 import { createHash } from 'node:crypto'
+import { once } from 'node:events'
 import { describe, expect, it } from 'vitest'
 import { verifySignature } from '../../src/protocol/signing.ts'
 import { checkEvidence, type Evidence } from '../../src/verification/evidence.ts'
 import { archiveOf, makeImage, tar } from '../containers/support/image.ts'
 import { FULL } from '../support/full.ts'
-import { CHUNK, EXPECTED, HASHER, INPUT } from '../support/hasher.ts'
+import { CHUNK, EXPECTED, HASHER, INPUT, reference } from '../support/hasher.ts'
 import { Api, ended, type StartedNode } from '../support/nodes.ts'
 import { nodesOfEachTest } from '../support/nodes-of-test.ts'
 import { compileWat, pushWasm } from '../support/wasm.ts'
@@ -14,7 +15,7 @@ describe('a job among strangers, over real processes and sockets', () => {
 
   const dial = (coordinator: StartedNode): string[] => coordinator.addresses.flatMap(address => ['--peer', address])
 
-  async function submit(api: Api, config: object = {}): Promise<string> {
+  async function submit(api: Api, config: object = {}, size = CHUNK): Promise<string> {
     const app = await pushWasm(api, 'hasher', await compileWat(HASHER))
     const input = await api.upload(INPUT)
     const { id } = (await api.submit({
@@ -22,7 +23,7 @@ describe('a job among strangers, over real processes and sockets', () => {
       app,
       partitioner: 'bytes',
       assembler: 'concat',
-      params: { partitioner: { size: CHUNK }, app: {}, assembler: { output: 'hashes.bin' } },
+      params: { partitioner: { size }, app: {}, assembler: { output: 'hashes.bin' } },
       files: [{ path: 'input.bin', ...input }],
       config: { replicas: 2, estimate: 0.05, ...config }
     })) as { id: string }
@@ -120,6 +121,37 @@ describe('a job among strangers, over real processes and sockets', () => {
     }
     expect(tasks.filter(task => task.state === 'SETTLED')).toHaveLength(80)
   })
+
+  it.runIf(FULL)(
+    'decides paid results of a caught worker again, also when the coordinator dies meanwhile',
+    async () => {
+      const first = await start('coordinator', 'c', [], { NIGHTSHIFT_CRASH: 'paid-read:decided' })
+      const port = /\/tcp\/(\d+)/.exec(first.addresses[0] ?? '')?.[1] ?? ''
+      const died = once(first.process, 'exit')
+      // with so little credit it asks for its pay all the time
+      const liar = ['--credit-limit', '0.004', '--faults', '{"slowMs":50,"onOff":150}']
+      await start('worker', 'liar', [...dial(first), '--slots', '1', ...liar])
+      await start('worker', 'honest', [...dial(first), '--slots', '1', '--faults', '{"slowMs":50}'])
+      const size = 64
+      const id = await submit(
+        await Api.of(first.dataDir),
+        { replicas: undefined, confidence: 90, taskTimeout: 2 },
+        size
+      )
+      await died
+
+      const second = await start('coordinator', 'c', ['--listen', `/ip4/127.0.0.1/tcp/${port}`])
+      const api = await Api.of(second.dataDir)
+      expect(await api.waitFor(id, ended, 200_000)).toMatchObject({ state: 'COMPLETED' })
+      const right = createHash('sha256')
+      for (let at = 0; at < INPUT.length; at += size) right.update(reference(INPUT.subarray(at, at + size)))
+      expect(await output(api, id)).toBe(right.digest('hex'))
+      await expectBalancedLedger(api)
+      expect(JSON.stringify(await api.call('GET', `/v1/computing/jobs/${id}/tasks?state=REVOKED`))).toContain(
+        'it was paid'
+      )
+    }
+  )
 
   it.runIf(FULL)('lets a worker that comes back keep its identity and its finished results', async () => {
     const coordinator = await start('coordinator', 'c')

@@ -54,7 +54,7 @@ export const HASHER = `(module
       (call $exit (i32.const 42)))))`
 
 /** What the app computes, here. */
-function reference(chunk: Uint8Array): Buffer {
+export function reference(chunk: Uint8Array): Buffer {
   let hash = 1469598103934665603n
   for (let round = 0; round < 200; round++)
     for (const byte of chunk) hash = BigInt.asUintN(64, (hash ^ BigInt(byte)) * 1099511628211n)

@@ -7,7 +7,12 @@ import { type StartedNode, startNode } from './nodes.ts'
 interface NodesOfTest {
   readonly dir: string
   /** A name stands for the same data folder, below `dir`. */
-  readonly start: (role: 'coordinator' | 'worker', name: string, args?: readonly string[]) => Promise<StartedNode>
+  readonly start: (
+    role: 'coordinator' | 'worker',
+    name: string,
+    args?: readonly string[],
+    env?: NodeJS.ProcessEnv
+  ) => Promise<StartedNode>
 }
 
 /** Gives each test a folder for its nodes, and kills them after it. */
@@ -26,8 +31,8 @@ export function nodesOfEachTest(): NodesOfTest {
     get dir() {
       return dir
     },
-    start: async (role, name, args = []) => {
-      const node = await startNode(role, join(dir, name), ['--log-level', 'warn', ...args])
+    start: async (role, name, args = [], env = {}) => {
+      const node = await startNode(role, join(dir, name), ['--log-level', 'warn', ...args], env)
       nodes.push(node)
       return node
     }
