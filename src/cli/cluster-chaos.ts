@@ -14,7 +14,7 @@ import { checkSize } from '../cluster/cluster.ts'
 import { throwAwayFolder } from '../cluster/throw-away.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
-import { warnOfApps } from './consent.ts'
+import { requireTrustToRun, warnOfApps } from './consent.ts'
 import { type JobOptions, withJobOptions } from './job/job-options.ts'
 import { prepareJob, uploadJob } from './job/job-request.ts'
 import { JobProgress } from './job/job-progress.ts'
@@ -125,6 +125,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
         ? await writeSampleJob(files, command.chunks ?? SAMPLE_CHUNKS)
         : await rereadableInput(command, files))
     })
+    if (!isSample) await requireTrustToRun([job.app, job.partitioner, job.assembler])
     const report = await runChaos(
       {
         options,

@@ -1,13 +1,16 @@
+import { existsSync } from 'node:fs'
 import { mkdir, readFile, realpath } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { createInterface } from 'node:readline/promises'
+import type { ApiClient } from '../api/client/api-client.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
+import { choosePlatform } from '../execution/platform-choice.ts'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import type { Recipe } from '../images/recipes/recipe.ts'
 import { addressOf, isRemote } from '../model/address.ts'
 import { secretsOf, type Template } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { cacheFolder, configFolder } from '../util/paths.ts'
+import { cacheFolder, clusterFile, configFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { printable, say } from './output.ts'
@@ -49,8 +52,20 @@ export async function warnOfApps(): Promise<void> {
 export async function requireTrustToRun(blocks: readonly (string | BlockFolder)[]): Promise<void> {
   if ((await detectIsolation()) === 'namespaces') return
   for (const block of blocks)
-    if (typeof block !== 'string' && block.block.manifest.platform !== 'docker')
+    // the block itself, or any job that names it later, can take it out of its container
+    if (typeof block !== 'string' && choosePlatform(block.block.manifest, true, () => undefined) !== 'docker')
       await askForTrust(block.dir, 'would run without isolation: it can do everything you can')
+}
+
+/**
+ * The same before blocks go to a coordinator, if that is of a test cluster: nobody is asked about what it has already.
+ * @throws NS_E_ISOLATION without a yes
+ */
+export async function requireTrustToSend(
+  { dataDir }: Pick<ApiClient, 'dataDir'>,
+  blocks: readonly (string | BlockFolder)[]
+): Promise<void> {
+  if (dataDir !== undefined && existsSync(clusterFile(join(dataDir, '..')))) await requireTrustToRun(blocks)
 }
 
 /**

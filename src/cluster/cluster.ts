@@ -5,7 +5,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { createNetworkKey } from '../network/network-key.ts'
 import type { Beside } from '../node/own-cluster.ts'
-import { crewMemberFolder } from '../util/paths.ts'
+import { clusterFile, crewMemberFolder } from '../util/paths.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import type { WorkerFaults } from './chaos/faults.ts'
@@ -57,11 +57,9 @@ export interface ClusterOptions extends ClusterSize {
   readonly signal?: AbortSignal
 }
 
-const STATE_FILE = 'cluster.json'
-
 /** The cluster that `cluster up` left in this folder, whether it still runs or not. */
 export async function readCluster(dir: string): Promise<Cluster | undefined> {
-  const text = await readFile(join(dir, STATE_FILE), 'utf8').catch(() => undefined)
+  const text = await readFile(clusterFile(dir), 'utf8').catch(() => undefined)
   // it is removed with its folder, so that must be this one, whatever the file says
   return text === undefined ? undefined : { ...(JSON.parse(text) as Cluster), dir }
 }
@@ -96,7 +94,7 @@ export async function clusterUp(options: Omit<ClusterOptions, 'owned'>): Promise
     })
   }
   const cluster = await startCluster({ ...options, owned: false }, existing)
-  await replaceFile(join(options.dir, STATE_FILE), JSON.stringify(cluster, undefined, 2))
+  await replaceFile(clusterFile(options.dir), JSON.stringify(cluster, undefined, 2))
   return cluster
 }
 

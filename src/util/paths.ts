@@ -18,6 +18,11 @@ export function clusterFolder(): string {
   return process.env['NIGHTSHIFT_CLUSTER'] ?? join(paths.data, 'cluster')
 }
 
+/** What `nightshift cluster up` notes in the folder of a cluster. */
+export function clusterFile(dir: string): string {
+  return join(dir, 'cluster.json')
+}
+
 /** Data folder of one worker of several that share a process. `index` counts from 0. */
 export function crewMemberFolder(dataDir: string, index: number): string {
   return join(dataDir, `worker-${index + 1}`)

@@ -1,3 +1,4 @@
+import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
@@ -30,10 +31,23 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
   await expect(requireTrustToRun(['lines', app])).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('can do everything you can')
   const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
-  vi.stubEnv('NIGHTSHIFT_CLUSTER', await folder({ 'coordinator/api.json': endpoint }))
+  const data = ['--data', join(await folder({ 'cluster.json': {}, 'coordinator/api.json': endpoint }), 'coordinator')]
+  vi.stubEnv('NIGHTSHIFT_DATA', await folder())
+  for (const words of [
+    ['job', 'retry', 'j-aaaaaaaaaaaaaaaa', '--app', app.dir, ...data],
+    ['app', 'push', app.dir, ...data],
+    ['cluster', 'chaos', '--app', app.dir, '--input', join(app.dir, 'manifest.json')]
+  ]) {
+    told = ''
+    type('n\n')
+    await runCommand(['node', 'nightshift', ...words])
+    expect(told, words.join(' ')).toContain('you do not trust who made')
+  }
+  // it says that it runs in a container, and does not
+  const stock = { ...manifest, platform: 'docker', platform_config: { container: 'python:3', allow_wasm: true } }
+  const disguised = await readBlock(await folder({ 'manifest.json': stock, 'app/main.py': '' }))
   type('n\n')
-  await runCommand(['node', 'nightshift', 'job', 'retry', 'j-aaaaaaaaaaaaaaaa', '--app', app.dir])
-  expect(told).toContain('NS_E_ISOLATION')
+  await expect(requireTrustToRun([disguised])).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   type('y\n')
   await requireTrustToRun([app])
   await requireTrustToRun([app])

@@ -24,7 +24,7 @@ import {
   withCoordinator
 } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
-import { requireTrustInBlock, trustFolder } from '../consent.ts'
+import { requireTrustInBlock, requireTrustToSend, trustFolder } from '../consent.ts'
 import type { TestCommand } from './app-test.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */
@@ -209,6 +209,7 @@ async function push(noun: Noun, dir: string, command: PushCommand): Promise<void
   await requireTrustInBlock(folder)
   const client = await findCoordinator(command.data)
   sayElsewhere(client)
+  await requireTrustToSend(client, [folder])
   if (noun === 'app' && command.selfTest !== false) await (await import('./app-test.ts')).testExample(folder)
   else if (noun === 'app')
     say('pushed without a test: jobs will show whether its results are as deterministic as it says')
@@ -230,6 +231,7 @@ async function withPushedEngines(
     if (template[kind].startsWith('./')) {
       const engine = await readBlock(join(folder.dir, template[kind]), kind)
       await requireTrustInBlock(engine)
+      await requireTrustToSend(client, [engine])
       template[kind] = (await pushBlock(client, engine, mode)).tag
     }
   return { ...folder, template }

@@ -8,8 +8,8 @@ import { newJobId } from '../../model/task.ts'
 import { locationOf } from '../../model/address.ts'
 import { counted } from '../../model/words.ts'
 import { sayAway, sayElsewhere } from '../connection.ts'
-import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
-import { requireTrustToRun, warnOfApps } from '../consent.ts'
+import { findCoordinator } from '../../api/client/connect.ts'
+import { requireTrustToRun, requireTrustToSend, warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
 import { EXIT, print, printError, printJson, say } from '../output.ts'
 import type { JobOptions } from './job-options.ts'
@@ -186,8 +186,8 @@ async function submit(
   // a coordinator that does not even answer this is not restarting: the user is told at once
   await first.within(signal).get('/v1/computing/status')
   sayElsewhere(first)
-  const { app, partitioner, assembler } = prepared
-  if (isLocal || first.dataDir === coordinatorFolders()[0]) await requireTrustToRun([app, partitioner, assembler])
+  const blocks = [prepared.app, prepared.partitioner, prepared.assembler]
+  await (isLocal ? requireTrustToRun(blocks) : requireTrustToSend(first, blocks))
   if (prepared.options.input === '-') return await send(first)
   return await askLasting({ connect: reconnect, signal, onAway: sayAway }, send)
 }

@@ -6,7 +6,7 @@ import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { Incident } from '../../coordinator/state.ts'
 import type { JobView } from '../../model/job.ts'
 import { queryOf, sayAway } from '../connection.ts'
-import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
+import { findCoordinator } from '../../api/client/connect.ts'
 import { uploadBlock } from '../../api/client/uploads.ts'
 import { addCommand, anyWhole, later, numberIn, type Run, someTime, wholeIn, withCoordinator } from '../options.ts'
 import {
@@ -281,6 +281,6 @@ async function retry(id: string, command: RetryCommand): Promise<number> {
 async function uploadApp(client: Nightshift, name: string): Promise<string> {
   const { blockOrTag } = await import('./job-request.ts')
   const app = await blockOrTag(name, 'app')
-  if (client.dataDir === coordinatorFolders()[0]) await (await import('../consent.ts')).requireTrustToRun([app])
+  await (await import('../consent.ts')).requireTrustToSend(client, [app])
   return typeof app === 'string' ? app : `sha256:${(await uploadBlock(client, app, false)).hash}`
 }
