@@ -1,7 +1,8 @@
-import { existsSync } from 'node:fs'
+import { existsSync, openSync } from 'node:fs'
 import { mkdir, readFile, realpath } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { createInterface } from 'node:readline/promises'
+import { ReadStream } from 'node:tty'
 import type { ApiClient } from '../api/client/api-client.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
 import { choosePlatform } from '../execution/platform-choice.ts'
@@ -28,12 +29,23 @@ export async function confirmed({ yes }: { readonly yes?: boolean }, question: s
 }
 
 /** Asks at the terminal. There must be one. */
-async function answersYes(question: string): Promise<boolean> {
-  const dialog = createInterface({ input: process.stdin, output: process.stderr })
+async function answersYes(question: string, input: ReadStream = process.stdin): Promise<boolean> {
+  const dialog = createInterface({ input, output: process.stderr })
   try {
     return /^y(es)?$/i.test((await dialog.question(`${printable(question)} [y/N] `)).trim())
   } finally {
     dialog.close()
+    if (input !== process.stdin) input.destroy()
+  }
+}
+
+/** What the user types, also where standard input is data, as with `--input -`. Undefined without a terminal. */
+function keyboard(): ReadStream | undefined {
+  if (process.stdin.isTTY) return process.stdin
+  try {
+    return process.stderr.isTTY ? new ReadStream(openSync('/dev/tty', 'r')) : undefined
+  } catch {
+    return undefined
   }
 }
 
@@ -159,8 +171,9 @@ async function askForTrust(dir: string, what: string): Promise<void> {
   for (const trusted of [...own, ...(await trustedFolders())])
     if (`${place}${sep}`.startsWith(`${trusted}${sep}`)) return
   say(`${dir} ${what}`)
-  if (!process.stdin.isTTY) return
-  if (!(await answersYes('Do you trust who made it?')))
+  const input = keyboard()
+  if (input === undefined) return
+  if (!(await answersYes('Do you trust who made it?', input)))
     throw new NightshiftError('NS_E_ISOLATION', `you do not trust who made ${dir}`, {
       remedy: 'read what is in it; then run the command again and say yes'
     })

@@ -1,3 +1,5 @@
+import { spawnSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,6 +10,7 @@ import { prepareJob } from '../../src/cli/job/job-request.ts'
 import { makeImage } from '../../src/cli/image.ts'
 import { ChunkSample, rerunChunks } from '../../src/cli/receipt/receipt-rerun.ts'
 import { completeRecipe } from '../../src/images/recipes/recipe.ts'
+import { builtProgram } from '../../src/util/program-files.ts'
 import type { ChunkLine, JobStatement } from '../../src/verification/job-receipt.ts'
 import { Problems } from '../../src/verification/sealed-file.ts'
 import { folder } from '../support/folder.ts'
@@ -99,6 +102,19 @@ it("a stranger's app that is tried here gets not the internet, and no other file
   type('y\n')
   await expect(testBlock(app, { repeat: 1, output: 'table' })).rejects.toMatchObject({ code: 'NS_E_BLOCK_INVALID' })
 })
+
+it.runIf(process.platform === 'linux' && existsSync('/usr/bin/script'))(
+  'a user at a terminal is asked, also where the input comes through a pipe',
+  async () => {
+    const manifest = { name: 'xy', version: '1.0', platform: 'host', platform_config: { network: 'egress' } }
+    const app = await folder({ 'manifest.json': manifest, 'app/main.py': '' })
+    const command = `echo data | '${process.execPath}' '${builtProgram('cli/main.js')}' app test '${app}' --input -`
+    const options = { input: 'n\n', encoding: 'utf8', timeout: 20_000 } as const
+    const { stdout, status } = spawnSync('script', ['-qec', command, '/dev/null'], options)
+    expect(stdout).toContain('you do not trust who made')
+    expect(status).toBe(1)
+  }
+)
 
 it("a stranger's receipt has no app run here with the internet before its user trusts it", async () => {
   const manifest = { name: 'xy', platform: 'host', platform_config: { network: 'egress' }, determinism: 'bitwise' }
