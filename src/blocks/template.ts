@@ -44,12 +44,18 @@ export async function readBlockTemplate(dir: string): Promise<Template | undefin
   }
 }
 
-/** What decides how much a job costs. */
-const ABOUT_MONEY = new Set(['budget', 'maxPrice', 'replicas', 'confidence'])
+/**
+ * Settings that say nothing of prices. A list of the others would not do: the API takes each in many spellings, and
+ * below a further `config` too.
+ */
+const NOT_ABOUT_MONEY = new Set([
+  ...['taskTimeout', 'jobTimeout', 'retries', 'maxTaskRetries', 'isTestJob', 'trust', 'isolation'],
+  ...['allowWasm', 'allowPartial', 'priority', 'parallel']
+])
 
 /** The settings of somebody else's template that a job may take over. */
 export function withoutMoney(config: Template['config']): Template['config'] {
-  return Object.fromEntries(Object.entries(config).filter(([key]) => !ABOUT_MONEY.has(key)))
+  return Object.fromEntries(Object.entries(config).filter(([key]) => NOT_ABOUT_MONEY.has(key)))
 }
 
 /** Brings a template into its one spelling and checks it. Throws NS_E_TEMPLATE_INVALID. */

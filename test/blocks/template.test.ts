@@ -108,7 +108,8 @@ describe('readTemplate', () => {
 })
 
 it("the template of a stranger's app chooses neither what a job costs nor who sees the template", async () => {
-  const config = { budget: '100000', maxPrice: '100000', taskTimeout: 5, trust: 'private' }
+  const respelled = { Budget: '100000', max_price: '100000', config: { replicas: 7 } }
+  const config = { budget: '100000', maxPrice: '100000', ...respelled, taskTimeout: 5, trust: 'private' }
   const more = { files: [], isPublic: true }
   const template = await readBlockTemplate(await folder({ 'template.json': { id: 't', app: 'xy', config, ...more } }))
   expect(template?.config).toEqual({ taskTimeout: 5, trust: 'private' })
