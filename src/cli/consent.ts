@@ -70,7 +70,7 @@ export async function requireTrustToRun(blocks: readonly (string | BlockFolder)[
 }
 
 /**
- * The same before blocks go to a coordinator, if that is of a test cluster: nobody is asked about what it has already.
+ * The same before blocks go to a coordinator, if that is of a test cluster: no question comes for what it has.
  * @throws NS_E_ISOLATION without a yes
  */
 export async function requireTrustToSend(
