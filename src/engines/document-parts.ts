@@ -156,7 +156,9 @@ function wordLongerThan(text: Buffer, most: number): number {
   return text.length
 }
 
+/** No character has more than four bytes. Going back further would give the segmenters text that takes them minutes. */
 function startOfCharacter(text: Buffer, at: number): number {
-  while (at > 0 && at < text.length && ((text[at] as number) & 0xc0) === 0x80) at--
+  const least = Math.max(0, at - 3)
+  while (at > least && at < text.length && ((text[at] as number) & 0xc0) === 0x80) at--
   return at
 }

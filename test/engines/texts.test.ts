@@ -234,6 +234,15 @@ describe('document', () => {
     expect(process.cpuUsage(started).user / 1e6).toBeLessThan(4)
   })
 
+  it('does not keep the node busy with bytes that begin no character', async () => {
+    const text = Buffer.concat([Buffer.alloc(130_000, 0x80), Buffer.alloc(5000, 'a')])
+    const started = process.cpuUsage()
+    expect(
+      Buffer.concat(await partition('document', sourceOf({ a: text }, 65_536), { size: 131_000 })).equals(text)
+    ).toBe(true)
+    expect(process.cpuUsage(started).user / 1e6).toBeLessThan(2)
+  })
+
   it('is stitched with a line break where words would touch', async () => {
     expect(await joined('document', [Buffer.from('one.'), Buffer.from('# Two\n'), Buffer.from('three')])).toBe(
       'one.\n# Two\nthree'
