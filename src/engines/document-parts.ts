@@ -1,5 +1,6 @@
 import MarkdownIt from 'markdown-it'
 import { NightshiftError } from '../model/errors.ts'
+import { MAX_RECORD_BYTES } from './records.ts'
 
 /** A piece of a document that belongs together. All parts, one after the other, are the document. */
 export interface DocumentPart {
@@ -40,8 +41,10 @@ export async function* markdownParts(data: AsyncIterable<Uint8Array>, file: stri
   let isStart = true
   for await (const piece of data) {
     rest = Buffer.concat([rest, piece])
-    if (rest.length < wanted) continue
-    const parts = partsOf(rest.subarray(0, rest.lastIndexOf('\n') + 1), isStart)
+    if (rest.length > MAX_RECORD_BYTES) throw tooLong(file)
+    // in the middle of a long line the same text would be parsed again and again
+    if (rest.length < wanted || endOfLines(piece) === 0) continue
+    const parts = partsOf(rest.subarray(0, endOfLines(rest)), isStart)
     // the last one may go on
     const last = parts.pop()
     yield* parts
@@ -52,6 +55,14 @@ export async function* markdownParts(data: AsyncIterable<Uint8Array>, file: stri
     if (wanted > 2 * MOST_BLOCK_BYTES) throw tooLong(file)
   }
   yield* partsOf(rest, isStart)
+}
+
+/**
+ * Where the last whole line ends. Markdown ends lines at a carriage return too: a file of such lines would otherwise be
+ * parsed all at once. One at the very end may still get its newline.
+ */
+function endOfLines(bytes: Uint8Array): number {
+  return Math.max(bytes.lastIndexOf(0x0a), bytes.lastIndexOf(0x0d, -2)) + 1
 }
 
 /** Parts of a text of whole lines. Its bytes are taken for characters: so offsets are the same, and headings too. */

@@ -243,6 +243,19 @@ describe('document', () => {
     expect(process.cpuUsage(started).user / 1e6).toBeLessThan(2)
   })
 
+  it('reads no more of Markdown than its next parts, however its lines end', async () => {
+    const first = async (line: string): Promise<unknown> => {
+      const open = async function* (): AsyncIterable<Uint8Array> {
+        yield Buffer.from('a\n')
+        for (let i = 0; i < 80; i++) yield Buffer.alloc(256 * 1024, line)
+        throw new Error('all of it is in memory')
+      }
+      return String(await partition('document', [{ path: 'a.md', size: 0, open }], {}, 1))
+    }
+    expect(await first('# a title\r')).toBe('a\n')
+    await expect(first('b')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
+  })
+
   it('is stitched with a line break where words would touch', async () => {
     expect(await joined('document', [Buffer.from('one.'), Buffer.from('# Two\n'), Buffer.from('three')])).toBe(
       'one.\n# Two\nthree'
