@@ -13,9 +13,16 @@ export interface DocumentPart {
 const MARKDOWN = new MarkdownIt({ html: true })
 MARKDOWN.core.ruler.enableOnly(['normalize', 'block'])
 
+/** Text gives three tokens for a byte at most, but the parser makes up the cells that rows of a table leave out. */
+const TOKENS_PER_BYTE = 4
+const SPARE_TOKENS = 250_000
+
 /** Only the outermost blocks are of use. Others would take a thousand times the memory of the text. */
 MARKDOWN.block.State = class extends MARKDOWN.block.State {
+  #left = SPARE_TOKENS + TOKENS_PER_BYTE * this.src.length
+
   override push(...about: Parameters<InstanceType<typeof MARKDOWN.block.State>['push']>) {
+    if (--this.#left < 0) throw tooSparse()
     const token = super.push(...about)
     if (token.level > 0) this.tokens.pop()
     return token
@@ -90,11 +97,19 @@ function partsOf(bytes: Buffer, isStart: boolean): DocumentPart[] {
   return parts
 }
 
+const AS_TEXT = 'cut it as plain text: set "format" to text, and a "size"'
+
+function tooSparse(): NightshiftError {
+  return new NightshiftError('NS_E_INPUT_UNREADABLE', 'the rows of tables in the Markdown lack too many cells', {
+    remedy: AS_TEXT
+  })
+}
+
 function tooLong(file: string): NightshiftError {
   return new NightshiftError(
     'NS_E_INPUT_UNREADABLE',
     `${file} has a table, list or piece of code of more than ${MOST_BLOCK_BYTES} bytes`,
-    { remedy: 'cut it as plain text: set "format" to text, and a "size"' }
+    { remedy: AS_TEXT }
   )
 }
 

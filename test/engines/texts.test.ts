@@ -256,6 +256,12 @@ describe('document', () => {
     await expect(first('b')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
   })
 
+  it('does not keep the node busy with cells that tables leave out', async () => {
+    const table = `${'a|'.repeat(256)}\n${'-|'.repeat(256)}\n${'a\n'.repeat(256)}\n`
+    expect(await texts('document', sourceOf({ 'a.md': table }))).toEqual([table])
+    await expect(partition('document', sourceOf({ 'a.md': table.repeat(20) }, 65_536))).rejects.toThrow('cells')
+  })
+
   it('is stitched with a line break where words would touch', async () => {
     expect(await joined('document', [Buffer.from('one.'), Buffer.from('# Two\n'), Buffer.from('three')])).toBe(
       'one.\n# Two\nthree'
