@@ -132,6 +132,8 @@ ${TIMES}`,
 
 /** Result files that may be open at once: each holds a piece of its text in memory. */
 const MOST_OPEN = 256
+/** Bytes of all these pieces together: one is as long as its longest line. */
+const MOST_OPEN_BYTES = 256 * 1024 * 1024
 
 /** Files are opened when the merge comes to their first line, so chunks that follow each other are open one by one. */
 async function* merged(
@@ -157,7 +159,7 @@ async function* merged(
         waiting.pop()
         const opened = await LogFile.open(results, first.file, first.order)
         if (opened !== undefined) open.push(opened)
-        if (open.length > MOST_OPEN) throw tooMany()
+        checkOpen(open)
         next = earliest(open)
       }
       if (next === undefined) return
@@ -167,10 +169,17 @@ async function* merged(
       yield lines
       last = lines
       if (!(await next.hasMore())) open.splice(open.indexOf(next), 1)
+      checkOpen(open)
     }
   } finally {
     await Promise.allSettled(open.map(async file => await file.close()))
   }
+}
+
+function checkOpen(files: readonly LogFile[]): void {
+  if (files.length > MOST_OPEN) throw tooMany(`more than ${MOST_OPEN} result files`)
+  if (files.reduce((sum, { heldBytes }) => sum + heldBytes, 0) > MOST_OPEN_BYTES)
+    throw tooMany(`${files.length} result files with very long lines`)
 }
 
 function earliest(files: readonly LogFile[]): LogFile | undefined {
@@ -214,15 +223,13 @@ class LogFile implements Place {
   /** of the next line */
   time = -Infinity
   readonly #clock = new LogClock()
-  readonly #blocks: AsyncIterator<{ readonly bytes: Buffer; readonly ends: readonly number[] }>
+  readonly #blocks: AsyncIterator<{ readonly bytes: Buffer }>
   #bytes: Buffer = Buffer.alloc(0)
-  #ends: readonly number[] = []
-  #line = 0
+  /** Where the next line is. A list of all ends would take ten times the memory of empty lines. */
+  #start = 0
+  #end = 0
 
-  private constructor(
-    blocks: AsyncIterable<{ readonly bytes: Buffer; readonly ends: readonly number[] }>,
-    order: number
-  ) {
+  private constructor(blocks: AsyncIterable<{ readonly bytes: Buffer }>, order: number) {
     this.#blocks = blocks[Symbol.asyncIterator]()
     this.order = order
   }
@@ -232,14 +239,17 @@ class LogFile implements Place {
     return (await opened.hasMore()) ? opened : undefined
   }
 
+  get heldBytes(): number {
+    return this.#bytes.buffer.byteLength
+  }
+
   async hasMore(): Promise<boolean> {
-    while (this.#line >= this.#ends.length) {
+    while (this.#start >= this.#bytes.length) {
       const next = await this.#blocks.next()
       if (next.done === true) return false
       this.#bytes = next.value.bytes
-      this.#ends = next.value.ends
-      this.#line = 0
-      this.#readTime()
+      this.#start = 0
+      this.#readLine()
     }
     return true
   }
@@ -249,35 +259,32 @@ class LogFile implements Place {
     rival: Place | undefined,
     waiting: { readonly from: number; readonly order: number } | undefined
   ): Uint8Array {
-    const start = this.#start()
+    const start = this.#start
     do {
-      this.#line++
-      if (this.#line >= this.#ends.length) break
-      this.#readTime()
+      this.#start = this.#end
+      if (this.#start >= this.#bytes.length) break
+      this.#readLine()
     } while (
       (rival === undefined || isBefore(this, rival)) &&
       (waiting === undefined || isBefore(this, { time: waiting.from, order: waiting.order }))
     )
-    return this.#bytes.subarray(start, this.#start())
+    return this.#bytes.subarray(start, this.#start)
   }
 
   async close(): Promise<void> {
     await this.#blocks.return?.()
   }
 
-  #start(): number {
-    return this.#ends[this.#line - 1] ?? 0
-  }
-
   /** A line without a time stays with the one before, and a late one does not go back. */
-  #readTime(): void {
-    const time = this.#clock.timeOf(this.#bytes.subarray(this.#start(), this.#ends[this.#line]))
+  #readLine(): void {
+    this.#end = this.#bytes.indexOf(NEWLINE, this.#start) + 1 || this.#bytes.length
+    const time = this.#clock.timeOf(this.#bytes.subarray(this.#start, this.#end))
     if (time !== undefined) this.time = Math.max(this.time, time)
   }
 }
 
-function tooMany(): NightshiftError {
-  return new NightshiftError('NS_E_ENGINE_FAILED', `more than ${MOST_OPEN} result files cover the same time`, {
+function tooMany(files: string): NightshiftError {
+  return new NightshiftError('NS_E_ENGINE_FAILED', `${files} cover the same time`, {
     remedy: 'cut the logs by time (partitioner "time"), or into fewer chunks'
   })
 }

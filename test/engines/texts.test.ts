@@ -154,6 +154,12 @@ describe('time and logs', () => {
       PROPERTY
     )
   })
+
+  it('merge no logs whose long lines would fill the memory together', async () => {
+    const log = Buffer.from(entry(1, 'a') + entry(2, ' '.repeat(15 * 1024 * 1024)))
+    const files = Object.fromEntries(Array.from({ length: 18 }, (_, i) => [`${i}.log`, log]))
+    await expect(assemble('logs', [files]).then(Object.keys)).rejects.toThrow('very long lines')
+  })
 })
 
 const MARKDOWN_PIECES = [
