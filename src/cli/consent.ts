@@ -131,6 +131,15 @@ export async function requireTrustInRecipe({ dir }: Recipe): Promise<void> {
 }
 
 /**
+ * Asks before pip gets packages for a folder: one of them may need another by its address, and pip runs what it finds
+ * there. It refuses that only for packages that come straight from PyPI, not from a mirror.
+ * @throws NS_E_ISOLATION without a yes
+ */
+export async function requireTrustInPackages(dir: string): Promise<void> {
+  await askForTrust(dir, 'names Python packages: while pip gets them, they can do everything you can')
+}
+
+/**
  * Asks before a block is given what it could send to its maker.
  * @throws NS_E_ISOLATION without a yes
  */

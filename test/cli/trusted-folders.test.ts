@@ -66,6 +66,17 @@ it.each([
   expect(await make(recipe, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
+it("a stranger's app gets no package of pip before the user trusts its folder", async () => {
+  vi.stubEnv('PIP_NO_INDEX', '1')
+  const app = await folder({
+    'manifest.json': { name: 'xy', version: '1.0', platform: 'python-wasm' },
+    'requirements.txt': 'greeting\n',
+    'app/main.py': ''
+  })
+  type('n\n')
+  await expect(prepareJob({ app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
+
 it("a stranger's app is given no secrets, and not the internet, before its user trusts it", async () => {
   const asking = { secrets: ['main'], network: 'egress', container: 'a/b:1' }
   const app = await folder({

@@ -18,6 +18,8 @@ with zipfile.ZipFile(sys.argv[1] + "/greeting-1.0-py3-none-any.whl", "w") as whe
     wheel.writestr(info + "RECORD", "")
 `
 
+const trusted = (): Promise<void> => Promise.resolve()
+
 const hasPip = ((): boolean => {
   try {
     execFileSync('python3', ['-m', 'pip', '--version'], { stdio: 'ignore' })
@@ -45,7 +47,7 @@ describe.runIf(hasPip)('the packages that an app names', () => {
 
   const read = async (requirements: string) => {
     writeFileSync(join(dir, 'greeter/requirements.txt'), requirements)
-    return await readBlockWithPackages(join(dir, 'greeter'), 'app', () => undefined)
+    return await readBlockWithPackages(join(dir, 'greeter'), 'app', () => undefined, trusted)
   }
 
   test('are fetched once, pinned by their hashes, and shipped with it', async () => {
@@ -120,6 +122,6 @@ test('an app with a file that usually has secrets in it is not sent without a wo
   const manifest = { name: 'xy', version: '1.0', type: 'app', platform: 'python-wasm' }
   const dir = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'app/.env': 'TOKEN=x' })
   const told: string[] = []
-  await readBlockWithPackages(dir, 'app', text => told.push(text))
+  await readBlockWithPackages(dir, 'app', text => told.push(text), trusted)
   expect(told).toEqual([expect.stringMatching(/^app\/\.env goes to all machines/)])
 })

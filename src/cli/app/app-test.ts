@@ -11,7 +11,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { InputFile } from '../../model/task.ts'
 import { counted } from '../../model/words.ts'
 import { openSource } from '../../sources/input-files.ts'
-import { requireTrustInBlock } from '../consent.ts'
+import { requireTrustInBlock, requireTrustInPackages } from '../consent.ts'
 import { downloadInput } from '../job/job-get.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { jsonOrText, pairOf } from '../options.ts'
@@ -41,7 +41,7 @@ const TIMEOUT_MS = 300_000
 
 /** `nightshift app test`: runs a block in the sandbox that workers use, and shows its logs and files. */
 export async function testBlock(dir: string, command: TestCommand): Promise<number> {
-  const folder = await readBlockWithPackages(dir, undefined, say)
+  const folder = await readBlockWithPackages(dir, undefined, say, requireTrustInPackages)
   await requireTrustInBlock(folder)
   const signal = untilInterrupted()
   const given = await openTestInput(folder, command, signal)

@@ -24,7 +24,7 @@ import {
   withCoordinator
 } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
-import { requireTrustInBlock, requireTrustToSend, trustFolder } from '../consent.ts'
+import { requireTrustInBlock, requireTrustInPackages, requireTrustToSend, trustFolder } from '../consent.ts'
 import type { TestCommand } from './app-test.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */
@@ -186,7 +186,7 @@ async function validate(noun: Noun, dir: string, command: CommandOptions): Promi
 }
 
 async function readFolder(noun: Noun, dir: string): Promise<BlockFolder> {
-  const folder = await readBlockWithPackages(dir, undefined, say)
+  const folder = await readBlockWithPackages(dir, undefined, say, requireTrustInPackages)
   const { type } = folder.block.manifest
   if (nounOf(type) !== noun)
     throw new NightshiftError('NS_E_BLOCK_INVALID', `${dir} is of type "${type}"`, {

@@ -16,7 +16,7 @@ import { uploadBlock } from '../../api/client/uploads.ts'
 import { bringImage, pullImage, recipeOf } from '../image.ts'
 import { jsonOrText } from '../options.ts'
 import { say } from '../output.ts'
-import { requireTrustInBlock, requireTrustInTemplate } from '../consent.ts'
+import { requireTrustInBlock, requireTrustInPackages, requireTrustInTemplate } from '../consent.ts'
 import type { JobOptions } from './job-options.ts'
 
 type Params = Record<'partitioner' | 'app' | 'assembler', Record<string, unknown>>
@@ -90,7 +90,7 @@ const TAG = /^[\w-]+@[^/\\]+$/
 export async function blockOrTag(name: string, kind: BlockKind): Promise<string | BlockFolder> {
   if (TAG.test(name) || (kind !== 'app' && builtinEngines[kind](name) !== undefined)) return name
   if ((await stat(name).catch(() => undefined))?.isDirectory() === true) {
-    const folder = await readBlockWithPackages(name, kind, say)
+    const folder = await readBlockWithPackages(name, kind, say, requireTrustInPackages)
     await requireTrustInBlock(folder)
     return folder
   }

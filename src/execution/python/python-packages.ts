@@ -24,12 +24,14 @@ interface Fetched {
 /**
  * Reads a block folder. The packages that its requirements.txt names are fetched with pip first, from the index that
  * pip is set up for, and become files of a `python-wasm` block.
+ * @param requireTrust asked before pip runs
  * @throws NS_E_PACKAGES when they cannot be had, and what `readBlock` throws
  */
 export async function readBlockWithPackages(
   dir: string,
   kind: BlockKind | undefined,
-  say: (text: string) => void
+  say: (text: string) => void,
+  requireTrust: (dir: string) => Promise<void>
 ): Promise<BlockFolder> {
   const found = await readBlock(dir, kind)
   const secrets = found.block.files.find(({ path }) => /(^|\/)\.env$/.test(path))
@@ -43,6 +45,7 @@ export async function readBlockWithPackages(
   const folder = join(await realpath(join(dir, 'app')), PACKAGES_FOLDER)
   const before = await readFile(join(folder, RECORD), 'utf8').catch(() => undefined)
   if (before !== undefined && (JSON.parse(before) as Fetched).for === mark) return found
+  await requireTrust(dir)
   say(`fetching the packages of ${requirements.path}`)
   const wheels = await install(requirements, folder, python)
   await writeFile(join(folder, RECORD), JSON.stringify({ for: mark, wheels } satisfies Fetched, undefined, 2))
@@ -84,7 +87,7 @@ function packagesIn({ path, text }: { readonly path: string; readonly text: stri
   return `${lines.join('\n')}\n`
 }
 
-/** Only packages in plain Python, ready to use: nothing of them is built or run here. */
+/** Only packages in plain Python, ready to use. But pip builds what one of them asks for by its address. */
 async function install(
   requirements: { readonly path: string; readonly text: string },
   folder: string,
