@@ -120,24 +120,20 @@ describe('the port of the API', () => {
     await close()
   })
 
-  it.runIf(SLOW)(
-    'ends connections that never ask for anything, and takes no more than it can bear',
-    async () => {
-      const open = new Set<Socket>()
-      for (let n = 0; n < 600; n++) {
-        const socket = connect(Number(url.port), '127.0.0.1', () => socket.write('GET /v1'))
-        open.add(socket)
-        socket
-          .resume()
-          .on('error', () => undefined)
-          .once('close', () => open.delete(socket))
-      }
-      await vi.waitFor(() => expect(open.size).toBeLessThanOrEqual(512), 10_000)
-      await vi.waitFor(() => expect(open.size).toBe(0), 28_000)
-      expect((await fetch(`${url.origin}/v1/computing/info`)).status).toBe(200)
-    },
-    60_000
-  )
+  it.runIf(SLOW)('ends connections that never ask for anything, and takes no more than it can bear', async () => {
+    const open = new Set<Socket>()
+    for (let n = 0; n < 600; n++) {
+      const socket = connect(Number(url.port), '127.0.0.1', () => socket.write('GET /v1'))
+      open.add(socket)
+      socket
+        .resume()
+        .on('error', () => undefined)
+        .once('close', () => open.delete(socket))
+    }
+    await vi.waitFor(() => expect(open.size).toBeLessThanOrEqual(512), 10_000)
+    await vi.waitFor(() => expect(open.size).toBe(0), 28_000)
+    expect((await fetch(`${url.origin}/v1/computing/info`)).status).toBe(200)
+  })
 
   it('has a place for who shows a token, however many others send their requests without end', async () => {
     const { token = '' } = (await readEndpoint(join(network.dir, 'coordinator'))) ?? {}

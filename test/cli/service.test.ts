@@ -215,28 +215,24 @@ exit 0
     other.close()
   }, 120_000)
 
-  it.runIf(SLOW)(
-    'says why a service fails again and again, and shows its log as text',
-    async () => {
-      const log =
-        '{"level":30,"time":1797487791015,"role":"worker","msg":"a line","peer":"p"}\n' +
-        'error NS_E_DISK: the disk is full\n  what to do: free some space\n'
-      const { dir, env } = await systemdThatSays('activating auto-restart 0 3', log)
-      await mkdir(join(dir, 'systemd/user'), { recursive: true })
-      await writeFile(join(dir, 'systemd/user/nightshift-worker.service'), systemdUnit(SPEC))
-      const why = /NS_E_DISK: the disk is full\n {2}what to do: free some space/
-      expect(await nightshift(env, 'status')).toMatchObject({ code: 1, stdout: expect.stringMatching(why) })
-      expect(await nightshift(env, 'start', 'worker')).toMatchObject({ code: 1, stdout: expect.stringMatching(why) })
-      expect((await nightshift(env, 'logs', 'worker')).stdout).toMatch(
-        /^\d\d:\d\d:\d\d a line \(peer p\)\nerror NS_E_DISK/
-      )
-      const doctor = await run(process.execPath, [MAIN, 'doctor', '--data', join(dir, 'worker')], {
-        env: { ...process.env, ...env }
-      }).catch((error: unknown) => error as { stdout: string })
-      expect(doctor.stdout).toContain('"nightshift service start worker"')
-    },
-    120_000
-  )
+  it.runIf(SLOW)('says why a service fails again and again, and shows its log as text', async () => {
+    const log =
+      '{"level":30,"time":1797487791015,"role":"worker","msg":"a line","peer":"p"}\n' +
+      'error NS_E_DISK: the disk is full\n  what to do: free some space\n'
+    const { dir, env } = await systemdThatSays('activating auto-restart 0 3', log)
+    await mkdir(join(dir, 'systemd/user'), { recursive: true })
+    await writeFile(join(dir, 'systemd/user/nightshift-worker.service'), systemdUnit(SPEC))
+    const why = /NS_E_DISK: the disk is full\n {2}what to do: free some space/
+    expect(await nightshift(env, 'status')).toMatchObject({ code: 1, stdout: expect.stringMatching(why) })
+    expect(await nightshift(env, 'start', 'worker')).toMatchObject({ code: 1, stdout: expect.stringMatching(why) })
+    expect((await nightshift(env, 'logs', 'worker')).stdout).toMatch(
+      /^\d\d:\d\d:\d\d a line \(peer p\)\nerror NS_E_DISK/
+    )
+    const doctor = await run(process.execPath, [MAIN, 'doctor', '--data', join(dir, 'worker')], {
+      env: { ...process.env, ...env }
+    }).catch((error: unknown) => error as { stdout: string })
+    expect(doctor.stdout).toContain('"nightshift service start worker"')
+  })
 
   it('installs once, installs again what changed, and is gone after uninstall', async () => {
     // systemd's part is played by a script that notes what it is told: there is no session to install into

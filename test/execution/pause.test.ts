@@ -261,7 +261,6 @@ describe('an executor that rests', () => {
       } finally {
         await executor.close()
       }
-    },
-    120_000
+    }
   )
 })

@@ -155,19 +155,15 @@ describe('a peer that breaks the protocol', () => {
 })
 
 describe('strangers cannot keep others out', () => {
-  it.runIf(SLOW)(
-    'by one key that opens connections and says nothing',
-    async () => {
-      const a = await startNode({ role: 'coordinator', profile: 'open' })
-      const { node } = await rawPeer()
-      for (let time = 0; time < 6; time++)
-        await vi.waitFor(async () => await node.dial(multiaddr(a.address), { force: true }), 10_000)
-      await until(() => node.getConnections().length <= 2)
-      expect(a.log.map(({ about }) => about['why'])).toContain('the peer has newer ones')
-      await until(() => node.getConnections().length === 0, 30_000)
-    },
-    60_000
-  )
+  it.runIf(SLOW)('by one key that opens connections and says nothing', async () => {
+    const a = await startNode({ role: 'coordinator', profile: 'open' })
+    const { node } = await rawPeer()
+    for (let time = 0; time < 6; time++)
+      await vi.waitFor(async () => await node.dial(multiaddr(a.address), { force: true }), 10_000)
+    await until(() => node.getConnections().length <= 2)
+    expect(a.log.map(({ about }) => about['why'])).toContain('the peer has newer ones')
+    await until(() => node.getConnections().length === 0, 30_000)
+  })
 
   it('by many keys on one host', async () => {
     const [late, friend, ...crowd] = await Promise.all(Array.from({ length: 18 }, rawPeer))

@@ -82,7 +82,6 @@ describe('a machine with a code', () => {
       await expect(
         joining(writeJoinCode({ ...readJoinCode(code), networkKey: randomBytes(32) }), 'stranger')
       ).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
-    },
-    60_000
+    }
   )
 })

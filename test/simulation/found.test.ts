@@ -110,17 +110,13 @@ describe('what the simulation found', () => {
     expect([...counts.keys()].filter(what => what.startsWith('honest worker refuses'))).toEqual([])
   })
 
-  it.runIf(SLOW)(
-    'a job that hoarders keep from being confirmed waits in the end, and says for whom',
-    async () => {
-      const hoarders = [attacker('hoarder'), attacker('hoarder'), attacker('hoarder')]
-      const counts = await mustHold(
-        scenario([HONEST, HONEST, ...hoarders], { jobs: [{ ...job, chunks: 3, replicas: undefined }] })
-      )
-      expect(counts.get('job STALLED TOO_FEW_WORKERS')).toBe(SEEDS)
-    },
-    120_000
-  )
+  it.runIf(SLOW)('a job that hoarders keep from being confirmed waits in the end, and says for whom', async () => {
+    const hoarders = [attacker('hoarder'), attacker('hoarder'), attacker('hoarder')]
+    const counts = await mustHold(
+      scenario([HONEST, HONEST, ...hoarders], { jobs: [{ ...job, chunks: 3, replicas: undefined }] })
+    )
+    expect(counts.get('job STALLED TOO_FEW_WORKERS')).toBe(SEEDS)
+  })
 
   it.each(['informed-coalition', 'lying-auditor'])(
     'a coordinator that can look itself catches every %s',

@@ -48,20 +48,16 @@ describe('whole networks under faults and attacks', () => {
       expect([...(await runSeed(seed)).stats.counts.keys()].filter(what => /^strike .* honest$/.test(what))).toEqual([])
   }, 120_000)
 
-  it.runIf(SLOW)(
-    'replays a seed to the same trace, whatever ran before, and in another process',
-    async () => {
-      const once = await runSeed(7)
-      await runSeed(8)
-      const again = await runSeed(7)
-      expect(again.digest).toBe(once.digest)
-      expect(again.events).toBe(once.events)
-      expect((await runSeed(8)).digest).not.toBe(once.digest)
-      await runSeeds({ first: 7, count: 1 }, elsewhere => {
-        expect(elsewhere.digest).toBe(once.digest)
-        return true
-      })
-    },
-    120_000
-  )
+  it.runIf(SLOW)('replays a seed to the same trace, whatever ran before, and in another process', async () => {
+    const once = await runSeed(7)
+    await runSeed(8)
+    const again = await runSeed(7)
+    expect(again.digest).toBe(once.digest)
+    expect(again.events).toBe(once.events)
+    expect((await runSeed(8)).digest).not.toBe(once.digest)
+    await runSeeds({ first: 7, count: 1 }, elsewhere => {
+      expect(elsewhere.digest).toBe(once.digest)
+      return true
+    })
+  })
 })

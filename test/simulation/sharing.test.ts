@@ -57,19 +57,15 @@ class Shared {
 }
 
 describe('jobs that share machines', () => {
-  it.runIf(SLOW)(
-    'let a small one through in about its own time, and the big one hardly notices',
-    () => {
-      const alone = (chunks: number): number => (chunks / WORKERS) * TASK_MS
-      const [big, small] = new Shared([
-        { at: 0, chunks: 300 },
-        { at: 5.3 * TASK_MS, chunks: 10 }
-      ]).times()
-      expect(small).toBeLessThanOrEqual(1.5 * alone(10) + TASK_MS)
-      expect(big).toBeLessThanOrEqual(1.05 * alone(300))
-    },
-    120_000
-  )
+  it.runIf(SLOW)('let a small one through in about its own time, and the big one hardly notices', () => {
+    const alone = (chunks: number): number => (chunks / WORKERS) * TASK_MS
+    const [big, small] = new Shared([
+      { at: 0, chunks: 300 },
+      { at: 5.3 * TASK_MS, chunks: 10 }
+    ]).times()
+    expect(small).toBeLessThanOrEqual(1.5 * alone(10) + TASK_MS)
+    expect(big).toBeLessThanOrEqual(1.05 * alone(300))
+  })
 
   it('serve the highest priority first, and never let the others stand still', () => {
     const [low = 0, high] = new Shared([
