@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 
@@ -83,7 +83,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
   })
 
   // a minute of work, which an engine does not change
-  it.runIf(FULL || !HAS_ENGINE)('a million tiny files are stopped while they are made', async () => {
+  it.runIf(FULL || (SLOW && !HAS_ENGINE))('a million tiny files are stopped while they are made', async () => {
     await fails(
       'i=0; while true; do echo x > /results/$i || exit 5; i=$((i+1)); done',
       'OUTPUT_EXCEEDED',
@@ -96,7 +96,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     await fails('for i in $(seq 101); do echo x > /results/$i; done', 'OUTPUT_EXCEEDED', /100 result files/)
   })
 
-  it(`${FLOOD_MIB} MiB of output are capped and taken without harm`, async () => {
+  it.runIf(SLOW)(`${FLOOD_MIB} MiB of output are capped and taken without harm`, async () => {
     const { outcome } = await rig.run(
       image,
       `yes "a line that is not short at all, so that it goes faster" | head -c ${FLOOD_MIB * MIB}; echo done >&2`,
@@ -104,7 +104,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     )
     expect(outcome).toMatchObject({ ok: true, logs: { truncated: true, stderr: 'done\n' } })
     expect(outcome.logs.stdout.length).toBe(64 * 1024)
-  }, 90_000)
+  })
 
   it('sleeping past the deadline and ignoring SIGTERM help nothing', async () => {
     const started = performance.now()
@@ -321,7 +321,7 @@ describe.skipIf(WHY_NOT !== undefined || !root)('a full disk', () => {
   })
 
   // an engine keeps images elsewhere
-  it.runIf(!HAS_ENGINE)('does not come from a small image that unpacks to a large one', async () => {
+  it.runIf(SLOW && !HAS_ENGINE)('does not come from a small image that unpacks to a large one', async () => {
     const image = makeImage([await busyboxLayer(), await tar([{ name: 'zeros', content: Buffer.alloc(250 * MIB) }])])
     const { outcome } = await rig.run(image, 'true')
     expect(outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'DISK_FULL' })

@@ -8,6 +8,7 @@ import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { openRig } from './support/engine.ts'
 import { makeImage, sparseFile, tar, type TestImage } from './support/image.ts'
 import { PrivateEngine } from './support/private-engine.ts'
+import { SLOW } from '../support/full.ts'
 
 const MIB = 1024 * 1024
 const WHY_NOT = PrivateEngine.whyNot()
@@ -47,7 +48,7 @@ describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to l
     return { code: outcome.ok ? '' : outcome.code, leastMiB }
   }
 
-  it('are refused where they would take the last space of its disk', async () => {
+  it.runIf(SLOW)('are refused where they would take the last space of its disk', async () => {
     const layer = await tar([{ name: 'zeros', content: Buffer.alloc(480 * MIB) }])
     const { code, leastMiB } = await run(makeImage([layer]), 500 * MIB)
     expect(code).toBe('DISK_FULL')
@@ -81,7 +82,7 @@ describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to l
     expect(code).toBe('IMAGE_UNAVAILABLE')
   })
 
-  it('make room for others also where all their files are empty', async () => {
+  it.runIf(SLOW)('make room for others also where all their files are empty', async () => {
     const rules = { ...DEFAULT_IMAGE_RULES, quotaBytes: 20 * MIB }
     const rig = await openRig({ socket: engine.socket, scratchDir: join(disk, 'scratch'), rules })
     for (const folder of ['a', 'b']) {

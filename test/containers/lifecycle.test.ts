@@ -9,6 +9,7 @@ import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
 import { containersOf, openRig, type Rig, SOCKET, WHY_NOT } from './support/engine.ts'
 import { archiveOf, busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 import { PrivateEngine } from './support/private-engine.ts'
+import { SLOW } from '../support/full.ts'
 
 const MIB = 1024 * 1024
 
@@ -29,62 +30,66 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
     await rm(dir, { recursive: true, force: true })
   })
 
-  it('nothing is left of a worker killed with kill -9, and its chunk runs again at its next start', async () => {
-    const engine = await rig.engine()
-    const coordinator = await startNode('coordinator', join(dir, 'coordinator'), ['--engine', SOCKET ?? ''])
-    nodes.push(coordinator)
-    const api = await Api.of(coordinator.dataDir)
-    await api.call('PUT', '/v1/dev/images?name=box:1', await archiveOf(image, 'box:1'))
-    const flags = [
-      '--engine',
-      SOCKET ?? '',
-      '--peer',
-      coordinator.addresses[0] ?? '',
-      '--allow-process-isolation',
-      '--slots',
-      '1'
-    ]
-    const doomed = await startNode('worker', join(dir, 'worker'), flags)
-    nodes.push(doomed)
-    const ref = await api.upload(Buffer.from('[ -e /tmp/go ] || sleep 4; echo done > $TASK_RESULTS_DIR/done'))
-    const { hash } = (await api.call('POST', '/v1/dev/blocks', {
-      manifest: {
+  it.runIf(SLOW)(
+    'nothing is left of a worker killed with kill -9, and its chunk runs again at its next start',
+    async () => {
+      const engine = await rig.engine()
+      const coordinator = await startNode('coordinator', join(dir, 'coordinator'), ['--engine', SOCKET ?? ''])
+      nodes.push(coordinator)
+      const api = await Api.of(coordinator.dataDir)
+      await api.call('PUT', '/v1/dev/images?name=box:1', await archiveOf(image, 'box:1'))
+      const flags = [
+        '--engine',
+        SOCKET ?? '',
+        '--peer',
+        coordinator.addresses[0] ?? '',
+        '--allow-process-isolation',
+        '--slots',
+        '1'
+      ]
+      const doomed = await startNode('worker', join(dir, 'worker'), flags)
+      nodes.push(doomed)
+      const ref = await api.upload(Buffer.from('[ -e /tmp/go ] || sleep 4; echo done > $TASK_RESULTS_DIR/done'))
+      const { hash } = (await api.call('POST', '/v1/dev/blocks', {
+        manifest: {
+          name: 'slow',
+          version: '1.0',
+          type: 'app',
+          description: '',
+          entrypoint: 'main.sh',
+          platform: 'docker',
+          platform_config: { container: 'box:1' },
+          device_requirements: {},
+          determinism: 'bitwise'
+        },
+        files: [{ path: 'main.sh', ...ref }],
+        register: false
+      })) as { hash: string }
+      const { id } = (await api.submit({
         name: 'slow',
-        version: '1.0',
-        type: 'app',
-        description: '',
-        entrypoint: 'main.sh',
-        platform: 'docker',
-        platform_config: { container: 'box:1' },
-        device_requirements: {},
-        determinism: 'bitwise'
-      },
-      files: [{ path: 'main.sh', ...ref }],
-      register: false
-    })) as { hash: string }
-    const { id } = (await api.submit({
-      name: 'slow',
-      app: `sha256:${hash}`,
-      params: {},
-      files: [],
-      config: { replicas: 1 }
-    })) as { id: string }
-    await vi.waitUntil(async () => (await running(engine, doomed.peerId)) > 0, { timeout: 20_000 })
-    await doomed.stop('SIGKILL')
-    await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 20_000 })
-    // as where the whole machine went down
-    const Labels = { 'nightshift.node': doomed.peerId, 'nightshift.task': 't-left' }
-    const [known] = await engine.api.listImages()
-    await engine.api.createContainer({ Image: known?.Id ?? '', Cmd: ['sleep', '600'], Labels })
-    const again = await startNode('worker', join(dir, 'worker'), flags)
-    nodes.push(again)
-    expect(again.peerId).toBe(doomed.peerId)
-    expect(again.log()).toMatch(/Removed the container of t-left, left by a node that was killed/)
-    expect(await api.waitFor(id, ended, 60_000)).toMatchObject({ state: 'COMPLETED' })
-    await again.stop()
-    await coordinator.stop()
-    await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 10_000 })
-  }, 120_000)
+        app: `sha256:${hash}`,
+        params: {},
+        files: [],
+        config: { replicas: 1 }
+      })) as { id: string }
+      await vi.waitUntil(async () => (await running(engine, doomed.peerId)) > 0, { timeout: 20_000 })
+      await doomed.stop('SIGKILL')
+      await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 20_000 })
+      // as where the whole machine went down
+      const Labels = { 'nightshift.node': doomed.peerId, 'nightshift.task': 't-left' }
+      const [known] = await engine.api.listImages()
+      await engine.api.createContainer({ Image: known?.Id ?? '', Cmd: ['sleep', '600'], Labels })
+      const again = await startNode('worker', join(dir, 'worker'), flags)
+      nodes.push(again)
+      expect(again.peerId).toBe(doomed.peerId)
+      expect(again.log()).toMatch(/Removed the container of t-left, left by a node that was killed/)
+      expect(await api.waitFor(id, ended, 60_000)).toMatchObject({ state: 'COMPLETED' })
+      await again.stop()
+      await coordinator.stop()
+      await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 10_000 })
+    },
+    120_000
+  )
 
   it('an executor that closes ends its tasks and removes everything', async () => {
     const short = await openRig()
@@ -185,46 +190,50 @@ describe.skipIf((WHY_NOT ?? PrivateEngine.whyNot()) !== undefined)('an engine th
     await rm(dir, { recursive: true, force: true })
   })
 
-  it('ends its tasks with that reason, is no longer offered, and is offered again after a self-test', async () => {
-    const coordinator = await startNode('coordinator', join(dir, 'coordinator'), ['--no-containers'])
-    nodes.push(coordinator)
-    const api = await Api.of(coordinator.dataDir)
-    const worker = await startNode('worker', join(dir, 'worker'), [
-      '--engine',
-      engine.socket,
-      '--peer',
-      coordinator.addresses[0] ?? '',
-      '--allow-process-isolation'
-    ])
-    nodes.push(worker)
-    const platforms = async (): Promise<readonly string[]> =>
-      ((await api.call('GET', '/v1/computing/machines')) as { machines: { platforms: string[] }[] }).machines[0]
-        ?.platforms ?? []
-    await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 20_000 })
+  it.runIf(SLOW)(
+    'ends its tasks with that reason, is no longer offered, and is offered again after a self-test',
+    async () => {
+      const coordinator = await startNode('coordinator', join(dir, 'coordinator'), ['--no-containers'])
+      nodes.push(coordinator)
+      const api = await Api.of(coordinator.dataDir)
+      const worker = await startNode('worker', join(dir, 'worker'), [
+        '--engine',
+        engine.socket,
+        '--peer',
+        coordinator.addresses[0] ?? '',
+        '--allow-process-isolation'
+      ])
+      nodes.push(worker)
+      const platforms = async (): Promise<readonly string[]> =>
+        ((await api.call('GET', '/v1/computing/machines')) as { machines: { platforms: string[] }[] }).machines[0]
+          ?.platforms ?? []
+      await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 20_000 })
 
-    const rig = await openRig({ socket: engine.socket })
-    const image = makeImage([await busyboxLayer()])
-    const results = (): readonly string[] =>
-      readdirSync(join(rig.scratchDir, 'results'), { encoding: 'utf8', recursive: true }).filter(
-        path => basename(path) === 'x'
-      )
-    const task = rig.run(image, 'echo x > /results/x; echo started; sleep 60', {
-      onLog: () => {
-        void engine.kill()
-      }
-    })
-    expect((await task).outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'ENGINE_GONE' })
-    expect(results(), 'the container lives on, so its folder stays').toHaveLength(1)
-    await vi.waitUntil(async () => !(await platforms()).includes('docker'), { timeout: 30_000 })
+      const rig = await openRig({ socket: engine.socket })
+      const image = makeImage([await busyboxLayer()])
+      const results = (): readonly string[] =>
+        readdirSync(join(rig.scratchDir, 'results'), { encoding: 'utf8', recursive: true }).filter(
+          path => basename(path) === 'x'
+        )
+      const task = rig.run(image, 'echo x > /results/x; echo started; sleep 60', {
+        onLog: () => {
+          void engine.kill()
+        }
+      })
+      expect((await task).outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'ENGINE_GONE' })
+      expect(results(), 'the container lives on, so its folder stays').toHaveLength(1)
+      await vi.waitUntil(async () => !(await platforms()).includes('docker'), { timeout: 30_000 })
 
-    await engine.restart()
-    await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 60_000 })
-    await rig.executor.selfTest(deadline(60_000))
-    expect(results()).toEqual([])
-    expect((await rig.run(image, 'true')).outcome.ok).toBe(true)
-    await rig.close()
-    expect(await engine.containers()).toBe(0)
-  }, 240_000)
+      await engine.restart()
+      await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 60_000 })
+      await rig.executor.selfTest(deadline(60_000))
+      expect(results()).toEqual([])
+      expect((await rig.run(image, 'true')).outcome.ok).toBe(true)
+      await rig.close()
+      expect(await engine.containers()).toBe(0)
+    },
+    240_000
+  )
 })
 
 async function running(

@@ -74,7 +74,7 @@ describe.runIf(hasPip)('the packages that an app names', () => {
     }
   }, 120_000)
 
-  test('run nothing that came with the app', async () => {
+  test.runIf(SLOW)('run nothing that came with the app', async () => {
     const [evil, ran, before] = [join(dir, 'greeter/evil'), join(dir, 'ran'), process.cwd()]
     mkdirSync(evil)
     for (const file of ['setup.py', 'pip.py']) writeFileSync(join(evil, file), `open(${JSON.stringify(ran)}, "w")`)

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 import { ATTACKERS, HONEST, HONEST_COORDINATOR } from './world/behaviours.ts'
 import { runScenario } from './world/run-seed.ts'
 import { NO_TROUBLES, type Scenario } from './world/scenario.ts'
@@ -37,7 +37,7 @@ function longJob(): Scenario {
 }
 
 describe('batches', () => {
-  it(
+  it.runIf(SLOW)(
     'come through the death of their coordinator and workers: each is in the receipt, with the draw it must have',
     async () => {
       let batches = 0

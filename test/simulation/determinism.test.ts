@@ -195,7 +195,7 @@ describe('an app of one numeric class', () => {
     expect(job.record.state).not.toBe('COMPLETED')
   })
 
-  it('has no worker refuse the coordinator, whose users may all make such apps', () => {
+  it.runIf(SLOW)('has no worker refuse the coordinator, whose users may all make such apps', () => {
     const { network, job } = run(5, { manifest: {}, workers: different(6), chunks: 200, config: { replicas: 2 } })
     expect(job.record.state).toBe('COMPLETED')
     for (const name of Object.keys(different(6))) {

@@ -20,7 +20,7 @@ import { archiveFolders, checkArchive, openJournalArchive, repairArchive } from 
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { checkedValue, withChecksum } from '../../src/storage/stamps.ts'
 import { SeededRandom } from '../simulation/random.ts'
-import { FULL } from '../support/full.ts'
+import { FULL, SLOW } from '../support/full.ts'
 import { namedSigner } from '../support/signer.ts'
 import { damage } from './damage.ts'
 
@@ -194,91 +194,95 @@ describe('the ledger of a coordinator, archived and vouched for', () => {
     expect(tally.repaired + tally.archive).toBeGreaterThan(0)
   }, 900_000)
 
-  it("is not opened with an entry, a balance or a checkpoint that is gone, changed or in another's place, though its sum is right", async () => {
-    const changes: [string, (level: Level<string, string>, keys: readonly string[]) => Promise<void>][] = [
-      [
-        'an entry is gone',
-        async (level, keys) => {
-          await level.del(keys.filter(key => key.startsWith(LEDGER_KEYS.entry))[10] ?? '')
-        }
-      ],
-      [
-        'the first entry is gone',
-        async (level, keys) => {
-          await level.del(keys.filter(key => key.startsWith(LEDGER_KEYS.entry))[0] ?? '')
-        }
-      ],
-      [
-        'two entries are swapped',
-        async (level, keys) => {
-          const [one = '', two = ''] = keys.filter(key => key.startsWith(LEDGER_KEYS.entry)).slice(20, 22)
-          const [first, second] = [
-            checkedValue(one, (await level.get(one)) ?? ''),
-            checkedValue(two, (await level.get(two)) ?? '')
-          ]
-          await level.put(one, withChecksum(one, second))
-          await level.put(two, withChecksum(two, first))
-        }
-      ],
-      [
-        'a balance is another',
-        async level => {
-          const key = `${LEDGER_KEYS.account}${userAccount('u0')}`
-          await level.put(
-            key,
-            withChecksum(key, checkedValue(key, (await level.get(key)) ?? '').replace(/"(\d+)"\]$/, '"1$1"]'))
-          )
-        }
-      ],
-      [
-        'a hold is gone',
-        async (level, keys) => {
-          await level.del(keys.find(key => key.startsWith(LEDGER_KEYS.hold)) ?? '')
-        }
-      ],
-      [
-        'the last checkpoint has other balances',
-        async (level, keys) => {
-          const key = keys.filter(candidate => candidate.startsWith(LEDGER_KEYS.checkpoint)).at(-1) ?? ''
-          await level.put(
-            key,
-            withChecksum(
+  it.runIf(SLOW)(
+    "is not opened with an entry, a balance or a checkpoint that is gone, changed or in another's place, though its sum is right",
+    async () => {
+      const changes: [string, (level: Level<string, string>, keys: readonly string[]) => Promise<void>][] = [
+        [
+          'an entry is gone',
+          async (level, keys) => {
+            await level.del(keys.filter(key => key.startsWith(LEDGER_KEYS.entry))[10] ?? '')
+          }
+        ],
+        [
+          'the first entry is gone',
+          async (level, keys) => {
+            await level.del(keys.filter(key => key.startsWith(LEDGER_KEYS.entry))[0] ?? '')
+          }
+        ],
+        [
+          'two entries are swapped',
+          async (level, keys) => {
+            const [one = '', two = ''] = keys.filter(key => key.startsWith(LEDGER_KEYS.entry)).slice(20, 22)
+            const [first, second] = [
+              checkedValue(one, (await level.get(one)) ?? ''),
+              checkedValue(two, (await level.get(two)) ?? '')
+            ]
+            await level.put(one, withChecksum(one, second))
+            await level.put(two, withChecksum(two, first))
+          }
+        ],
+        [
+          'a balance is another',
+          async level => {
+            const key = `${LEDGER_KEYS.account}${userAccount('u0')}`
+            await level.put(
               key,
-              checkedValue(key, (await level.get(key)) ?? '')
-                .replace(/"balancesHash":"[0-9a-f]/, '"balancesHash":"x')
-                .replace('x', '0')
+              withChecksum(key, checkedValue(key, (await level.get(key)) ?? '').replace(/"(\d+)"\]$/, '"1$1"]'))
             )
-          )
-        }
-      ],
-      [
-        'checkpoints are gone',
-        async (level, keys) => {
-          for (const key of keys.filter(candidate => candidate.startsWith(LEDGER_KEYS.checkpoint))) await level.del(key)
-        }
-      ],
-      [
-        'it forgot what was pruned',
-        async level => {
-          await level.del(LEDGER_KEYS.pruned)
-        }
+          }
+        ],
+        [
+          'a hold is gone',
+          async (level, keys) => {
+            await level.del(keys.find(key => key.startsWith(LEDGER_KEYS.hold)) ?? '')
+          }
+        ],
+        [
+          'the last checkpoint has other balances',
+          async (level, keys) => {
+            const key = keys.filter(candidate => candidate.startsWith(LEDGER_KEYS.checkpoint)).at(-1) ?? ''
+            await level.put(
+              key,
+              withChecksum(
+                key,
+                checkedValue(key, (await level.get(key)) ?? '')
+                  .replace(/"balancesHash":"[0-9a-f]/, '"balancesHash":"x')
+                  .replace('x', '0')
+              )
+            )
+          }
+        ],
+        [
+          'checkpoints are gone',
+          async (level, keys) => {
+            for (const key of keys.filter(candidate => candidate.startsWith(LEDGER_KEYS.checkpoint)))
+              await level.del(key)
+          }
+        ],
+        [
+          'it forgot what was pruned',
+          async level => {
+            await level.del(LEDGER_KEYS.pruned)
+          }
+        ]
       ]
-    ]
-    for (const [what, change] of changes) {
-      const work = await copied()
-      const level = new Level<string, string>(join(work, 'state'))
-      await change(level, await level.keys().all())
-      await level.close()
-      await expect(openLedger(work), what).rejects.toMatchObject({
-        code: 'NS_E_DATA_CORRUPT',
-        remedy: expect.stringMatching(/repair/) as string
-      })
-      await repaired(work)
-      const ledger = await openLedger(work)
-      expect(await ledger.told(), what).toEqual(expected)
-      await ledger.close()
+      for (const [what, change] of changes) {
+        const work = await copied()
+        const level = new Level<string, string>(join(work, 'state'))
+        await change(level, await level.keys().all())
+        await level.close()
+        await expect(openLedger(work), what).rejects.toMatchObject({
+          code: 'NS_E_DATA_CORRUPT',
+          remedy: expect.stringMatching(/repair/) as string
+        })
+        await repaired(work)
+        const ledger = await openLedger(work)
+        expect(await ledger.told(), what).toEqual(expected)
+        await ledger.close()
+      }
     }
-  }, 120_000)
+  )
 
   it('goes on from a copy of another day, whose archive had gone further', async () => {
     const work = await copied()
