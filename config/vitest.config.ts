@@ -5,6 +5,8 @@ import type { Reporter } from 'vitest/node'
 /** Many wait for processes and deadlines much of the time: three at a time keep two cores busy. */
 const maxWorkers = Math.max(3, availableParallelism())
 const full = process.env.NIGHTSHIFT_TEST_FULL === '1'
+const slow = full || process.env.NIGHTSHIFT_TEST_SLOW === '1'
+const longer = [...(full ? [] : ['test/**/*.full.test.ts']), ...(slow ? [] : ['test/**/*.slow.test.ts'])]
 const shared = {
   setupFiles: ['src/network/polyfill.ts', 'test/support/plain.ts'],
   // for machines that run them unwatched
@@ -30,12 +32,7 @@ export default defineConfig({
           ...shared,
           name: 'unit',
           include: ['test/**/*.test.ts'],
-          exclude: [
-            'test/e2e/**',
-            'test/containers/**',
-            'test/buckets/**',
-            ...(full ? [] : ['test/**/*.full.test.ts'])
-          ],
+          exclude: ['test/e2e/**', 'test/containers/**', 'test/buckets/**', ...longer],
           // loading the program anew for each file would take as long as the tests
           isolate: false,
           restoreMocks: true,
@@ -49,7 +46,7 @@ export default defineConfig({
           ...shared,
           name: 'e2e',
           include: ['test/e2e/**/*.test.ts'],
-          exclude: full ? [] : ['test/**/*.full.test.ts'],
+          exclude: longer,
           isolate: false,
           testTimeout: 300_000,
           hookTimeout: 60_000,
@@ -62,7 +59,7 @@ export default defineConfig({
           ...shared,
           name: 'buckets',
           include: ['test/buckets/**/*.test.ts'],
-          exclude: full ? [] : ['test/**/*.full.test.ts'],
+          exclude: longer,
           isolate: false,
           testTimeout: 180_000,
           hookTimeout: 90_000,
@@ -75,7 +72,7 @@ export default defineConfig({
           ...shared,
           name: 'containers',
           include: ['test/containers/**/*.test.ts'],
-          exclude: full ? [] : ['test/**/*.full.test.ts'],
+          exclude: longer,
           isolate: false,
           testTimeout: 90_000,
           hookTimeout: 90_000,

@@ -9,7 +9,7 @@ import { backoff } from '../../src/util/backoff.ts'
 import { appClass, CIRCUIT_OPEN_MS, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
-import { FULL, SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
@@ -57,7 +57,7 @@ describe('a failure', () => {
     expect(network.coordinator.reputations.get('far')).toMatchObject({ strikes: [], failedJobs: [] })
   })
 
-  it.runIf(SLOW)('of the way every time ends: the worker is asked four times', () => {
+  it('of the way every time ends: the worker is asked four times', () => {
     const network = new SimulatedNetwork(64, { platforms: [] })
     network.addWorker('far', { taskMs: 100, failsWith: 'transport' })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -337,27 +337,24 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(record?.error?.message).toMatch(/no result has more votes/)
   })
 
-  it.runIf(SLOW)(
-    'keep the coordinator busy by no short message: it may have thousands of jobs, and be sent thousands a second',
-    () => {
-      const network = new SimulatedNetwork(74, { unchecked: true })
-      network.addWorker('w1', { taskMs: 5 })
-      for (let i = 0; i < 100; i++)
-        network.submit(
-          simulatedJob(`j-${'a'.repeat(14)}${String.fromCharCode(97 + (i % 10), 97 + i / 10)}`, { replicas: 1 }),
-          1
-        )
-      network.run(600_000)
-      const turn = new Turn(network.coordinator, network.now)
-      const looked = vi.spyOn(network.coordinator.jobs, 'values')
-      const signed = vi.spyOn(network.coordinator.signer, 'sign')
-      for (const message of [{ settleRequest: {} }, { resume: { live: [] } }, { drain: {} }, { refusal: {} }])
-        for (let i = 0; i < 10; i++) handleCoordinatorEvent(turn, { kind: 'message', peer: 'w1', message })
-      expect(looked).not.toHaveBeenCalled()
-      expect(signed.mock.calls.length).toBeLessThan(2)
-      expect(turn.sends.filter(({ message }) => message.receipt !== undefined).length).toBeLessThan(5)
-    }
-  )
+  it('keep the coordinator busy by no short message: it may have thousands of jobs, and be sent thousands a second', () => {
+    const network = new SimulatedNetwork(74, { unchecked: true })
+    network.addWorker('w1', { taskMs: 5 })
+    for (let i = 0; i < 100; i++)
+      network.submit(
+        simulatedJob(`j-${'a'.repeat(14)}${String.fromCharCode(97 + (i % 10), 97 + i / 10)}`, { replicas: 1 }),
+        1
+      )
+    network.run(600_000)
+    const turn = new Turn(network.coordinator, network.now)
+    const looked = vi.spyOn(network.coordinator.jobs, 'values')
+    const signed = vi.spyOn(network.coordinator.signer, 'sign')
+    for (const message of [{ settleRequest: {} }, { resume: { live: [] } }, { drain: {} }, { refusal: {} }])
+      for (let i = 0; i < 10; i++) handleCoordinatorEvent(turn, { kind: 'message', peer: 'w1', message })
+    expect(looked).not.toHaveBeenCalled()
+    expect(signed.mock.calls.length).toBeLessThan(2)
+    expect(turn.sends.filter(({ message }) => message.receipt !== undefined).length).toBeLessThan(5)
+  })
 
   it('keep no chunk for minutes by taking many at once, also where right results may differ', () => {
     const network = new SimulatedNetwork(73)

@@ -12,7 +12,6 @@ import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { carrier, FRAME, frameHead, stopReading } from './support/carrier.ts'
 import { hello, messagesOf, startNode, startPair, tempDir, type TestNode, until } from './support/nodes.ts'
 import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
-import { SLOW } from '../support/full.ts'
 
 const SHA2_256 = 0x12
 const commitAck: Message = { commitAck: { attempt: { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 1, epoch: 1 } } }
@@ -155,7 +154,7 @@ describe('a peer that breaks the protocol', () => {
 })
 
 describe('strangers cannot keep others out', () => {
-  it.runIf(SLOW)('by one key that opens connections and says nothing', async () => {
+  it('by one key that opens connections and says nothing', async () => {
     const a = await startNode({ role: 'coordinator', profile: 'open' })
     const { node } = await rawPeer()
     for (let time = 0; time < 6; time++)
@@ -207,7 +206,7 @@ describe('strangers cannot keep others out', () => {
     expect(performance.now() - start).toBeGreaterThan(2000)
   })
 
-  it.runIf(SLOW)('by as many messages on one stream after the other', async () => {
+  it('by as many messages on one stream after the other', async () => {
     const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
     const start = performance.now()
     const frame = framed(peer.frame(Array.from({ length: 2000 }, () => commitAck)))
@@ -260,7 +259,7 @@ describe('strangers cannot fill the memory', () => {
     expect(b.transport.peers()).toEqual([a.transport.self])
   })
 
-  it.runIf(SLOW)('with single bytes that come in large packets', async () => {
+  it('with single bytes that come in large packets', async () => {
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     const stream = await greet(peer, a)

@@ -6,7 +6,7 @@ import { runRepeatedly } from '../../src/cli/app/app-determinism.ts'
 import { testExample } from '../../src/cli/app/app-test.ts'
 import { openBlockSandbox } from '../../src/cli/app/block-sandbox.ts'
 import { folder } from '../support/folder.ts'
-import { FULL, SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 
 const MANIFEST = { name: 'demo', version: '1.0', platform: 'python-wasm', entrypoint: 'main.py' }
 const OUT = "open(os.environ['TASK_RESULTS_DIR'] + '/out.txt', 'w')"
@@ -160,7 +160,7 @@ describe('runs of the same chunk', () => {
     60_000
   )
 
-  it.runIf(SLOW)('are made of the example before an app is pushed, which is refused when they differ', async () => {
+  it('are made of the example before an app is pushed, which is refused when they differ', async () => {
     await expect(testExample(await block(`${OUT}.write(os.urandom(8).hex())`))).rejects.toMatchObject({
       code: 'NS_E_NOT_DETERMINISTIC',
       message: expect.stringContaining('out.txt differs, probably in random identifiers') as string,

@@ -9,7 +9,6 @@ import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { readReceipt, receiptOf } from './receipt.ts'
 import type { WorkerBehaviour } from './simulated-worker.ts'
-import { SLOW } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 /** A copy of the only chunk is leased after about two seconds. */
@@ -173,23 +172,20 @@ describe('the copy of a late chunk', () => {
     expect(job?.record.spent).toBeLessThanOrEqual(150_000n)
   })
 
-  it.runIf(SLOW)(
-    'goes to each free slot, so that a few workers that keep their chunks do not hold a job up for long',
-    () => {
-      const endsAfterMs = (hoarders: number): number => {
-        const network = new SimulatedNetwork(76, { platforms: [] })
-        for (let i = 0; i < 6; i++) network.addWorker(`honest ${i}`, { taskMs: 2000, slots: 4, network: `host ${i}` })
-        for (let i = 0; i < hoarders; i++)
-          network.addWorker(`hoarder ${i}`, { taskMs: 600_000, slots: 100, network: `hoarding host ${i}` })
-        network.submit(simulatedJob(ID, { replicas: undefined }, 1_000_000_000_000n), 100)
-        network.run(600_000)
-        const record = network.coordinator.jobs.get(ID)?.record
-        expect(record?.state).toBe('COMPLETED')
-        return (record?.endedAt ?? Infinity) - 1_000_000
-      }
-      expect(endsAfterMs(2)).toBeLessThan(3 * endsAfterMs(0))
+  it('goes to each free slot, so that a few workers that keep their chunks do not hold a job up for long', () => {
+    const endsAfterMs = (hoarders: number): number => {
+      const network = new SimulatedNetwork(76, { platforms: [] })
+      for (let i = 0; i < 6; i++) network.addWorker(`honest ${i}`, { taskMs: 2000, slots: 4, network: `host ${i}` })
+      for (let i = 0; i < hoarders; i++)
+        network.addWorker(`hoarder ${i}`, { taskMs: 600_000, slots: 100, network: `hoarding host ${i}` })
+      network.submit(simulatedJob(ID, { replicas: undefined }, 1_000_000_000_000n), 100)
+      network.run(600_000)
+      const record = network.coordinator.jobs.get(ID)?.record
+      expect(record?.state).toBe('COMPLETED')
+      return (record?.endedAt ?? Infinity) - 1_000_000
     }
-  )
+    expect(endsAfterMs(2)).toBeLessThan(3 * endsAfterMs(0))
+  })
 })
 
 it.each([4, 100])('three hosts of seven that keep up to %i chunks do not stop a job among newcomers', slots => {

@@ -6,7 +6,6 @@ import { createPythonWasmExecutor } from '../../src/execution/python/python-exec
 import { readBlockWithPackages } from '../../src/execution/python/python-packages.ts'
 import { folder } from '../support/folder.ts'
 import { cacheDir, pythonTask, run, scratch } from './support/tasks.ts'
-import { SLOW } from '../support/full.ts'
 
 const WHEEL = `
 import sys, zipfile
@@ -74,7 +73,7 @@ describe.runIf(hasPip)('the packages that an app names', () => {
     }
   }, 120_000)
 
-  test.runIf(SLOW)('run nothing that came with the app', async () => {
+  test('run nothing that came with the app', async () => {
     const [evil, ran, before] = [join(dir, 'greeter/evil'), join(dir, 'ran'), process.cwd()]
     mkdirSync(evil)
     for (const file of ['setup.py', 'pip.py']) writeFileSync(join(evil, file), `open(${JSON.stringify(ran)}, "w")`)
@@ -89,7 +88,7 @@ describe.runIf(hasPip)('the packages that an app names', () => {
     expect(existsSync(ran)).toBe(false)
   })
 
-  test.runIf(SLOW && process.platform === 'linux')(
+  test.runIf(process.platform === 'linux')(
     'write no file of the user, by a link that pip reads otherwise',
     async () => {
       const [app, own, before] = [join(dir, 'greeter/app'), join(dir, 'own'), process.cwd()]

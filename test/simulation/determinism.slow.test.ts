@@ -6,7 +6,6 @@ import { unfairness } from '../../src/verification/coordinator-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { WorkerBehaviour } from './simulated-worker.ts'
-import { SLOW } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const FUZZY = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
@@ -56,7 +55,7 @@ describe('a fuzzy app', () => {
     ).toBe(job.record.spent)
   })
 
-  it.runIf(SLOW)('is run alone by proven workers, and audited', () => {
+  it('is run alone by proven workers, and audited', () => {
     const { job } = run(2, { manifest: FUZZY, workers: different(3), chunks: 300 })
     expect(job.record.state).toBe('COMPLETED')
     expect(job.record.executions / 300).toBeLessThan(1.6)
@@ -195,7 +194,7 @@ describe('an app of one numeric class', () => {
     expect(job.record.state).not.toBe('COMPLETED')
   })
 
-  it.runIf(SLOW)('has no worker refuse the coordinator, whose users may all make such apps', () => {
+  it('has no worker refuse the coordinator, whose users may all make such apps', () => {
     const { network, job } = run(5, { manifest: {}, workers: different(6), chunks: 200, config: { replicas: 2 } })
     expect(job.record.state).toBe('COMPLETED')
     for (const name of Object.keys(different(6))) {
@@ -216,7 +215,7 @@ describe('an app of one numeric class', () => {
     expect(new Set(strikes(network))).toEqual(new Set(['liar']))
   })
 
-  it.runIf(SLOW).each([
+  it.each([
     ['one', { ...ofClass('a', 15) }],
     ['several', { ...ofClass('a', 9), ...ofClass('b', 6) }]
   ])('begins no chunk among the few of a class beside %s, who may all be of one coalition', (_, others) => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { FULL, SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 import {
   ATTACKERS,
   BYZANTINE_COORDINATOR,
@@ -110,7 +110,7 @@ describe('what the simulation found', () => {
     expect([...counts.keys()].filter(what => what.startsWith('honest worker refuses'))).toEqual([])
   })
 
-  it.runIf(SLOW)('a job that hoarders keep from being confirmed waits in the end, and says for whom', async () => {
+  it('a job that hoarders keep from being confirmed waits in the end, and says for whom', async () => {
     const hoarders = [attacker('hoarder'), attacker('hoarder'), attacker('hoarder')]
     const counts = await mustHold(
       scenario([HONEST, HONEST, ...hoarders], { jobs: [{ ...job, chunks: 3, replicas: undefined }] })

@@ -8,7 +8,6 @@ import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { openRig } from './support/engine.ts'
 import { makeImage, sparseFile, tar, type TestImage } from './support/image.ts'
 import { PrivateEngine } from './support/private-engine.ts'
-import { SLOW } from '../support/full.ts'
 
 const MIB = 1024 * 1024
 const WHY_NOT = PrivateEngine.whyNot()
@@ -48,7 +47,7 @@ describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to l
     return { code: outcome.ok ? '' : outcome.code, leastMiB }
   }
 
-  it.runIf(SLOW)('are refused where they would take the last space of its disk', async () => {
+  it('are refused where they would take the last space of its disk', async () => {
     const layer = await tar([{ name: 'zeros', content: Buffer.alloc(480 * MIB) }])
     const { code, leastMiB } = await run(makeImage([layer]), 500 * MIB)
     expect(code).toBe('DISK_FULL')
@@ -82,7 +81,7 @@ describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to l
     expect(code).toBe('IMAGE_UNAVAILABLE')
   })
 
-  it.runIf(SLOW)('make room for others also where all their files are empty', async () => {
+  it('make room for others also where all their files are empty', async () => {
     const rules = { ...DEFAULT_IMAGE_RULES, quotaBytes: 20 * MIB }
     const rig = await openRig({ socket: engine.socket, scratchDir: join(disk, 'scratch'), rules })
     for (const folder of ['a', 'b']) {

@@ -15,7 +15,6 @@ import {
   systemdUnit
 } from '../../src/cli/service/service-files.ts'
 import { folder } from '../support/folder.ts'
-import { SLOW } from '../support/full.ts'
 
 const run = promisify(execFile)
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
@@ -215,7 +214,7 @@ exit 0
     other.close()
   }, 120_000)
 
-  it.runIf(SLOW)('says why a service fails again and again, and shows its log as text', async () => {
+  it('says why a service fails again and again, and shows its log as text', async () => {
     const log =
       '{"level":30,"time":1797487791015,"role":"worker","msg":"a line","peer":"p"}\n' +
       'error NS_E_DISK: the disk is full\n  what to do: free some space\n'

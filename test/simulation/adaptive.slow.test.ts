@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Job } from '../../src/coordinator/state.ts'
 import { isSuspect } from '../../src/coordinator/verification/decide.ts'
-import { FULL, SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { WorkerBehaviour } from './simulated-worker.ts'
@@ -156,7 +156,7 @@ describe('checks that follow from what is known of the workers', () => {
     expect(network.wrong(ID)).toEqual([])
   })
 
-  it.runIf(SLOW)('strike nobody for an app that gives something else each time', () => {
+  it('strike nobody for an app that gives something else each time', () => {
     const network = new SimulatedNetwork(13, { erratic: chunk => chunk % 4 === 0 })
     for (const [name, behaviour] of Object.entries(honest(5))) network.addWorker(name, behaviour)
     network.submit(simulatedJob(ID, ADAPTIVE, 900_000_000_000n), 300)
