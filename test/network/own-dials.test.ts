@@ -9,23 +9,28 @@ import { rawPeer } from './support/raw-peer.ts'
 
 const RELAY = '12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN'
 
-it('a node that strangers lead to many peers keeps the latest, and those that it needs', () => {
+const STRANGERS = Array.from({ length: 200 }, (_, i) => `stranger ${i}`)
+
+/** The peers that stay connected when a node has dialled these, one after the other. */
+function keptOf(
+  peers: readonly string[],
+  addressOf: (peer: string) => string,
+  isWanted: (peer: string) => boolean
+): readonly string[] {
   const open: { readonly remotePeer: string; status: string }[] = []
   const node = Object.assign(new EventTarget(), { getConnections: () => open })
   new ConnectionPlaces({
     node: node as never,
     isNamed: peer => peer === 'named',
     isKnown: peer => peer === 'known',
-    isWanted: peer => peer === 'wanted',
+    isWanted,
     clock: { now: () => 0 },
     log: createLogger('silent')
   }).start()
-  const needed = ['named', 'known', RELAY, 'wanted']
-  const strangers = Array.from({ length: 200 }, (_, i) => `stranger ${i}`)
-  for (const remotePeer of [...needed, ...strangers]) {
+  for (const remotePeer of peers) {
     const connection = {
       remotePeer,
-      remoteAddr: multiaddr(`/ip4/192.88.98.1/tcp/1${remotePeer === 'wanted' ? `/p2p/${RELAY}/p2p-circuit` : ''}`),
+      remoteAddr: multiaddr(addressOf(remotePeer)),
       direction: 'outbound',
       status: 'open',
       abort: () => (connection.status = 'aborted')
@@ -33,35 +38,26 @@ it('a node that strangers lead to many peers keeps the latest, and those that it
     open.push(connection)
     node.dispatchEvent(new CustomEvent('connection:open', { detail: connection }))
   }
-  const kept = open.filter(({ status }) => status === 'open').map(({ remotePeer }) => remotePeer)
-  expect(kept).toEqual([...needed, ...strangers.slice(-64)])
+  return open.filter(({ status }) => status === 'open').map(({ remotePeer }) => remotePeer)
+}
+
+it('a node that strangers lead to many peers keeps the latest, and those that it needs', () => {
+  const needed = ['named', 'known', RELAY, 'wanted']
+  const kept = keptOf(
+    [...needed, ...STRANGERS],
+    peer => `/ip4/192.88.98.1/tcp/1${peer === 'wanted' ? `/p2p/${RELAY}/p2p-circuit` : ''}`,
+    peer => peer === 'wanted'
+  )
+  expect(kept).toEqual([...needed, ...STRANGERS.slice(-64)])
 })
 
 it('a node that finds hundreds of coordinators on one host stays with the first few, and with those of others', () => {
-  const open: { readonly remotePeer: string; status: string }[] = []
-  const node = Object.assign(new EventTarget(), { getConnections: () => open })
-  new ConnectionPlaces({
-    node: node as never,
-    isNamed: peer => peer === 'named',
-    isKnown: peer => peer === 'known',
-    isWanted: () => true,
-    clock: { now: () => 0 },
-    log: createLogger('silent')
-  }).start()
-  const strangers = Array.from({ length: 200 }, (_, i) => `stranger ${i}`)
-  for (const remotePeer of [...strangers, 'named', 'known', 'other']) {
-    const connection = {
-      remotePeer,
-      remoteAddr: multiaddr(`/ip4/192.88.98.${remotePeer === 'other' ? 2 : 1}/tcp/1`),
-      direction: 'outbound',
-      status: 'open',
-      abort: () => (connection.status = 'aborted')
-    }
-    open.push(connection)
-    node.dispatchEvent(new CustomEvent('connection:open', { detail: connection }))
-  }
-  const kept = open.filter(({ status }) => status === 'open').map(({ remotePeer }) => remotePeer)
-  expect(kept).toEqual([...strangers.slice(0, 16), 'named', 'known', 'other'])
+  const kept = keptOf(
+    [...STRANGERS, 'named', 'known', 'other'],
+    peer => `/ip4/192.88.98.${peer === 'other' ? 2 : 1}/tcp/1`,
+    () => true
+  )
+  expect(kept).toEqual([...STRANGERS.slice(0, 16), 'named', 'known', 'other'])
 })
 
 it('no part of a node floods a host with dials, but what its owner named is always dialled', async () => {

@@ -1,27 +1,17 @@
-import { once } from 'node:events'
-import { createServer, type RequestListener } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import type { RequestListener } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { deadline } from '../../src/util/deadline.ts'
-import { openConnections } from '../../src/sources/network-guard.ts'
 import { openRemoteStore, type RemoteFile } from '../../src/sources/remote-stores.ts'
+import { startService } from './service.ts'
 
 /** The one file of a service that answers so when it is asked for the content. */
 async function fileAt(answer: RequestListener): Promise<RemoteFile> {
-  const server = createServer((request, response) => {
+  const { connections, endpoint } = await startService((request, response) => {
     if (request.url?.includes('alt=media') === true) answer(request, response)
     else response.setHeader('content-type', 'application/json').end('{"name":"in/a b","size":"5","generation":"7"}')
-  }).listen(0, '127.0.0.1')
-  const connections = openConnections(true)
-  onTestFinished(async () => {
-    server.closeAllConnections()
-    server.close()
-    await connections.close()
   })
-  await once(server, 'listening')
-  const params = { endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}` }
-  const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params }
+  const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: 'in/a b', login }, connections)
   return (await store.list(deadline(10_000)))[0] as RemoteFile
 }

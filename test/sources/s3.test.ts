@@ -1,26 +1,16 @@
 import { once } from 'node:events'
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { type Bucket, bucketStore } from '../../src/sources/bucket.ts'
-import { openConnections } from '../../src/sources/network-guard.ts'
 import { openRemoteStore } from '../../src/sources/remote-stores.ts'
 import { streamOf } from '../support/bytes.ts'
 import { SLOW } from '../support/full.ts'
+import { startService } from './service.ts'
 
 it('a write to a bucket that does not answer ends when it is told to', async () => {
-  const server = createServer().listen(0, '127.0.0.1')
-  const connections = openConnections(true)
-  onTestFinished(async () => {
-    server.closeAllConnections()
-    server.close()
-    await connections.close()
-  })
-  await once(server, 'listening')
-  const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const { server, connections, endpoint } = await startService()
   const login = { accessKey: 'key', secretKey: 'secret', params: {} }
   const place = { kind: 's3', bucket: 'data', path: 'out/', region: 'us-east-1', endpoint, login } as const
   const store = await openRemoteStore(place, connections)
@@ -49,18 +39,11 @@ it.each([
 
 it.runIf(SLOW)('the name of a file does not keep its page of the list in memory', async () => {
   let pages = 0
-  const server = createServer((_, response) => {
+  const { connections, endpoint } = await startService((_, response) => {
     const next = ++pages < 40 ? '<NextContinuationToken>more</NextContinuationToken>' : ''
     const file = `<Contents><Key><![CDATA[the file of page ${pages}]]></Key></Contents>`
     response.end(`<ListBucketResult>${file}${`<!--${LONG}-->`.repeat(50)}${next}</ListBucketResult>`)
-  }).listen(0, '127.0.0.1')
-  const connections = openConnections(true)
-  onTestFinished(async () => {
-    server.close()
-    await connections.close()
   })
-  await once(server, 'listening')
-  const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
   setFlagsFromString('--expose-gc')
   const used = (): number => {

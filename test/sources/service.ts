@@ -1,0 +1,18 @@
+import { once } from 'node:events'
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { onTestFinished } from 'vitest'
+import { openConnections } from '../../src/sources/network-guard.ts'
+
+/** A service on loopback that answers so, and connections that may reach it. Both end with the test. */
+export async function startService(answer?: RequestListener) {
+  const server = createServer(answer).listen(0, '127.0.0.1')
+  const connections = openConnections(true)
+  onTestFinished(async () => {
+    server.closeAllConnections()
+    server.close()
+    await connections.close()
+  })
+  await once(server, 'listening')
+  return { server, connections, endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}` }
+}
