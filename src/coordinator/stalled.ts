@@ -2,12 +2,13 @@ import { resultCheckerOf } from '../model/block.ts'
 import { type Reason, reason, type ReasonCode } from '../model/reasons.ts'
 import { attemptsIn, openAttempts } from './attempt.ts'
 import { setState } from './job-end.ts'
+import { canAfford } from './payment/agreements.ts'
 import { noFundsReason } from './payment/funds.ts'
 import { endAttempt, requeue } from './scheduling/attempts.ts'
 import { pendingChunks } from './scheduling/auction.ts'
 import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } from './scheduling/comparability.ts'
 import { awardedWorkers, canBeTaken, mayRun, obstacles, whyClosed } from './scheduling/eligibility.ts'
-import { canAfford, decisiveClasses } from './scheduling/leases.ts'
+import { decisiveClasses } from './scheduling/leases.ts'
 import { canBeginFresh } from './scheduling/next-chunk.ts'
 import {
   canRunReference,
@@ -105,7 +106,7 @@ function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
   }
   const tooFew = tooFewToAgree(state, job, fitting, now)
   if (tooFew !== undefined) return tooFew
-  if (decisiveClasses(turn, job).size > 0) return noChunkToLease(turn, job)
+  if (job.awards.size > 0 && decisiveClasses(turn, job).size > 0) return noChunkToLease(turn, job)
   const awarded = awardedWorkers(state, job)
   const areApart = job.round === undefined && byNumericClass(job, awarded).size > 1
   return noBidFits(job) ?? (areApart ? classesDiffer(job, awarded) : undefined)

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { purseOf } from '../../src/coordinator/payment/funds.ts'
 import { available, userAccount } from '../../src/ledger/accounts.ts'
-import { formatByc } from '../../src/model/bytechip.ts'
+import { formatByc, UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { SLOW } from '../support/full.ts'
@@ -136,5 +136,29 @@ describe('the purse', () => {
       net.onCoordinator({ kind: 'top-up', user: 'local', amount: 0n })
     }).toThrow('only more than nothing can be added')
     expect(formatByc(purse(net))).toBe(formatByc(OPENING))
+  })
+})
+
+describe('the budget', () => {
+  it('is not all held by strangers who sit on their chunks', () => {
+    const net = new SimulatedNetwork(1, { platforms: [] })
+    for (let i = 0; i < 2; i++) net.addWorker(`sits${i}`, { taskMs: 80_000_000, slots: 4, priceLevel: 900 })
+    for (let i = 0; i < 5; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1 })
+    net.quiet(1000)
+    net.submit(simulatedJob(ID, { replicas: 1, taskTimeout: 86_400, estimate: 1 }, 10n * UNITS_PER_BYC), 10)
+    net.run(200_000)
+    expect(stateOf(net)).toMatchObject({ state: 'COMPLETED', verified: 10 })
+  })
+})
+
+describe.runIf(SLOW)('the credit of new workers', () => {
+  it('lasts until a chunk has all its votes, where one chunk uses it up and the coordinator cannot run the app', () => {
+    const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+    const app = { device_requirements: { min_cpu: 4 } }
+    for (let i = 0; i < 5; i++) net.addWorker(`w${i}`, { taskMs: 600_000, slots: 1 })
+    net.quiet(1000)
+    net.submit(simulatedJob(ID, { replicas: undefined, taskTimeout: 1200 }, 200n * UNITS_PER_BYC, app), 20)
+    net.run(6_000_000, ({ record }) => record.verified >= 2)
+    expect(stateOf(net)?.verified).toBe(2)
   })
 })

@@ -2,19 +2,17 @@ import { createHash } from 'node:crypto'
 import { escrowAccount, holdIdOf, peerAccount } from '../../ledger/accounts.ts'
 import { bestOfThree, total } from '../../market/auction.ts'
 import { prefetchDepth } from '../../market/estimate.ts'
-import { agreedPay, limited } from '../../market/pricing.ts'
 import type { WaitingJob } from '../../market/job-queue.ts'
-import { MOST_UNITS } from '../../model/bytechip.ts'
 import { attemptIsOpen, moveChunk } from '../../model/states.ts'
 import { attemptKey } from '../../model/task.ts'
 import { refToWire } from '../../protocol/codec.ts'
 import { lotHash, lotOf } from '../../verification/audit-draw.ts'
 import { circuitOf } from '../../verification/worker-reputation.ts'
-import type { Attempt } from '../attempt.ts'
-import { fundsOf, takeFunds } from '../payment/funds.ts'
-import { releaseUnused } from '../payment/settlement.ts'
+import { type Attempt, attemptsIn } from '../attempt.ts'
+import { agreementFor, canAfford, findMoney } from '../payment/agreements.ts'
+import { takeFunds } from '../payment/funds.ts'
 import type { Award } from '../awards.ts'
-import type { Chunk, Job, WorkerView } from '../state.ts'
+import { type Chunk, chunksAt, type CoordinatorState, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { byNumericClass, comparesByClass, comparesBytes, workerClass } from './comparability.ts'
@@ -77,7 +75,7 @@ export function leaseChunks(turn: Turn): void {
 function lessorOf(turn: Turn, job: Job): Lessor | undefined {
   const findOpen = (): Award[] => [...job.awards.values()].filter(award => hasRoom(turn, job, award))
   let open = findOpen()
-  if (open.length === 0 && lacksMoney(turn, job) && releaseUnused(turn, job)) open = findOpen()
+  if (open.length === 0 && findMoney(turn, job)) open = findOpen()
   if (open.length === 0) return undefined
   const classes = once(() => decisiveClasses(turn, job))
   if (!open.some(({ worker }) => decidesItsClass(turn, job, worker)) && classes().size === 0) return undefined
@@ -147,7 +145,7 @@ function hasRoom(turn: Turn, job: Job, award: Award): boolean {
  */
 export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
   const { state, now } = turn
-  const awarded = awardedWorkers(state, job)
+  const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job)])]
   const most = COALITION * independentAmong(participants(state, job))
   const fixed = fixedReplicas(job)
   const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
@@ -160,6 +158,12 @@ export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
     return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
   }
   return new Set([...byNumericClass(job, awarded)].filter(isDecisive).map(([numericClass]) => numericClass))
+}
+
+/** Workers whose results wait for further ones. They may bid no more until these are paid. */
+function waitingVoters(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  const results = chunksAt(job, job.wanting).flatMap(chunk => attemptsIn(chunk, 'COMMITTED', 'REVEALED'))
+  return results.flatMap(({ worker }) => state.workers.get(worker) ?? [])
 }
 
 /** True for a worker that makes its numeric class decisive by itself. */
@@ -208,44 +212,6 @@ function leasesByReputation(turn: Turn, job: Job, worker: string): number {
   return 1 + passesFor(turn.state, job, worker, turn.now)
 }
 
-/**
- * True when there is money for another chunk of this worker, however long it takes. The last money goes to one chunk at
- * a time. The owner's own machines need none.
- */
-export function canAfford(turn: Turn, job: Job, award: Award): boolean {
-  if (worksForFree(turn.state, job, award.worker)) return true
-  const funds = fundsOf(turn, job)
-  return funds >= agreementFor(job, award).price || (funds >= award.price && !isRunning(job))
-}
-
-function lacksMoney(turn: Turn, job: Job): boolean {
-  const paid = [...job.awards.values()].find(({ worker }) => !worksForFree(turn.state, job, worker))
-  return paid !== undefined && !canAfford(turn, job, paid)
-}
-
-/** Where the money does not last for the longest run, the agreement is about what there is. */
-function agreementWithin(turn: Turn, job: Job, award: Award, free: boolean) {
-  if (free) return agreementFor(job, award, MOST_UNITS)
-  const agreed = agreementFor(job, award)
-  const funds = fundsOf(turn, job)
-  return agreed.price <= funds ? agreed : limited(agreed, funds)
-}
-
-/**
- * True while a run that costs money is under way. Results that wait for others to be compared with are no reason to
- * wait.
- */
-function isRunning(job: Job): boolean {
-  return [...job.active].some(index =>
-    job.chunks[index]?.attempts.some(({ state, own }) => own !== true && (state === 'LEASED' || state === 'RUNNING'))
-  )
-}
-
-/** A worker is paid at the rate it asked for as long as a task may run, within the most that one chunk may cost. */
-function agreementFor({ record }: Job, { price, estimatedMs }: Award, limit = record.maxPrice) {
-  return agreedPay(price, estimatedMs, record.spec.config.taskTimeout * 1000, price > limit ? price : limit)
-}
-
 /** The first worker of a chunk decides how many it needs: a proven one runs it alone. */
 function expectReplicas(turn: Turn, job: Job, chunk: Chunk, worker: string): void {
   if (
@@ -267,7 +233,7 @@ export function lease(turn: Turn, job: Job, chunk: Chunk, award: Award, worker: 
   const id = { jobId: job.record.id, chunk: chunk.index, epoch: chunk.epoch }
   const trusted = decidesAlone(turn.state, job, worker.peer, turn.now)
   const own = worksForFree(turn.state, job, worker.peer)
-  const agreed = agreementWithin(turn, job, award, own)
+  const agreed = agreementFor(turn, job, award)
   const attempt: Attempt = {
     epoch: chunk.epoch,
     worker: worker.peer,

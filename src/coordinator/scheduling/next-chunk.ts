@@ -1,11 +1,13 @@
-import { STRANGER_SHARE } from '../../verification/worker-reputation.ts'
+import { BASE_CREDIT } from '../../ledger/payment-channel.ts'
+import { chunkPrice } from '../../market/pricing.ts'
+import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/worker-reputation.ts'
 import { attemptIsOpen } from '../../model/states.ts'
 import { openAttempts } from '../attempt.ts'
 import type { Chunk, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { chunkNumericClass } from './comparability.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
-import { COALITION, drawByHost, independentAmong, isAdaptive, isProven, passesFor } from './trust.ts'
+import { canRunReference, COALITION, drawByHost, independentAmong, isAdaptive, isProven, passesFor } from './trust.ts'
 import { isFreeWithin } from './work-left.ts'
 
 /** Begun chunks looked at for one worker before it gets a fresh one. */
@@ -73,6 +75,8 @@ interface Facts {
   readonly begun: Map<string, number>
   /** verified results of each host for apps of this class */
   readonly passes: ReadonlyMap<string, number>
+  /** see `mostUndecidedOf` */
+  readonly mostUndecided: number
   /** how long a chunk waits for the worker drawn, which may be at work, milliseconds */
   readonly patienceMs: number
   /** see `areEnoughFree` */
@@ -93,6 +97,7 @@ function newFacts(turn: Turn, job: Job): Facts {
   return {
     begun: begunByHost(job),
     passes: passesByHost(turn, job),
+    mostUndecided: mostUndecidedOf(turn, job),
     patienceMs: isFree ? patienceOf(turn, job) : longestPatienceOf(job),
     areEnoughFree: isFree
   }
@@ -103,8 +108,27 @@ const MOST_BEGUN = 3
 
 /** Those that make their results up are always free, and would begin nearly all chunks. */
 function mayBeginAnother(turn: Turn, job: Job, { peer, network = peer }: WorkerView): boolean {
-  const { begun, passes } = factsOf(turn, job)
-  return (begun.get(network) ?? 0) < MOST_BEGUN + (passes.get(network) ?? 0)
+  const { begun, passes, mostUndecided } = factsOf(turn, job)
+  return job.active.size < mostUndecided && (begun.get(network) ?? 0) < MOST_BEGUN + (passes.get(network) ?? 0)
+}
+
+/**
+ * Where only the votes of newcomers decide, no more chunks are begun than their credit lasts for. Else each would have
+ * done as much as it does without pay before any chunk has all its votes, and none would ever be paid.
+ */
+function mostUndecidedOf({ state, now }: Turn, job: Job): number {
+  if (canRunReference(state, job)) return Infinity
+  const workers = participants(state, job)
+  if (workers.some(({ peer }) => isProven(state, job, peer, now))) return Infinity
+  // until a chunk was measured, it may use up the credit by itself
+  const price = job.durations.count > 0 ? chunkPrice(job.needs, job.durations.value, 1000) : BASE_CREDIT
+  const each = Math.max(1, Number(BASE_CREDIT / price))
+  return Math.max(1, Math.floor((independentAmong(workers) * each) / votesOfNewcomers(job.policy.epsilon)))
+}
+
+/** How many newcomers have to agree on a result that may be wrong with this chance. */
+function votesOfNewcomers(epsilon: number): number {
+  return Math.min(MOST_REPLICAS, Math.max(3, Math.ceil(Math.log(epsilon) / Math.log(BAD_SHARE / (1 - BAD_SHARE)))))
 }
 
 function countBegun(turn: Turn, job: Job, { peer, network = peer }: WorkerView): void {

@@ -1,12 +1,13 @@
 import { isStraggler, mostCopies } from '../../market/auction.ts'
 import { type Attempt, openAttempts } from '../attempt.ts'
 import type { Award } from '../awards.ts'
+import { canAfford, findMoney } from '../payment/agreements.ts'
 import { type Chunk, idOf, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
 import { mayRun, participants } from './eligibility.ts'
-import { canAfford, lease } from './leases.ts'
+import { lease } from './leases.ts'
 import { isFull } from './next-chunk.ts'
 import { canRunReference, drawByHost, independentAmong, isProven } from './trust.ts'
 
@@ -25,6 +26,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const idle = free.filter(({ worker }) => !late.has(worker))
   const slots = [...turn.state.workers.values()].reduce((sum, worker) => sum + (worker.offer?.slotsTotal ?? 0), 0)
   let budget = mostCopies(slots)
+  if (late.size > 0) findMoney(turn, job)
   for (const index of job.active) {
     const chunk = job.chunks[index]
     if (chunk === undefined || chunk.state !== 'ACTIVE') continue
