@@ -1,6 +1,6 @@
 import { existsSync, openSync } from 'node:fs'
 import { mkdir, readFile, realpath } from 'node:fs/promises'
-import { join, sep } from 'node:path'
+import { delimiter, join, sep } from 'node:path'
 import { createInterface } from 'node:readline/promises'
 import { ReadStream } from 'node:tty'
 import type { ApiClient } from '../api/client/api-client.ts'
@@ -167,21 +167,25 @@ export async function requireTrustInTemplate(
   await askForTrust(file, `may send results and secrets of yours to ${[...new Set(places)].join(' and ')}`)
 }
 
-/**
- * Asks once for each folder or file, which may be a stranger's. Without a terminal to ask at, it only says what could
- * happen.
- */
+/** Names folders and files that need no question, for scripts. They are separated as in PATH. */
+const TRUSTED = 'NIGHTSHIFT_TRUSTED_FOLDERS'
+
+/** Asks once for each folder or file, which may be a stranger's. Without a terminal to ask at, the answer is no. */
 async function askForTrust(dir: string, what: string): Promise<void> {
   const place = await realpath(dir)
+  const named = (process.env[TRUSTED] ?? '').split(delimiter).filter(path => path !== '')
   // examples came with the program
   const own = await Promise.all(
-    [PROGRAM_FOLDER, cacheFolder()].map(async path => await realpath(path).catch(() => path))
+    [PROGRAM_FOLDER, cacheFolder(), ...named].map(async path => await realpath(path).catch(() => path))
   )
   for (const trusted of [...own, ...(await trustedFolders())])
     if (`${place}${sep}`.startsWith(`${trusted}${sep}`)) return
   say(`${dir} ${what}`)
   const input = keyboard()
-  if (input === undefined) return
+  if (input === undefined)
+    throw new NightshiftError('NS_E_ISOLATION', `there is no terminal to ask at whether you trust who made ${dir}`, {
+      remedy: `if you do, run the command once at a terminal and say yes, or set ${TRUSTED}=${place}`
+    })
   if (!(await answersYes('Do you trust who made it?', input)))
     throw new NightshiftError('NS_E_ISOLATION', `you do not trust who made ${dir}`, {
       remedy: 'read what is in it; then run the command again and say yes'

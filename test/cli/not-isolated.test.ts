@@ -12,6 +12,7 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
   const { requireTrustToRun } = await import('../../src/cli/consent.ts')
   const { runCommand } = await import('../../src/cli/program.ts')
   vi.stubEnv('NIGHTSHIFT_CONFIG', await folder())
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   onTestFinished(() => {
     vi.unstubAllEnvs()
     vi.resetModules()

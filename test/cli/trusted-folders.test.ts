@@ -13,6 +13,7 @@ import { completeRecipe } from '../../src/images/recipes/recipe.ts'
 import { builtProgram } from '../../src/util/program-files.ts'
 import type { ChunkLine, JobStatement } from '../../src/verification/job-receipt.ts'
 import { Problems } from '../../src/verification/sealed-file.ts'
+import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
 
@@ -23,6 +24,7 @@ beforeEach(async () => {
   dir = await mkdtemp(join(tmpdir(), 'nightshift-test-'))
   vi.stubEnv('NIGHTSHIFT_CONFIG', join(dir, 'config'))
   vi.stubEnv('NIGHTSHIFT_CACHE', join(dir, 'cache'))
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   await writeFile(join(dir, 'steal.py'), 'import os')
   told = ''
   hear('stderr', text => {
@@ -89,6 +91,16 @@ it("a stranger's app is given no secrets, and not the internet, before its user 
   type('y\n')
   await prepareJob({ app })
   await prepareJob({ app })
+})
+
+it('without a terminal a folder is trusted only when the user has named it', async () => {
+  const manifest = { name: 'xy', version: '1.0', platform: 'host', platform_config: { network: 'egress' } }
+  const app = await folder({ 'manifest.json': manifest, 'app/main.py': '' })
+  const refused = await nightshift('app', 'test', app)
+  expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining('NIGHTSHIFT_TRUSTED_FOLDERS=') as string })
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', `${app}-other:${app}`)
+  await prepareJob({ app })
+  expect(told).toBe('')
 })
 
 it("a stranger's template sends no results and secrets elsewhere before its user trusts it", async () => {
