@@ -168,6 +168,12 @@ export interface TaskLogs {
   readonly truncated: boolean
 }
 
+/** Why an app in a container could harm this machine or its node, and what its owner can do. */
+export interface Exposure {
+  readonly text: string
+  readonly remedy: string
+}
+
 /**
  * Runs untrusted blocks of one platform. `run` never throws because of the app: its
  * failures are outcomes. It resolves after the processes and files of the task are
@@ -176,6 +182,8 @@ export interface TaskLogs {
 export interface Executor {
   readonly platform: Platform
   readonly isolation: Isolation
+  /** Why apps of other people must not run here; only on platform docker. */
+  readonly exposure?: Exposure | undefined
   /** Runs a tiny real task; rejects with NS_E_PLATFORM when this machine cannot. */
   selfTest: (signal: AbortSignal) => Promise<void>
   run: (task: Task, io: TaskIo) => Promise<TaskOutcome>

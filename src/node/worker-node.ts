@@ -367,20 +367,20 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
   }
 }
 
-/** What the machine can run. Tells its owner when strangers get no containers; a private network has none of them. */
+/** What the machine can run. Tells its owner when others get no containers. */
 function offeredBy(
   sandboxes: ReadonlyMap<string, Executor>,
   containers: ContainerExecutor | false,
   { reach, log }: Pick<WorkerOptions, 'reach' | 'log'>
 ): Offered {
   if (containers === false) return { ...NOTHING_OFFERED, platforms: [...sandboxes.keys()] }
-  const exposure = reach?.networkKey === undefined ? containers.exposure : undefined
+  const { exposure } = containers
   if (exposure !== undefined)
-    log.warn({ remedy: exposure.remedy }, `this machine takes no containers of strangers: ${exposure.text}`)
+    log.warn({ remedy: exposure.remedy }, `this machine takes no containers of other people: ${exposure.text}`)
   return {
     platforms: [containers.platform, ...sandboxes.keys()],
     runtimes: containers.features?.runtimes ?? [],
     egress: containers.features?.egress === true,
-    ...(exposure === undefined ? {} : { exposure: exposure.text })
+    ...(exposure === undefined ? {} : { exposure: exposure.text, isPrivate: reach?.networkKey !== undefined })
   }
 }

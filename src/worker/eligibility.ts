@@ -5,6 +5,7 @@ import { reason, type Reason } from '../model/reasons.ts'
 import type { Isolation } from '../model/task.ts'
 import type { Announce } from '../protocol/control.ts'
 import { chargedFor } from './coordinator-records.ts'
+import { isOwn } from './credit.ts'
 import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/allowance.ts'
 import type { WorkerState } from './state.ts'
 
@@ -17,7 +18,8 @@ export function obstacleTo(state: WorkerState, peer: string, announce: Announce,
     whyNoNewWork(state) ??
     appDenied(state, announce.appName) ??
     // strangers do not learn which programs there are either
-    ownersOnly(state, peer, needs.programs.length + needs.pythonModules.length > 0 ? 'host' : needs.platform) ??
+    (needs.programs.length + needs.pythonModules.length > 0 ? programsRefused(state, peer) : undefined) ??
+    ownersOnly(state, peer, needs.platform, announce.ofMember) ??
     mismatches(needs, {
       ...lentMachine(state, peer),
       // what is lent to the owner's coordinator is for the owner's apps, and not for those of its other users
@@ -34,13 +36,21 @@ export function needsOf({ requirements }: Announce): RequirementsView {
 }
 
 /** Programs of this machine are for apps of its owner alone, and so are containers that could harm it. */
-function ownersOnly({ config, offered }: WorkerState, peer: string, platform: string): Reason | undefined {
-  if (config.own?.has(peer) === true) return undefined
-  if (platform === 'host')
-    return reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for a coordinator of its owner')
-  return platform === 'docker' && offered.exposure !== undefined
-    ? reason('NOT_OWN_MACHINE', `this machine runs containers only for a coordinator of its owner: ${offered.exposure}`)
-    : undefined
+function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember = false): Reason | undefined {
+  if (platform === 'host') return programsRefused(state, peer)
+  const { exposure, isPrivate } = state.offered
+  if (platform !== 'docker' || exposure === undefined) return undefined
+  if (!ofMember && (isPrivate === true || isOwn(state, peer))) return undefined
+  return reason(
+    'NOT_OWN_MACHINE',
+    `this machine runs containers only for jobs of its owner: ${exposure}; "nightshift doctor" there says what helps`
+  )
+}
+
+function programsRefused(state: WorkerState, peer: string): Reason | undefined {
+  return isOwn(state, peer)
+    ? undefined
+    : reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for a coordinator of its owner')
 }
 
 function toolObstacle({ config, machine }: WorkerState, needs: RequirementsView): Reason | undefined {
@@ -62,7 +72,6 @@ function imageObstacle(state: WorkerState, peer: string, image: string, now: num
 export function lentMachine(state: WorkerState, coordinator: string) {
   const { config, machine, offered, owner } = state
   const { allowance } = owner
-  const isOwn = config.own?.has(coordinator) === true
   return {
     cores: allowance.cores,
     memoryMiB: allowance.memoryMiB,
@@ -71,7 +80,7 @@ export function lentMachine(state: WorkerState, coordinator: string) {
     platforms: offered.platforms.filter(platform => ownersOnly(state, coordinator, platform) === undefined),
     isolation: config.isolation,
     runtimes: [...offered.runtimes],
-    egress: isOwn || offered.egress,
+    egress: isOwn(state, coordinator) || offered.egress,
     numericClass: machine.numericClass,
     operator: config.operator,
     ...(config.name === undefined ? {} : { name: config.name }),

@@ -126,8 +126,10 @@ export interface Offered {
   readonly platforms: readonly string[]
   readonly runtimes: readonly string[]
   readonly egress: boolean
-  /** why containers are for the owner's coordinators alone */
+  /** why containers are for jobs of the owner alone */
   readonly exposure?: string
+  /** true in a private network, whose coordinators count as the owner's for that */
+  readonly isPrivate?: boolean
 }
 
 /** The machine as it was last seen, and as it is advertised. */

@@ -4,6 +4,8 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { JobAccess } from '../../src/coordinator/access/jobs.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { resolveJobRequest } from '../../src/coordinator/io/submit.ts'
+import { exposureToContainers } from '../../src/execution/containers/exposure.ts'
+import type { Executor } from '../../src/model/task.ts'
 import { newJob } from '../../src/coordinator/jobs.ts'
 import { secretsOf } from '../../src/model/block.ts'
 import { systemClock as clock, systemRandom as random } from '../../src/node/system-services.ts'
@@ -134,6 +136,23 @@ it("an app of a member that asks for the network does not reach what is near the
   const networkOf = async (user: string): Promise<unknown> =>
     (await resolveJobRequest(bench.io, request, { user })).spec.app.manifest.platform_config.network
   expect([await networkOf('local'), await networkOf('eve')]).toEqual(['egress', 'internet'])
+})
+
+it("a member's container is refused where it could end the coordinator", async () => {
+  const { bench } = await openParts()
+  const file = await bench.put('pass')
+  const manifest = {
+    ...MANIFEST,
+    entrypoint: file.path,
+    platform: 'docker' as const,
+    platform_config: { container: 'a/b:1' }
+  }
+  const { hash } = await bench.io.blocks.push({ manifest, files: [file], register: false })
+  const { spec } = simulatedJob(jobId('n'))
+  const request = { ...spec, source: [], app: `sha256:${hash}`, partitioner: 'passthrough', assembler: 'passthrough' }
+  const containers = { exposure: exposureToContainers(false) } as Executor
+  const io = { ...bench.io, executors: new Map([['docker', containers]]) }
+  await expect(resolveJobRequest(io, request, { user: 'eve' })).rejects.toThrow(/containers only for its owner/)
 })
 
 it("an app of a member does not reach what the owner's machines reach when the owner runs it", async () => {

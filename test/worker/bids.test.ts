@@ -63,13 +63,13 @@ describe('a worker works on the terms of its bid, and on no others', () => {
   })
 })
 
-it('a worker whose containers could harm it bids for none of a stranger, and takes back its earlier bid', () => {
+it('a worker whose containers could harm it bids for none of a stranger or member, and takes back its earlier bid', () => {
   const bench = new Bench()
   const offered = { platforms: ['docker', 'wasm'], runtimes: [], egress: false }
   bench.turn({ kind: 'offered', offered })
   bench.meet()
-  const announce = (round: number) => {
-    const usual = announceOf(JOB, round)
+  const announce = (round: number, ofMember = false) => {
+    const usual = { ...announceOf(JOB, round), ofMember }
     return bench
       .say({
         announce: { ...usual, requirements: usual.requirements && { ...usual.requirements, platform: 'docker' } }
@@ -81,4 +81,7 @@ it('a worker whose containers could harm it bids for none of a stranger, and tak
   expect(offer?.offer?.platforms).toEqual(['wasm'])
   expect(bench.lease(0, 1n)?.decline).toBeDefined()
   expect(announce(3)?.noBid?.reason?.text).toContain('memory is not counted')
+  bench.turn({ kind: 'offered', offered: { ...offered, exposure: 'memory is not counted', isPrivate: true } })
+  expect(announce(4)?.bid).toBeDefined()
+  expect(announce(5, true)?.noBid?.reason?.text).toContain('memory is not counted')
 })

@@ -177,7 +177,7 @@ async function exposure(engine?: EngineInfo): Promise<readonly Finding[]> {
     engine?.limitsMemory ?? (await ControlGroups.open(`${processMark() ?? process.pid}-0`)) !== undefined
   )
   if (found === undefined) return []
-  return [note('EXPOSURE', `a worker here takes no containers of strangers: ${found.text}`, found.remedy)]
+  return [note('EXPOSURE', `a node here takes no containers of other people: ${found.text}`, found.remedy)]
 }
 
 async function capacity(): Promise<readonly Finding[]> {

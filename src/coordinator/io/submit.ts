@@ -51,6 +51,7 @@ export async function resolveJobRequest(
     ...(request.dataDestination === undefined ? {} : { dataDestination: request.dataDestination }),
     config: request.config
   }
+  checkPlatforms(io, spec, user)
   const images = await resolveImages(io, blocksOf(spec), user)
   const params = {
     ...spec.params,
@@ -59,7 +60,6 @@ export async function resolveJobRequest(
   }
   checkResultChecker(io, spec)
   await checkSecrets(io, spec, user)
-  checkHostBlocks(io, spec, user)
   await checkSource(io, spec)
   const { config } = request
   const budget = config.budget === undefined ? io.state.config.defaultBudget : parseByc(config.budget)
@@ -109,7 +109,7 @@ export async function resolveMendedApp(io: CoordinatorIo, job: Job, name: string
   const mended = { ...spec, app, params: { ...spec.params, app: params }, images: { ...spec.images, ...images } }
   checkResultChecker(io, mended)
   await checkSecrets(io, mended, user)
-  checkHostBlocks(io, mended, user)
+  checkPlatforms(io, mended, user)
   const found = { app, params, ...(images === undefined ? {} : { images }) }
   if (job.task === undefined) return found
   const content = io.locks.openStep(id, io.blobs)
@@ -235,10 +235,24 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
   )
 }
 
-/** Programs of machines are called for their owner alone, not for others who may submit jobs here. */
-function checkHostBlocks(io: CoordinatorIo, spec: JobSpec, user: string): void {
-  const block = blocksOf(spec).find(({ manifest }) => manifest.platform === 'host')
-  if (block === undefined || user === io.state.config.user) return
+/**
+ * Programs of machines are called for their owner alone, not for others who may submit jobs here. The same goes for
+ * containers that could end this coordinator: it runs engines, and some chunks of any app.
+ */
+function checkPlatforms(io: CoordinatorIo, spec: JobSpec, user: string): void {
+  if (user === io.state.config.user) return
+  const blockFor = (platform: string) => blocksOf(spec).find(({ manifest }) => manifest.platform === platform)
+  const exposure = blockFor('docker') === undefined ? undefined : io.executors.get('docker')?.exposure
+  if (exposure !== undefined)
+    throw new NightshiftError(
+      'NS_E_FORBIDDEN',
+      `this coordinator runs containers only for its owner: ${exposure.text}`,
+      {
+        remedy: `ask its operator to ${exposure.remedy}; or to start it with --no-containers, which leaves them to workers`
+      }
+    )
+  const block = blockFor('host')
+  if (block === undefined) return
   throw new NightshiftError(
     'NS_E_FORBIDDEN',
     `${block.manifest.name} calls programs of the machines themselves (platform "host"), ` +

@@ -62,7 +62,8 @@ function announcement(state: CoordinatorState, job: Job, peer: string, pending: 
     trust: record.spec.config.trust,
     maxPrice: priceCeilingFor(state, job, peer),
     appHash: record.spec.app.hash,
-    appName: record.spec.app.manifest.name
+    appName: record.spec.app.manifest.name,
+    ofMember: record.user !== state.config.user
   }
 }
 

@@ -3,7 +3,7 @@ import type { LocalImage } from '../../images/library.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { type Image, imageArchitecture } from '../../model/machine.ts'
 import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
-import type { ContainerTask, Executor, FailedOutcome, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
+import type { ContainerTask, Executor, Exposure, FailedOutcome, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, type Failure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
 import { processMark } from '../processes.ts'
 import { selfTestFailure } from '../self-test.ts'
@@ -11,7 +11,7 @@ import { RunningTasks, Slots } from '../slots.ts'
 import { inputBytes } from '../task-layout.ts'
 import { DirectContainers } from './direct-containers.ts'
 import { abortable, engineIsGone, failureOf, findSocket, LABEL, statusOf } from './engine.ts'
-import { type Exposure, exposureToContainers } from './exposure.ts'
+import { exposureToContainers } from './exposure.ts'
 import { type GpuDevice, GpuPool } from './gpu-pool.ts'
 import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
 import { closeWorkspace, openWorkspace, type Workspace } from './workspace.ts'
@@ -115,7 +115,7 @@ export class ContainerExecutor implements Executor {
     }
   }
 
-  /** Why apps of strangers must not run in these containers; known once the self-test has passed. */
+  /** Why apps of other people must not run in these containers; known once the self-test has passed. */
   get exposure(): Exposure | undefined {
     return exposureToContainers((this.#direct ?? this.#workspace?.engine.info)?.limitsMemory === true)
   }

@@ -1,11 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs'
 import os from 'node:os'
-
-/** Why an app in a container could harm this machine or its node, and what its owner can do. */
-export interface Exposure {
-  readonly text: string
-  readonly remedy: string
-}
+import type { Exposure } from '../../model/task.ts'
 
 /** What the kernel needs for a file that it watches for a program, bytes. */
 const WATCH_BYTES = 192
@@ -26,14 +21,14 @@ export function exposureToContainers(
   if (!countsMemory)
     return {
       text: 'the kernel does not limit their memory here, so an app could take all of it',
-      remedy: 'run the worker with Docker or Podman, or as a user who may make control groups'
+      remedy: 'run the node with Docker or Podman, or as a user who may make control groups'
     }
   if (uid === 0 || mostWatches(limitFile) * WATCH_BYTES > os.totalmem()) return undefined
   return {
-    text: 'an app could use up the files that the kernel watches for this user, which ends the worker',
+    text: 'an app could use up the files that the kernel watches for this user, which ends the node',
     remedy:
       'run "sudo sysctl -w fs.epoll.max_user_watches=1000000000", put the setting into /etc/sysctl.d, ' +
-      'and start the worker again'
+      'and start the node again'
   }
 }
 

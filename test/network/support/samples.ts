@@ -74,7 +74,8 @@ export const SAMPLES: readonly Message[] = [
       trust: 'open',
       maxPrice: 5n,
       appHash: 'abc',
-      appName: 'app'
+      appName: 'app',
+      ofMember: true
     }
   },
   { bid: { jobId, round: 1, price: 12n, slots: 2, validForMs: 1000 } },
