@@ -251,43 +251,65 @@ interface ArchiveSource {
   readonly signal: AbortSignal
 }
 
+/** A file of an archive. */
+export interface PackedFile {
+  readonly name: string
+  readonly size: number
+  readonly data: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
+}
+
+interface Packing {
+  readonly stream: Pack
+  readonly done: Promise<void>
+}
+
 /** An image in the form of `docker save`, which every engine loads. */
-export function packArchive(
+export function packArchive(image: Image, name: string, source: ArchiveSource): Packing {
+  return packFiles(filesOf(image, name, source))
+}
+
+async function* filesOf(
   image: Image,
   name: string,
-  source: ArchiveSource
-): { readonly stream: Pack; readonly done: Promise<void> } {
+  { config, layer, signal }: ArchiveSource
+): AsyncGenerator<PackedFile> {
+  const configName = `${image.config.sha256}.json`
+  yield wholeFile(configName, config)
+  for (const [i, part] of image.layers.entries()) {
+    signal.throwIfAborted()
+    yield { name: `${i}.tar`, size: part.size, data: await layer(part, i) }
+  }
+  yield manifestFile(
+    name,
+    configName,
+    image.layers.map((_, i) => `${i}.tar`)
+  )
+}
+
+export function wholeFile(name: string, bytes: Uint8Array): PackedFile {
+  return { name, size: bytes.byteLength, data: [bytes] }
+}
+
+/** Says which files of an archive are the image of this name. */
+export function manifestFile(name: string, config: string, layers: readonly string[]): PackedFile {
+  return wholeFile('manifest.json', Buffer.from(JSON.stringify([{ Config: config, RepoTags: [name], Layers: layers }])))
+}
+
+/** A file is asked for when the one before it has been read. */
+export function packFiles(files: AsyncIterable<PackedFile>): Packing {
   const stream = pack()
   // its reader may go before it has begun, and an error without a listener would end the process
   stream.on('error', () => undefined)
-  const done = fill(stream, image, name, source)
+  const done = fill(stream, files)
   done.catch((error: unknown) => stream.destroy(error as Error))
   return { stream, done }
 }
 
-async function fill(stream: Pack, image: Image, name: string, { config, layer, signal }: ArchiveSource): Promise<void> {
-  // one that is named twice comes twice: an engine unpacks it twice, and who counts what comes must see that
-  const layers = image.layers.map((_, i) => `${i}.tar`)
-  const manifest = Buffer.from(
-    JSON.stringify([{ Config: `${image.config.sha256}.json`, RepoTags: [name], Layers: layers }])
-  )
-  await entry(stream, `${image.config.sha256}.json`, config.byteLength, [config])
-  for (const [i, part] of image.layers.entries()) {
-    signal.throwIfAborted()
-    await entry(stream, `${i}.tar`, part.size, await layer(part, i))
-  }
-  await entry(stream, 'manifest.json', manifest.byteLength, [manifest])
+async function fill(stream: Pack, files: AsyncIterable<PackedFile>): Promise<void> {
+  for await (const { name, size, data } of files)
+    await pipeline(
+      Readable.from(data, { objectMode: false }),
+      stream.entry({ name, size, mode: 0o444, mtime: new Date(0) })
+    )
   stream.finalize()
-}
-
-async function entry(
-  stream: Pack,
-  name: string,
-  size: number,
-  data: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
-): Promise<void> {
-  await pipeline(
-    Readable.from(data, { objectMode: false }),
-    stream.entry({ name, size, mode: 0o444, mtime: new Date(0) })
-  )
 }

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { Writable } from 'node:stream'
+import { Readable, Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import zlib from 'node:zlib'
 import { asNightshiftError, NightshiftError } from '../model/errors.ts'
@@ -18,13 +18,15 @@ interface Allowance {
 /**
  * Passes a layer's bytes on and checks their size and hash, and the size and hash of their unpacked content. The last
  * piece comes only after all checks, so a reader never gets a whole layer that is wrong.
+ * @param onDevices told the size of its tar, where that has devices or pipes
  * @throws NS_E_IMAGE, NS_E_TOO_LARGE
  */
 export async function* verifiedLayer(
   part: ImagePart,
   diffId: string,
   data: AsyncIterable<Uint8Array>,
-  allowance: Allowance
+  allowance: Allowance,
+  onDevices?: (tarBytes: number) => void
 ): AsyncGenerator<Uint8Array> {
   const packed = createHash('sha256')
   const unpacking = new Unpacking(diffId, allowance)
@@ -47,15 +49,34 @@ export async function* verifiedLayer(
     unpacking.destroy()
     throw asNightshiftError(error, 'NS_E_UNREACHABLE')
   }
+  if (unpacking.names.hasDevices) onDevices?.(unpacking.bytes)
   if (last !== undefined) yield last
+}
+
+/** The tar of a layer, with empty files in the place of its devices and pipes. */
+export async function* withoutDevices(layer: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  const packed = Readable.from(layer, { objectMode: false })
+  const names = new TarNames()
+  try {
+    await once(packed, 'readable')
+    const head = (packed.read() as Buffer | null) ?? Buffer.alloc(0)
+    packed.unshift(head)
+    const inflate = decompressor(head)
+    // an error ends both streams, and so the loop
+    if (inflate !== undefined) pipeline(packed, inflate).catch(() => undefined)
+    for await (const bytes of inflate ?? packed) yield names.add(bytes as Buffer)
+  } finally {
+    packed.destroy()
+  }
 }
 
 /** Unpacks a layer to count and hash its content, without keeping it. */
 class Unpacking {
+  readonly names = new TarNames()
+  bytes = 0
   readonly #diffId: string
   readonly #allowance: Allowance
   readonly #hash = createHash('sha256')
-  readonly #names = new TarNames()
   #input: Writable | undefined
   #done: Promise<void> | undefined
   #error: Error | undefined
@@ -81,7 +102,7 @@ class Unpacking {
     // Node stops after the first frame of zstd, and an engine would unpack the others uncounted
     const { bytesWritten = packedBytes } = (this.#input ?? {}) as { bytesWritten?: number }
     if (bytesWritten < packedBytes) throw goesOn()
-    this.#names.end()
+    this.names.end()
     if (`sha256:${this.#hash.digest('hex')}` !== this.#diffId)
       throw new NightshiftError('NS_E_IMAGE', 'a layer of the image does not match its config when it is unpacked')
   }
@@ -95,13 +116,14 @@ class Unpacking {
     const count = new Writable({
       write: (bytes: Uint8Array, _, next) => {
         this.#hash.update(bytes)
-        const before = this.#names.count
+        this.bytes += bytes.byteLength
+        const before = this.names.count
         try {
-          this.#names.add(bytes)
+          this.names.add(bytes)
         } catch (error) {
           return next(error as Error)
         }
-        this.#allowance.bytes -= bytes.byteLength + (this.#names.count - before) * NAME_BYTES
+        this.#allowance.bytes -= bytes.byteLength + (this.names.count - before) * NAME_BYTES
         next(this.#allowance.bytes < 0 ? tooLarge() : null)
       }
     })

@@ -8,6 +8,8 @@ const PAX = 'x'
 const BEFORE_OTHERS = [PAX, 'L', 'K', 'g']
 const FILE = '0'
 const LINKS = ['1', '2']
+/** Both kinds of devices, and pipes. */
+const DEVICES = ['3', '4', '6']
 /** An engine fills the holes of a sparse file, so one header can take a whole disk. */
 const SPARSE = { kind: 'S', key: ' GNU.sparse.' }
 /** After a link the same name can lead to new folders. So many count as known still, or honest links would be dear. */
@@ -19,6 +21,8 @@ const KNOWN_AFTER_LINK = 8
  */
 export class TarNames {
   count = 0
+  /** whether an engine could make a device or a pipe of it */
+  hasDevices = false
   #rest: Buffer = Buffer.alloc(0)
   #isFirst = true
   /** whether all programs agree on where the entries so far end */
@@ -34,12 +38,16 @@ export class TarNames {
   /** the last path with new folders: what it shares with the next one is counted */
   #before: readonly string[] = []
 
-  /** @throws NS_E_IMAGE for what is no tar, or has a sparse file */
-  add(bytes: Uint8Array): void {
+  /**
+   * @returns the blocks that are whole now, with empty files in the place of devices and pipes
+   * @throws NS_E_IMAGE for what is no tar, or has a sparse file
+   */
+  add(bytes: Uint8Array): Uint8Array {
     const all = Buffer.concat([this.#rest, bytes])
     let at = 0
     for (; at + BLOCK_BYTES <= all.length; at += BLOCK_BYTES) this.#look(all.subarray(at, at + BLOCK_BYTES))
     this.#rest = all.subarray(at)
+    return all.subarray(0, at)
   }
 
   end(): void {
@@ -61,6 +69,10 @@ export class TarNames {
     if (!isEntry) return
     const kind = textAt(block, 156, 157)
     if (kind === SPARSE.kind) throw sparse()
+    if (DEVICES.includes(kind)) {
+      this.hasDevices = true
+      makeFile(block)
+    }
     const size = Number.parseInt(/^ *([0-7]+)[ \0]*$/.exec(block.toString('latin1', 124, 136))?.[1] ?? '', 8)
     if (BEFORE_OTHERS.includes(kind)) {
       // one that is not written in digits is none of a name
@@ -118,6 +130,12 @@ function isHeader(block: Buffer): boolean {
   }
   const named = Number.parseInt(`0${told}`, 8)
   return named === sum || named === sum - 0x100 * negative
+}
+
+function makeFile(header: Buffer): void {
+  header.write(FILE, 156)
+  const sum = header.fill(' ', 148, 156).reduce((all, byte) => all + byte, 0)
+  header.write(`${sum.toString(8).padStart(6, '0')}\0`, 148)
 }
 
 function textAt(block: Buffer, from: number, to: number): string {

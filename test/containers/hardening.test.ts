@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { argumentsWith } from '../support/arguments.ts'
 import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
-import { busyboxLayer, makeImage, type TestImage } from './support/image.ts'
+import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 
 describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   let rig: Rig
@@ -208,6 +208,36 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     if (!HAS_ENGINE) return
     const { Volumes } = await (await rig.engine()).api.listVolumes()
     expect(Volumes ?? []).toEqual([])
+  })
+
+  it.each([true, false])('has no devices and pipes of its image (packed: %s)', async gzip => {
+    const layer = await tar([
+      { name: 'odd/zero', type: 'character-device', device: [1, 5] },
+      { name: 'odd/disk', type: 'block-device', device: [7, 200] },
+      { name: 'odd/pipe', type: 'fifo' },
+      { name: 'odd/file', content: `${gzip}\n`.padStart(200_000) }
+    ])
+    const odd = makeImage([await busyboxLayer(), layer], { gzip })
+    const { log } = await rig.run(odd, 'find /odd ! -type f ! -type d; tr -d " " < /odd/file')
+    expect(log).toBe(`${gzip}\n`)
+  })
+
+  it('has no lists of users, and no links to mount on, that its image chose', async () => {
+    const layer = await tar([
+      { name: 'etc/passwd', content: 'chosen:x:0:0::/:/bin/sh\n' },
+      { name: 'etc/group', type: 'symlink', linkname: 'passwd' },
+      { name: 'elsewhere/', type: 'directory' },
+      { name: 'results', type: 'symlink', linkname: 'elsewhere' }
+    ])
+    const script = 'cat /etc/passwd /etc/group | grep -c chosen; stat -c %F /results'
+    expect((await rig.run(makeImage([await busyboxLayer(), layer]), script)).log).toBe('0\ndirectory\n')
+  })
+
+  it('has the variables of its image, and none of its engine', async () => {
+    const asking = makeImage([await busyboxLayer()], { config: { Env: ['PATH=/bin', 'MINE=a=b', '*'] } })
+    const names = async (of: TestImage): Promise<readonly string[]> =>
+      (await rig.run(of, 'env | cut -d= -f1')).log.split('\n').sort()
+    expect(await names(asking)).toEqual([...(await names(image)), 'MINE'].sort())
   })
 
   it('streams its output as it comes and tells the streams apart', async () => {

@@ -1,10 +1,11 @@
 import type { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import { packArchive } from '../../images/archive.ts'
+import { packFiles } from '../../images/archive.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { Image, ImagePart } from '../../model/machine.ts'
+import type { Image } from '../../model/machine.ts'
 import { isDiskLow, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
 import { diskFull, TaskFailure } from '../failures.ts'
+import { engineArchive } from './engine-archive.ts'
 import { type ContainerEngine, statusOf } from './engine.ts'
 import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './task-images.ts'
 
@@ -27,18 +28,18 @@ export class EngineImageStore implements ImageStore {
     return (await this.#inspect(`${REPOSITORY}:${key}`)) ?? (await this.#inspect(`sha256:${key}`))
   }
 
-  async load(image: Image, { config, layer, unpackedBytes }: ImageContent, signal: AbortSignal): Promise<void> {
+  async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
+    const { unpackedBytes } = content
     const admit = async (): Promise<void> => await this.#admit()
-    const admitted = async function* (part: ImagePart, i: number): AsyncGenerator<Uint8Array> {
-      yield* layer(part, i)
+    const layer: ImageContent['layer'] = async function* (part, i, onDevices) {
+      signal.throwIfAborted()
+      yield* content.layer(part, i, onDevices)
       await admit()
     }
     this.#coming.add(unpackedBytes)
-    const { stream, done } = packArchive(image, `${REPOSITORY}:${image.config.sha256}`, {
-      config,
-      layer: admitted,
-      signal
-    })
+    const { stream, done } = packFiles(
+      engineArchive(image, `${REPOSITORY}:${image.config.sha256}`, { ...content, layer })
+    )
     const broken = new AbortController()
     const options = { quiet: true, abortSignal: broken.signal }
     const answer = this.#engine.api

@@ -11,32 +11,11 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { removeTree } from '../../util/files/remove-tree.ts'
 import { passableFolder } from '../task-folders.ts'
+import { MOUNT_POINTS, settingsOf, USER_FILES } from './image-setup.ts'
 import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './task-images.ts'
-
-/** Where something is mounted in every container, so that an image must have real folders there. */
-const MOUNT_POINTS = [
-  'app',
-  'cache/shared',
-  'cache/user',
-  'chunks',
-  'dev',
-  'extra',
-  'output',
-  'proc',
-  'results',
-  'source',
-  'sys',
-  'task',
-  'tmp'
-]
 
 /** Files that say how to find other machines. An image has none of its own, whatever engine starts it. */
 const NETWORK_FILES = { 'etc/hosts': '127.0.0.1 localhost nightshift\n::1 localhost\n', 'etc/resolv.conf': '' }
-
-/** On the way to a volume below these, links of the kernel lead out of the container. */
-const KERNEL_FOLDERS: readonly string[] = ['dev', 'proc', 'sys']
-
-const MAX_VOLUMES = 16
 
 const HASH = /^[0-9a-f]{64}$/
 
@@ -161,7 +140,7 @@ export class FolderImageStore implements ImageStore {
       await passableFolder(building)
       // images can share all their layers, and have these again each
       bytes += await tree.build(join(building, 'root'), signal)
-      for (const [path, text] of Object.entries(NETWORK_FILES)) {
+      for (const [path, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES })) {
         const file = join(building, 'root', path)
         // the image's own one may be a link, and its content is shared with other images
         await removeTree(file)
@@ -248,28 +227,4 @@ export class FolderImageStore implements ImageStore {
       throw error
     }
   }
-}
-
-/** Variables and volumes that an image's config names. Whatever is no such thing is left out. */
-function settingsOf(config: Uint8Array): { env: Record<string, string>; volumes: readonly string[] } {
-  const { config: settings } = JSON.parse(Buffer.from(config).toString('utf8')) as {
-    config?: { Env?: unknown; Volumes?: unknown } | null
-  }
-  const texts = Array.isArray(settings?.Env) ? settings.Env.filter(text => typeof text === 'string') : []
-  const pairs = texts.flatMap(text => {
-    const [, name, value] = /^([A-Za-z_]\w*)=([^\0]*)$/s.exec(text) ?? []
-    return name === undefined ? [] : [[name, value ?? ''] as const]
-  })
-  const volumes =
-    typeof settings?.Volumes === 'object' && settings.Volumes !== null ? Object.keys(settings.Volumes) : []
-  return { env: Object.fromEntries(pairs), volumes: volumes.filter(isVolume).slice(0, MAX_VOLUMES) }
-}
-
-function isVolume(path: string): boolean {
-  const names = path.split('/').filter(Boolean)
-  return (
-    /^\/[^\0]+$/s.test(path) &&
-    !names.some(name => name === '.' || name === '..') &&
-    !KERNEL_FOLDERS.includes(names[0] ?? '')
-  )
 }

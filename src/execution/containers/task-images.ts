@@ -40,7 +40,8 @@ export interface ImageContent {
   readonly from: string
   readonly config: Uint8Array
   readonly diffIds: readonly string[]
-  readonly layer: (part: ImagePart, index: number) => AsyncIterable<Uint8Array>
+  /** for `onDevices` see `verifiedLayer` */
+  readonly layer: (part: ImagePart, index: number, onDevices?: (tarBytes: number) => void) => AsyncIterable<Uint8Array>
   /** what the layers that were read take when they are unpacked, bytes */
   readonly unpackedBytes: () => number
 }
@@ -230,8 +231,8 @@ export class TaskImages {
     const progress = new Progress(imageBytes(image), percent =>
       this.#log(`${percent} % of the image ${image.reference} are here`)
     )
-    const layer = async function* (part: ImagePart, index: number): AsyncGenerator<Uint8Array> {
-      yield* verifiedLayer(part, diffIds[index] ?? '', progress.count(await fetch(part, signal)), allowance)
+    const layer: ImageContent['layer'] = async function* (part, index, onDevices) {
+      yield* verifiedLayer(part, diffIds[index] ?? '', progress.count(await fetch(part, signal)), allowance, onDevices)
     }
     const unpackedBytes = (): number => this.#rules.maxBytes - allowance.bytes
     await this.#whileRoom(

@@ -10,7 +10,9 @@ export interface Entry {
   readonly name: string
   readonly content?: Uint8Array | string
   readonly linkname?: string
-  readonly type?: 'file' | 'directory' | 'symlink'
+  readonly type?: 'file' | 'directory' | 'symlink' | 'fifo' | 'character-device' | 'block-device'
+  /** its two numbers */
+  readonly device?: readonly [number, number]
   readonly mode?: number
   readonly pax?: Readonly<Record<string, string>>
 }
@@ -67,12 +69,14 @@ const APPLETS = [
 
 export async function tar(entries: readonly Entry[]): Promise<Buffer> {
   const stream = pack()
-  for (const { name, content, linkname, type, mode, pax } of entries) {
+  for (const { name, content, linkname, type, mode, pax, device: [devmajor, devminor] = [0, 0] } of entries) {
     const header = {
       name,
       mode: mode ?? 0o755,
       mtime: new Date(0),
       pax,
+      devmajor,
+      devminor,
       type: type ?? ('file' as const),
       ...(linkname === undefined ? {} : { linkname })
     }
