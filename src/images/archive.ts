@@ -296,7 +296,7 @@ export function manifestFile(name: string, config: string, layers: readonly stri
 }
 
 /** A file is asked for when the one before it has been read. */
-export function packFiles(files: AsyncIterable<PackedFile>): Packing {
+export function packFiles(files: AsyncIterable<PackedFile> | Iterable<PackedFile>): Packing {
   const stream = pack()
   // its reader may go before it has begun, and an error without a listener would end the process
   stream.on('error', () => undefined)
@@ -305,7 +305,7 @@ export function packFiles(files: AsyncIterable<PackedFile>): Packing {
   return { stream, done }
 }
 
-async function fill(stream: Pack, files: AsyncIterable<PackedFile>): Promise<void> {
+async function fill(stream: Pack, files: AsyncIterable<PackedFile> | Iterable<PackedFile>): Promise<void> {
   for await (const { name, size, data } of files)
     await pipeline(
       Readable.from(data, { objectMode: false }),

@@ -1,3 +1,5 @@
+import { spawnSync } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -272,6 +274,14 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
       bundle: { run: '#!/bin/sh\necho direct > /results/it\n' }
     })
     expect(direct.files.get('it')).toBe('direct\n')
+  })
+
+  it.runIf(HAS_ENGINE)('leaves no layers of an image that its engine could not unpack', async () => {
+    const name = randomUUID()
+    const layers = [await tar([{ name, content: 'x' }]), await tar([{ name: 'a', type: 'link', linkname: 'nothing' }])]
+    expect((await rig.run(makeImage(layers), 'true')).outcome).toMatchObject({ code: 'IMAGE_UNAVAILABLE' })
+    const { dataDir } = (await rig.engine()).info
+    expect(spawnSync('find', [dataDir, '-maxdepth', '4', '-name', name], { encoding: 'utf8' }).stdout).toBe('')
   })
 
   it('leaves nothing behind', async () => {

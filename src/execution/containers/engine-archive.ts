@@ -1,4 +1,4 @@
-import { createHash, type Hash } from 'node:crypto'
+import { createHash, type Hash, randomUUID } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
 import { manifestFile, type PackedFile, wholeFile } from '../../images/archive.ts'
@@ -12,9 +12,15 @@ import type { ImageContent } from './task-images.ts'
  * What an engine gets of an image: as much as a container has of it where no engine starts it. Engines believe images.
  * They make their devices, by which an app reaches the console of the machine or has the engine read a disk, and Podman
  * fills variables without a value from its own environment.
+ * @param layers gets the hashes of the layers as they are sent
  */
-export async function* engineArchive(image: Image, name: string, content: ImageContent): AsyncGenerator<PackedFile> {
-  const layers: { readonly file: string; readonly diffId: string }[] = []
+export async function* engineArchive(
+  image: Image,
+  name: string,
+  content: ImageContent,
+  layers: string[]
+): AsyncGenerator<PackedFile> {
+  const files: string[] = []
   // one that is named twice comes twice: an engine unpacks it twice, and who counts what comes must see that
   for (const [i, part] of image.layers.entries()) {
     let tarBytes = 0
@@ -22,28 +28,34 @@ export async function* engineArchive(image: Image, name: string, content: ImageC
       tarBytes = bytes
     })
     yield { name: `${i}.tar`, size: part.size, data }
-    if (tarBytes === 0) layers.push({ file: `${i}.tar`, diffId: content.diffIds[i] ?? '' })
-    else {
-      // few layers have devices, so these are read again: the engine uses only what the manifest names
-      const [file, hash] = [`${i}.plain.tar`, createHash('sha256')]
-      yield { name: file, size: tarBytes, data: hashed(withoutDevices(content.layer(part, i)), hash) }
-      layers.push({ file, diffId: `sha256:${hash.digest('hex')}` })
+    if (tarBytes === 0) {
+      files.push(`${i}.tar`)
+      layers.push(content.diffIds[i] ?? '')
+      continue
     }
+    // few layers have devices, so these are read again: the engine uses only what the manifest names
+    const hash = createHash('sha256')
+    yield { name: `${i}.plain.tar`, size: tarBytes, data: hashed(withoutDevices(content.layer(part, i)), hash) }
+    files.push(`${i}.plain.tar`)
+    layers.push(`sha256:${hash.digest('hex')}`)
   }
   const top = await topLayer()
   yield wholeFile('top.tar', top)
-  layers.push({ file: 'top.tar', diffId: `sha256:${createHash('sha256').update(top).digest('hex')}` })
-  const config = configOf(
-    image,
-    content.config,
-    layers.map(({ diffId }) => diffId)
-  )
-  yield wholeFile('config.json', config)
-  yield manifestFile(
-    name,
-    'config.json',
-    layers.map(({ file }) => file)
-  )
+  layers.push(`sha256:${createHash('sha256').update(top).digest('hex')}`)
+  yield wholeFile('config.json', configOf(image, content.config, layers))
+  yield manifestFile(name, 'config.json', [...files, 'top.tar'])
+}
+
+/** An image that an engine loads only if it has all these layers already. */
+export function archiveOfKnown(name: string, architecture: string, layers: readonly string[]): readonly PackedFile[] {
+  // no task must know its id, as nothing covers these layers
+  const config = { architecture, os: 'linux', comment: randomUUID(), rootfs: { type: 'layers', diff_ids: layers } }
+  const files = layers.map((_, i) => `${i}.tar`)
+  return [
+    ...files.map(file => wholeFile(file, Buffer.from('no layer'))),
+    wholeFile('config.json', Buffer.from(JSON.stringify(config))),
+    manifestFile(name, 'config.json', files)
+  ]
 }
 
 async function* hashed(data: AsyncIterable<Uint8Array>, hash: Hash): AsyncGenerator<Uint8Array> {

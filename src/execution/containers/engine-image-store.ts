@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import type { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { packFiles } from '../../images/archive.ts'
@@ -5,8 +6,8 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { isDiskLow, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
 import { diskFull, TaskFailure } from '../failures.ts'
-import { engineArchive } from './engine-archive.ts'
-import { type ContainerEngine, statusOf } from './engine.ts'
+import { archiveOfKnown, engineArchive } from './engine-archive.ts'
+import { type ContainerEngine, engineIsGone, statusOf } from './engine.ts'
 import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './task-images.ts'
 
 /** The engine's repository for images that came with tasks. The tag is the hash of the config. */
@@ -37,8 +38,9 @@ export class EngineImageStore implements ImageStore {
       await admit()
     }
     this.#coming.add(unpackedBytes)
+    const layers: string[] = []
     const { stream, done } = packFiles(
-      engineArchive(image, `${REPOSITORY}:${image.config.sha256}`, { ...content, layer })
+      engineArchive(image, `${REPOSITORY}:${image.config.sha256}`, { ...content, layer }, layers)
     )
     const broken = new AbortController()
     const options = { quiet: true, abortSignal: broken.signal }
@@ -59,10 +61,31 @@ export class EngineImageStore implements ImageStore {
       this.#sizes.set(image.config.sha256, unpackedBytes())
     } catch (error) {
       stream.destroy()
+      const wasSent = layers.length > image.layers.length
+      if (wasSent && this.#engine.info.name === 'podman') await this.#removeLayers(layers)
       signal.throwIfAborted()
       throw broken.signal.aborted ? broken.signal.reason : error
     } finally {
       this.#coming.delete(unpackedBytes)
+    }
+  }
+
+  /**
+   * Where Podman cannot unpack a layer it keeps those below for ever, and no list shows them. They go only with an
+   * image that has them, so one is made of as many as it has.
+   */
+  async #removeLayers(layers: readonly string[]): Promise<void> {
+    const { api, info } = this.#engine
+    const key = randomUUID()
+    for (let count = layers.length - 1; count > 0; count--) {
+      const { stream } = packFiles(archiveOfKnown(`${REPOSITORY}:${key}`, info.architecture, layers.slice(0, count)))
+      try {
+        await readReply(await api.loadImage(stream as unknown as NodeJS.ReadableStream, { quiet: true }))
+        await this.remove(key)
+        return
+      } catch (error) {
+        if (engineIsGone(error)) return
+      }
     }
   }
 

@@ -10,7 +10,7 @@ export interface Entry {
   readonly name: string
   readonly content?: Uint8Array | string
   readonly linkname?: string
-  readonly type?: 'file' | 'directory' | 'symlink' | 'fifo' | 'character-device' | 'block-device'
+  readonly type?: 'file' | 'directory' | 'symlink' | 'link' | 'fifo' | 'character-device' | 'block-device'
   /** its two numbers */
   readonly device?: readonly [number, number]
   readonly mode?: number
