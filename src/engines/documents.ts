@@ -54,25 +54,31 @@ async function* cutDocument(
   const { endOfPiece, markdownParts, textParts } = await import('./document-parts.ts')
   const data = textOf(file.open(), file.path)
   const parts = isMarkdown ? markdownParts(data, file.path) : textParts(data)
-  let piece: Buffer[] = []
-  let bytes = 0
-  for await (const part of parts) {
-    signal.throwIfAborted()
-    for (const { text, level: heading } of fitting(part, mostBytes, endOfPiece)) {
-      if (bytes > 0 && (heading <= mostLevel || bytes + text.length > mostBytes)) {
-        yield whole(piece)
-        piece = []
-        bytes = 0
-      }
-      piece.push(text)
+  const pieces = (async function* (): AsyncGenerator<DocumentPart, void> {
+    for await (const part of parts) {
+      signal.throwIfAborted()
+      yield* fitting(part, mostBytes, endOfPiece)
+    }
+  })()
+  let next = await pieces.next()
+  // a section may have no end, and short paragraphs would take forty times their size in memory
+  async function* chunk(): ChunkData {
+    for (let bytes = 0; next.done !== true; next = await pieces.next()) {
+      const { text, level: heading } = next.value
+      if (bytes > 0 && (heading <= mostLevel || bytes + text.length > mostBytes)) return
+      yield text
       bytes += text.length
     }
   }
-  if (bytes > 0) yield whole(piece)
-}
-
-async function* whole(piece: readonly Buffer[]): ChunkData {
-  yield* piece
+  try {
+    while (next.done !== true) {
+      const piece = chunk()
+      yield piece
+      for await (const _ of piece) continue
+    }
+  } finally {
+    await pieces.return()
+  }
 }
 
 /** A part that is longer than a chunk may be, such as a long table, in pieces that end with a line or a word. */
@@ -88,7 +94,7 @@ function* fitting(
     text = text.subarray(end)
     level = Infinity
   }
-  yield { text, level }
+  if (text.length > 0) yield { text, level }
 }
 
 export const documentAssembler: Assembler = {

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { assemble, type Files, partition, sourceOf, texts } from './support.ts'
+import { assemble, type Files, lightPartitioner, partition, sourceOf, texts } from './support.ts'
 
 const PROPERTY = { numRuns: 100 }
 
@@ -10,6 +10,11 @@ async function joined(assembler: string, chunks: readonly Buffer[]): Promise<str
     chunks.map(chunk => ({ out: chunk }))
   )
   return String(output['result'] ?? '')
+}
+
+async function firstOf<T>(items: AsyncIterable<T>): Promise<readonly T[]> {
+  for await (const item of items) return [item]
+  return []
 }
 
 describe('extract', () => {
@@ -266,6 +271,17 @@ describe('document', () => {
     const table = `${'a|'.repeat(256)}\n${'-|'.repeat(256)}\n${'a\n'.repeat(256)}\n`
     expect(await texts('document', sourceOf({ 'a.md': table }))).toEqual([table])
     await expect(partition('document', sourceOf({ 'a.md': table.repeat(20) }, 65_536))).rejects.toThrow('cells')
+  })
+
+  it('hands on a section while it reads it, as one without an end would fill the memory', async () => {
+    const open = async function* (): AsyncIterable<Uint8Array> {
+      for (let i = 0; i < 2; i++) yield Buffer.alloc(64 * 1024, `${'a'.repeat(62)}\n\n`)
+      throw new Error('all of it is in memory')
+    }
+    const { signal } = new AbortController()
+    const source = [{ path: 'a.md', size: 0, open }]
+    const [chunk] = await firstOf(lightPartitioner('document').partition(source, { format: 'auto' }, { signal }))
+    expect(String(await firstOf(chunk!))).toMatch(/^a+\n/)
   })
 
   it('is stitched with a line break where words would touch', async () => {
