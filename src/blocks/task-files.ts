@@ -75,10 +75,22 @@ interface PlacedFile {
   readonly placedPath: string
 }
 
-/** Most memory that the list of a job's result files may take, bytes. */
+/** Most memory that a list of a job's result files may take, or one of their folders, bytes. */
 const MOST_LIST_BYTES = 128 * 1024 * 1024
 /** What a file takes there beside its path. */
 const FILE_BYTES = 64
+
+/**
+ * Returns what counts each path that a list in memory gets: the results of a job may have any number.
+ * It throws NS_E_TOO_LARGE when they are too many.
+ */
+export function listGuard(): (path: string) => void {
+  let bytes = 0
+  return path => {
+    bytes += Buffer.byteLength(path) + FILE_BYTES
+    if (bytes > MOST_LIST_BYTES) throw tooMany()
+  }
+}
 
 /**
  * Places the results of all chunks in one folder, in chunk order. A file keeps its path unless another chunk has the
@@ -112,21 +124,25 @@ interface Names {
 async function countNames(chunks: AsyncIterable<ChunkResult>): Promise<Names> {
   const writers = new Map<string, number>()
   const folders = new Set<string>()
-  let bytes = 0
+  const [countFile, countFolder] = [listGuard(), listGuard()]
   for await (const { files } of chunks) {
     for (const { path } of files) {
-      bytes += path.length + FILE_BYTES
-      if (bytes > MOST_LIST_BYTES) throw tooMany()
+      countFile(path)
       writers.set(path, (writers.get(path) ?? 0) + 1)
-      for (let end = path.lastIndexOf('/'); end > 0; end = path.lastIndexOf('/', end - 1))
-        folders.add(path.slice(0, end))
+      // the names of a few files can have millions of folders
+      for (let end = path.lastIndexOf('/'); end > 0; end = path.lastIndexOf('/', end - 1)) {
+        const folder = path.slice(0, end)
+        if (folders.has(folder)) break
+        countFolder(folder)
+        folders.add(folder)
+      }
     }
   }
   return { writers, folders }
 }
 
 function tooMany(): NightshiftError {
-  return new NightshiftError('NS_E_TOO_LARGE', 'the results have more files than can be put into one folder', {
+  return new NightshiftError('NS_E_TOO_LARGE', 'the results have more files or folders than can be listed', {
     remedy: 'let the app write fewer files, or join them with an assembler such as "concat" or "sum"'
   })
 }

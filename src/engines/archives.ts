@@ -83,10 +83,13 @@ async function* entriesOf(results: ResultSet): AsyncIterable<ArchiveEntry> {
   }
 }
 
-export interface ArchiveEntry {
+export interface ZipEntry {
   readonly path: string
-  readonly size: number
   readonly open: () => AsyncIterable<Uint8Array>
+}
+
+export interface ArchiveEntry extends ZipEntry {
+  readonly size: number
 }
 
 /** Streams a tar archive. Opens one entry at a time. Equal entries give equal bytes. */
@@ -113,7 +116,7 @@ const EPOCH = new Date(1980, 0, 1)
 
 /** Streams a zip archive. Opens one entry at a time. Equal entries give equal bytes. */
 export async function* zipArchive(
-  entries: AsyncIterable<ArchiveEntry> | Iterable<ArchiveEntry>,
+  entries: AsyncIterable<ZipEntry> | Iterable<ZipEntry>,
   options: { compress: boolean; signal: AbortSignal }
 ): AsyncIterable<Uint8Array> {
   const zip = new yazl.ZipFile() as yazl.ZipFile & { entries: readonly unknown[] }

@@ -4,7 +4,7 @@ import { Readable } from 'node:stream'
 import { layoutResults } from '../blocks/task-files.ts'
 import type { Assembler, OutputSink, Partitioner, SourceFile } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { comparePaths } from '../model/paths.ts'
+import { checkRelativePath, comparePaths } from '../model/paths.ts'
 import { Breaks } from '../util/breaks.ts'
 import { pathPattern } from '../util/files/path-pattern.ts'
 import { tarReader } from '../util/files/tar-reader.ts'
@@ -135,10 +135,11 @@ async function unpack(
   try {
     for await (const entry of entries) {
       signal.throwIfAborted()
-      const path = entry.header.name.replace(/^(\.\/)+/, '')
+      // a copy: what is cut out of a long name would keep all of it in memory
+      const path = Buffer.from(entry.header.name.replace(/^(\.\/)+/, '')).toString()
       // links lead out of the tree, and folders come with their files
       if (entry.header.type === 'file' || entry.header.type === 'contiguous-file')
-        await tree.write(path, entry as AsyncIterable<Uint8Array>, chunk)
+        await tree.write(checkRelativePath(path), entry as AsyncIterable<Uint8Array>, chunk)
       else entry.resume()
     }
   } catch (error) {

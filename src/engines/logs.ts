@@ -1,3 +1,4 @@
+import { listGuard } from '../blocks/task-files.ts'
 import type { Assembler, ChunkData, Partitioner, ResultSet, SourceFile } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
@@ -142,9 +143,12 @@ async function* merged(
   signal: AbortSignal
 ): AsyncIterable<Uint8Array> {
   const waiting: { readonly file: FileRef; readonly order: number; readonly from: number }[] = []
+  const count = listGuard()
   for await (const { file } of selectFiles(results, params)) {
     signal.throwIfAborted()
-    if (file.size > 0) waiting.push({ file, order: waiting.length, from: await firstTime(results, file) })
+    if (file.size === 0) continue
+    count(file.path)
+    waiting.push({ file, order: waiting.length, from: await firstTime(results, file) })
   }
   waiting.sort((a, b) => b.from - a.from || b.order - a.order)
   const open: LogFile[] = []

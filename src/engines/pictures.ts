@@ -1,8 +1,8 @@
 import { posix } from 'node:path'
 import { layoutResults } from '../blocks/task-files.ts'
-import type { Assembler, ProgramEngine, ResultSet } from '../model/block.ts'
+import type { Assembler, ProgramEngine } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { type ArchiveEntry, zipArchive } from './archives.ts'
+import { type ZipEntry, zipArchive } from './archives.ts'
 import { describe, FORMAT_SELECTION, OUTPUT } from './parameters.ts'
 
 export const imagesAssembler: Assembler = {
@@ -20,18 +20,25 @@ with their names. Other files are left out.`,
     example: '--assembler images --input photos/ --out result'
   }),
   async assemble(results, out, { output, title }, { signal }) {
-    const names: string[] = []
+    const layout = layoutResults(results.chunks, results.chunkCount)
     const others: string[] = []
-    for await (const { placedPath } of layoutResults(results.chunks, results.chunkCount)) {
+    let hasPictures = false
+    let page = 'index.html'
+    for await (const { placedPath } of layout) {
       signal.throwIfAborted()
-      if (isPicture(placedPath)) names.push(placedPath)
-      else if (others.length < 5) others.push(placedPath)
+      if (isPicture(placedPath)) {
+        hasPictures = true
+        if (placedPath.startsWith('index.html/')) page = 'pictures.html'
+      } else if (others.length < 5) others.push(placedPath)
     }
-    if (names.length === 0) throw noPictures(others)
-    const page = Buffer.from(pageOf(names, String(title)))
-    const entries = async function* (): AsyncIterable<ArchiveEntry> {
-      yield { path: freeName(names), size: page.length, open: () => onePiece(page) }
-      yield* picturesOf(results)
+    if (!hasPictures) throw noPictures(others)
+    const pictures = async function* (): AsyncIterable<ZipEntry> {
+      for await (const { file, placedPath } of layout)
+        if (isPicture(placedPath)) yield { path: placedPath, open: () => results.open(file) }
+    }
+    const entries = async function* (): AsyncIterable<ZipEntry> {
+      yield { path: page, open: () => pageOf(pictures(), String(title)) }
+      yield* pictures()
     }
     if (output !== undefined) {
       await out.write(output as string, zipArchive(entries(), { compress: false, signal }))
@@ -93,19 +100,6 @@ function isPicture(path: string): boolean {
   return PICTURES.has(posix.extname(path).toLowerCase())
 }
 
-async function* picturesOf(results: ResultSet): AsyncIterable<ArchiveEntry> {
-  for await (const { file, placedPath } of layoutResults(results.chunks, results.chunkCount))
-    if (isPicture(placedPath)) yield { path: placedPath, size: file.size, open: () => results.open(file) }
-}
-
-async function* onePiece(bytes: Uint8Array): AsyncIterable<Uint8Array> {
-  yield bytes
-}
-
-function freeName(names: readonly string[]): string {
-  return names.some(name => name.startsWith('index.html/')) ? 'pictures.html' : 'index.html'
-}
-
 function noPictures(others: readonly string[]): NightshiftError {
   return new NightshiftError(
     'NS_E_ENGINE_FAILED',
@@ -114,16 +108,24 @@ function noPictures(others: readonly string[]): NightshiftError {
   )
 }
 
-/** Names come from apps: they are text here, and never markup or a way out of the folder. */
-function pageOf(names: readonly string[], title: string): string {
-  const figures = names.map(name => {
-    const address = escaped(name.split('/').map(encodeURIComponent).join('/'))
-    const text = escaped(name)
-    return (
+/**
+ * Names come from apps: they are text here, and never markup or a way out of the folder. So they can become twenty
+ * times as long, and the page is never in memory as a whole.
+ */
+async function* pageOf(pictures: AsyncIterable<ZipEntry>, title: string): AsyncIterable<Uint8Array> {
+  yield Buffer.from(headOf(title))
+  for await (const { path } of pictures) {
+    const address = escaped(path.split('/').map(encodeURIComponent).join('/'))
+    const text = escaped(path)
+    yield Buffer.from(
       `<figure><a href="${address}"><img src="${address}" alt="${text}" ` +
-      `loading="lazy"></a><figcaption>${text}</figcaption></figure>`
+        `loading="lazy"></a><figcaption>${text}</figcaption></figure>\n`
     )
-  })
+  }
+  yield Buffer.from('</main>\n</html>\n')
+}
+
+function headOf(title: string): string {
   return `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -139,9 +141,6 @@ figcaption { overflow-wrap: anywhere; font-size: 0.85rem }
 </style>
 <h1>${escaped(title)}</h1>
 <main>
-${figures.join('\n')}
-</main>
-</html>
 `
 }
 

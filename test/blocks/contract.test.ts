@@ -151,6 +151,12 @@ describe('layoutResults', () => {
     await expect(collect(layoutResults(resultsOf(paths, paths), 2))).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
   })
 
+  it('takes no more folders than fit into memory: one name can have hundreds', async () => {
+    const paths = Array.from({ length: 600 }, (_, i) => `${i}/${'a/'.repeat(500)}x`)
+    await expect(placedPaths(paths).then(({ length }) => length)).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
+    expect(await placedPaths(paths.map((_, i) => `${'a/'.repeat(500)}${i}`))).toHaveLength(600)
+  })
+
   it('has an index that maps both ways', async () => {
     const index = JSON.parse(
       await textOf(resultsIndex(layoutResults(resultsOf(['a.txt', 'b'], [], ['a.txt']), 3)))

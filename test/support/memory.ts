@@ -6,7 +6,17 @@ import { runInNewContext } from 'node:vm'
 export async function isKept(value: WeakRef<object>): Promise<boolean> {
   // who has looked at it keeps it until the end of that turn
   await setImmediate()
+  collectGarbage()
+  return value.deref() !== undefined
+}
+
+/** What all values take that are still needed. */
+export function heapBytes(): number {
+  collectGarbage()
+  return process.memoryUsage().heapUsed
+}
+
+function collectGarbage(): void {
   setFlagsFromString('--expose-gc')
   runInNewContext('gc()')
-  return value.deref() !== undefined
 }
