@@ -138,7 +138,8 @@ class FolderBlobStore implements FolderStore {
     let size = 0
     let file: IncomingBlob | undefined
     try {
-      for await (const bytes of data) {
+      for await (const part of data) {
+        const bytes = onItsOwn(part)
         options.signal?.throwIfAborted()
         size += bytes.length
         checkSize(size, options)
@@ -175,6 +176,11 @@ class FolderBlobStore implements FolderStore {
       throw error
     }
   }
+}
+
+/** A small part of a large buffer is copied: thousands are gathered, and each would keep all of its own in memory. */
+function onItsOwn(part: Uint8Array): Uint8Array {
+  return part.buffer.byteLength > 4 * part.length + SMALL_BLOB_BYTES ? Buffer.from(part) : part
 }
 
 function checkSize(size: number, { maxBytes }: PutOptions): void {

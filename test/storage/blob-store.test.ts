@@ -9,6 +9,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { openBlobStore, SMALL_BLOB_BYTES } from '../../src/storage/blob-store.ts'
 import { DiskReserve } from '../../src/util/files/disk-reserve.ts'
 import { bytesOf, streamOf } from '../support/bytes.ts'
+import { isKept } from '../support/memory.ts'
 
 let dir: string
 let blobs: Awaited<ReturnType<typeof openBlobStore>>
@@ -28,6 +29,22 @@ async function filesOnDisk(): Promise<string[]> {
   const entries = await readdir(join(dir, 'large'), { recursive: true, withFileTypes: true })
   return entries.filter(entry => entry.isFile()).map(entry => entry.name)
 }
+
+it('keeps no large buffer in memory for the few bytes of it that it has gathered', async () => {
+  let first: WeakRef<object> | undefined
+  let isFirstKept = true
+  await blobs.put(
+    (async function* () {
+      for (let i = 0; i < 5; i++) {
+        const large = new Uint8Array(1024 * 1024)
+        first ??= new WeakRef(large.buffer)
+        yield large.subarray(0, 2)
+      }
+      isFirstKept = await isKept(first!)
+    })()
+  )
+  expect(isFirstKept).toBe(false)
+})
 
 it('keeps only what is still needed, once it is told', async () => {
   const all = [10, 20, 300_000, 400_000].map(size => randomBytes(size))
