@@ -121,10 +121,13 @@ export async function* cutRecords(
     const header = await first(reader, headerRecords)
     const headerPart = { start: 0, end: header?.length ?? 0 }
     let isFirst = true
+    let repeated = 0
     while ((await reader.hasMore()) || (isFirst && header !== undefined)) {
       signal.throwIfAborted()
       isFirst = false
       const start = reader.offset
+      repeated += headerPart.end
+      if (repeated > SPARE_HEADER_BYTES + HEADERS_PER_BYTE * start) throw longHeader(headerPart.end, file)
       const data = chunk(reader, header, cut)
       yield file === undefined
         ? data
@@ -134,6 +137,18 @@ export async function* cutRecords(
   } finally {
     await reader.close()
   }
+}
+
+/** What all copies of a header may take: a long one above short rows would make terabytes of a small file. */
+const SPARE_HEADER_BYTES = 256 * 1024 * 1024
+const HEADERS_PER_BYTE = 100
+
+function longHeader(bytes: number, file = 'a file'): NightshiftError {
+  return new NightshiftError(
+    'NS_E_INPUT_UNREADABLE',
+    `the header of ${file} has ${bytes} bytes, far more than its rows`,
+    { remedy: 'choose larger chunks, or set "header" to false' }
+  )
 }
 
 /** So many records from the start; undefined when there are none. */
@@ -233,8 +248,10 @@ async function all(reader: RecordReader): Promise<Uint8Array | undefined> {
 
 /** The fields of a header as JSON, so that quotes and line endings make no difference. */
 function fieldsOf(record: Uint8Array, delimiter: string): string {
-  const text = new TextDecoder().decode(record)
-  return JSON.stringify(firstRows(text.replace(/\r?\n$/, ''), delimiter, 1)[0] ?? [])
+  const text = new TextDecoder().decode(record).replace(/\r?\n$/, '')
+  // millions of fields would keep the node waiting for seconds, with each file
+  if (text.length > HEAD_BYTES) return text
+  return JSON.stringify(firstRows(text, delimiter, 1)[0] ?? [])
 }
 
 function mismatch(chunk: number, path: string, expected: string, found: string): NightshiftError {

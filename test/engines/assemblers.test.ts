@@ -191,6 +191,14 @@ describe('concat', () => {
 })
 
 describe('csv', () => {
+  it('takes no seconds for a header of millions of fields', async () => {
+    const table = `${','.repeat(15_000_000)}\na\n`
+    const started = process.cpuUsage()
+    const { result } = await assemble('csv', [{ t: table }, { t: table }])
+    expect(process.cpuUsage(started).user / 1e6).toBeLessThan(1)
+    expect(result?.length).toBe(table.length + 2)
+  })
+
   const one = async (chunks: string[], params = {}): Promise<string> =>
     String(
       Object.values(

@@ -55,6 +55,15 @@ describe('bytes', () => {
 })
 
 describe('rows and lines', () => {
+  it('make no terabytes of a long header above short rows', async () => {
+    const source = sourceOf({ 'a.csv': `${'h'.repeat(2 ** 20)}\n${'1\n'.repeat(1000)}` }, 2 ** 18)
+    const options = { signal: new AbortController().signal }
+    const cut = async (): Promise<void> => {
+      for await (const _ of lightPartitioner('rows').partition(source, { format: 'auto' }, options)) continue
+    }
+    await expect(cut()).rejects.toThrow('far more than its rows')
+  })
+
   it('cuts by count and keeps every byte', async () => {
     expect(await texts('lines', sourceOf({ a: '1\n2\r\n\n4' }), { count: 2 })).toEqual(['1\n2\r\n', '\n4'])
     expect(await texts('lines', sourceOf({ a: '1\n2\n', b: '3\n' }), { count: 5 })).toEqual(['1\n2\n', '3\n'])
