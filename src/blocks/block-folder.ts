@@ -36,7 +36,7 @@ export async function readBlock(named: string, kind?: BlockKind): Promise<BlockF
   // a stranger's template may name it: with ".." behind a link, one folder would be read and another one be trusted
   const dir = named.split(/[/\\]/).includes('..') ? normalize(named) : named
   const app = join(dir, 'app')
-  await checkLinks(dir, ['app', 'manifest.json', 'schema.json'])
+  await checkLinks(dir, ['app', 'manifest.json', 'schema.json', 'template.json', 'requirements.txt', 'image.json'])
   const listing = (await isFolder(app)) ? await listBundle(app) : []
   const { manifest, credentials } = withoutCredentials(
     await readManifest(dir, { files: listing.map(({ path }) => path) })

@@ -262,6 +262,18 @@ describe('the files of a block', () => {
     })
   })
 
+  it.each(['template.json', 'requirements.txt', 'image.json'])('are not read with a %s from elsewhere', async name => {
+    const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })
+    await symlink(join(await folder({ 'keys.json': {} }), 'keys.json'), join(dir, name))
+    await expect(readBlock(dir)).rejects.toThrow('leaves its folder')
+  })
+
+  it('are not those of the repository that they came with', async () => {
+    const dir = await folder({ 'manifest.json': PLAIN, '.git/main.py': '' })
+    await symlink('.git', join(dir, 'app'))
+    await expect(readBlock(dir)).rejects.toThrow('a link into .git')
+  })
+
   it('are not taken from elsewhere by a link in the place of their folder or of the schema', async () => {
     const home = await folder({ 'main.py': 'mine', 'keys.json': { key: 'secret' } })
     const apps = [await folder({ 'manifest.json': PLAIN }), await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })]

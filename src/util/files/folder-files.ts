@@ -69,5 +69,9 @@ export async function checkLink(folder: string, path: string): Promise<void> {
   if ((await lstat(full).catch(() => undefined))?.isSymbolicLink() !== true) return
   const target = await realpath(full).catch(() => undefined)
   if (target === undefined) throw new Error(`${path} is a link to nothing`)
-  if (!target.startsWith((await realpath(folder)) + sep)) throw new Error(`${path} is a link that leaves its folder`)
+  const root = (await realpath(folder)) + sep
+  if (!target.startsWith(root)) throw new Error(`${path} is a link that leaves its folder`)
+  // it is not the stranger's: the settings there may have the password with which the folder was fetched
+  if (target.slice(root.length).split(sep).includes('.git') && !path.split('/').includes('.git'))
+    throw new Error(`${path} is a link into .git`)
 }
