@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, readFile } from 'node:fs/promises'
+import { lstat, mkdir, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { loadIdentity } from '../network/identity.ts'
@@ -57,9 +57,18 @@ export interface ClusterOptions extends ClusterSize {
   readonly signal?: AbortSignal
 }
 
-/** The cluster that `cluster up` left in this folder, whether it still runs or not. */
+/**
+ * The cluster that `cluster up` left in this folder, whether it still runs or not.
+ * @throws NS_E_CONFIG when another user wrote its file, who could have any process of this one ended
+ */
 export async function readCluster(dir: string): Promise<Cluster | undefined> {
-  const text = await readFile(clusterFile(dir), 'utf8').catch(() => undefined)
+  const file = clusterFile(dir)
+  const found = await lstat(file).catch(() => undefined)
+  if (found !== undefined && found.uid !== (process.getuid?.() ?? found.uid))
+    throw new NightshiftError('NS_E_CONFIG', `${file} belongs to another user`, {
+      remedy: 'run the command as that user, or choose another folder'
+    })
+  const text = found === undefined ? undefined : await readFile(file, 'utf8').catch(() => undefined)
   // it is removed with its folder, so that must be this one, whatever the file says
   return text === undefined ? undefined : { ...(JSON.parse(text) as Cluster), dir }
 }

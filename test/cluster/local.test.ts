@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { access, mkdir, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises'
+import { chown, access, mkdir, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -59,6 +59,12 @@ it('a folder with other files is no place for a cluster, which would be removed 
   expect(await readFile(join(dir, 'thesis.txt'), 'utf8')).toBe('mine')
   const other = await folder({ 'cluster.json': { dir, workers: [] } })
   expect(await readCluster(other)).toMatchObject({ dir: other })
+})
+
+it.runIf(process.getuid?.() === 0)('another user does not say which processes are ended with a cluster', async () => {
+  const dir = await folder({ 'cluster.json': { workers: [] } })
+  await chown(join(dir, 'cluster.json'), 65_534, 65_534)
+  await expect(readCluster(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
 })
 
 describe('the folder of a cluster whose nodes were killed', () => {
