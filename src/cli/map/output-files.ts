@@ -22,6 +22,9 @@ interface Origin {
   readonly named: ReadonlySet<string>
 }
 
+/** No system has longer paths, and the time to follow one grows with the square of its length. */
+const MOST_PATH_CHARS = 4096
+
 const SHELL_WORD = /(?:'[^']*'|"[^"]*"|\\.|[^\s'"\\<>|&;()])+/g
 const QUOTING = /'([^']*)'|"([^"]*)"|\\(.)/g
 
@@ -68,6 +71,8 @@ export class OutputFiles {
    * @throws NS_E_PATH_UNSAFE for a path that leads out of the folder
    */
   async place(client: ApiClient, file: FileRef, given: string, from: Origin, signal: AbortSignal): Promise<void> {
+    if (given.length > MOST_PATH_CHARS)
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `a command wrote a path of ${given.length} characters`)
     // "./a" and "a" are one file
     const path = from.byOthers ? keptName(normalize(given)) : normalize(given)
     this.#isObeyed ??= await obeyedIn(this.#folder)

@@ -161,3 +161,7 @@ it('of two commands none takes the place of what the other left, however it spel
   expect((await readdir(dir)).sort()).toEqual(['out.txt', 'out_2.txt'])
   expect(await readFile(join(dir, 'out.txt'), 'utf8')).toBe('first')
 })
+
+it('follows no path that is longer than any can be', async () => {
+  await expect(leave([`${'a/'.repeat(2100)}x`], 'theirs', true)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+})
