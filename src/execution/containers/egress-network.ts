@@ -16,10 +16,15 @@ const BLOCKED = [
   '127.0.0.0/8',
   '169.254.0.0/16',
   '172.16.0.0/12',
+  '192.0.0.0/24',
   '192.168.0.0/16',
+  '198.18.0.0/15',
   '224.0.0.0/4',
   '240.0.0.0/4'
 ]
+
+/** Azure tells a machine its secrets at this public address. It looks names up there too, by UDP. */
+const AZURE_HOST = '168.63.129.16/32'
 
 /**
  * Makes a network for tasks that may reach the internet. A firewall keeps them from each other, from this machine and
@@ -84,7 +89,8 @@ interface Rule {
 function firewallRules(): readonly Rule[] {
   return [
     { chain: 'INPUT', match: ['-i', BRIDGE, '-j', 'DROP'] },
-    ...BLOCKED.map(range => ({ chain: 'DOCKER-USER', match: ['-i', BRIDGE, '-d', range, '-j', 'REJECT'] }))
+    ...BLOCKED.map(range => ({ chain: 'DOCKER-USER', match: ['-i', BRIDGE, '-d', range, '-j', 'REJECT'] })),
+    { chain: 'DOCKER-USER', match: ['-i', BRIDGE, '-d', AZURE_HOST, '-p', 'tcp', '-j', 'REJECT'] }
   ]
 }
 
