@@ -52,6 +52,8 @@ interface Lease {
   readonly own?: true
   /** its worker shows the result without a commitment */
   readonly showsAtOnce?: true
+  /** its worker was drawn by lot when a result had been shown already, or it is a copy of such an attempt */
+  isCheck?: true
   /** empty where nothing is held: for runs of the coordinator itself and of own machines, which cost nothing */
   readonly holdId: string
   readonly leasedAt: number

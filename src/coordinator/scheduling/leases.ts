@@ -8,7 +8,7 @@ import { attemptKey } from '../../model/task.ts'
 import { refToWire } from '../../protocol/codec.ts'
 import { lotHash, lotOf } from '../../verification/audit-draw.ts'
 import { circuitOf } from '../../verification/worker-reputation.ts'
-import { type Attempt, attemptsIn } from '../attempt.ts'
+import { type Attempt, attemptsIn, revealedAttempts } from '../attempt.ts'
 import { agreementFor, canAfford, findMoney } from '../payment/agreements.ts'
 import { takeFunds } from '../payment/funds.ts'
 import type { Award } from '../awards.ts'
@@ -243,6 +243,7 @@ export function lease(turn: Turn, job: Job, chunk: Chunk, award: Award, worker: 
     ...agreed,
     ...(own ? { own } : {}),
     ...(own && trusted && needsNoOther(job, chunk) ? { showsAtOnce: true } : {}),
+    ...(isAdaptive(job) && revealedAttempts(chunk).length > 0 ? { isCheck: true } : {}),
     holdId: own ? '' : holdIdOf(id),
     leasedAt: turn.now,
     ahead: worker.inFlight.size / slotsOf(worker),

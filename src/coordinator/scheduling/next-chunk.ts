@@ -214,16 +214,21 @@ const LEAST_MS = 200
 /** The same until more hosts have shown how long a chunk takes than may cheat together: lies are made at once. */
 const UNKNOWN_MS = 3_600_000
 
-function longestPatienceOf({ record }: Job): number {
+export function longestPatienceOf({ record }: Job): number {
   return Math.min(UNKNOWN_MS, record.spec.config.taskTimeout * 1000)
 }
 
-function patienceOf({ state }: Turn, job: Job): number {
-  const { durations, wanting } = job
+/** How long a chunk takes, as far as that is not for a coalition among so many hosts to say. */
+export function usualMsOf({ durations }: Job, hosts: number): number | undefined {
   const shown = durations.ofSources().toSorted((a, b) => a - b)
-  const hosts = Math.max(1, independentAmong(awardedWorkers(state, job)))
   // the quickest may all be of a coalition; the next one took no less than an honest host
-  const usualMs = shown[Math.floor(Math.max(shown.length / 2, COALITION * Math.min(durations.size, hosts)))]
+  return shown[Math.floor(Math.max(shown.length / 2, COALITION * Math.min(durations.size, hosts)))]
+}
+
+function patienceOf({ state }: Turn, job: Job): number {
+  const { wanting } = job
+  const hosts = Math.max(1, independentAmong(awardedWorkers(state, job)))
+  const usualMs = usualMsOf(job, hosts)
   if (usualMs === undefined) return longestPatienceOf(job)
   // others wait for the same worker
   return Math.max(LEAST_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))

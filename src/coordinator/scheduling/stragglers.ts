@@ -1,4 +1,5 @@
 import { isStraggler, mostCopies } from '../../market/auction.ts'
+import { attemptIsLive } from '../../model/states.ts'
 import { type Attempt, openAttempts } from '../attempt.ts'
 import type { Award } from '../awards.ts'
 import { canAfford, findMoney } from '../payment/agreements.ts'
@@ -6,9 +7,9 @@ import { type Chunk, idOf, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
-import { mayRun, participants } from './eligibility.ts'
+import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { lease } from './leases.ts'
-import { isFull } from './next-chunk.ts'
+import { isFull, longestPatienceOf, usualMsOf } from './next-chunk.ts'
 import { canRunReference, drawByHost, independentAmong, isProven } from './trust.ts'
 
 /**
@@ -27,17 +28,20 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const slots = [...turn.state.workers.values()].reduce((sum, worker) => sum + (worker.offer?.slotsTotal ?? 0), 0)
   let budget = mostCopies(slots)
   if (late.size > 0) findMoney(turn, job)
+  // liars are quick, and could make every honest check of their results look late
+  const checkMs = usualMsOf(job, independentAmong(awardedWorkers(turn.state, job))) ?? longestPatienceOf(job)
   for (const index of job.active) {
     const chunk = job.chunks[index]
     if (chunk === undefined || chunk.state !== 'ACTIVE') continue
     // the reference run decides
     if (chunk.disputed && canRunReference(turn.state, job, chunkNumericClass(chunk))) continue
-    const ages = chunk.attempts.flatMap(attempt => waitedFor(attempt, turn.now) ?? [])
+    const checks = chunk.attempts.filter(({ isCheck, state }) => isCheck === true && attemptIsLive(state))
+    const ages = (checks.length > 0 ? checks : chunk.attempts).flatMap(attempt => waitedFor(attempt, turn.now) ?? [])
     if (ages.length === 0) continue
     const copies = Math.max(0, openAttempts(chunk).length - chunk.quorum)
     const ageMs = copies === 0 ? Math.max(...ages) : Math.min(...ages)
     const patience = PATIENCE ** (copies + (comparesBytes(job) ? 0 : 2))
-    if (!isStraggler(ageMs / patience, job.durations.value)) {
+    if (!isStraggler(ageMs / patience, checks.length > 0 ? checkMs : job.durations.value)) {
       if (copies > 0) budget--
       continue
     }
@@ -46,9 +50,12 @@ export function copyStragglers(turn: Turn, job: Job): void {
     const worker = award === undefined ? undefined : turn.state.workers.get(award.worker)
     if (award === undefined || worker === undefined) continue
     lease(turn, job, chunk, award, worker)
+    const copy = chunk.attempts.at(-1) as Attempt
+    // it was drawn among the idle alone, and a coalition keeps itself idle
+    if (checks.length === 0) delete copy.isCheck
     budget--
     turn.info('a copy of a late chunk goes to an idle worker', {
-      ...idOf({ job, chunk, attempt: chunk.attempts.at(-1) as Attempt }),
+      ...idOf({ job, chunk, attempt: copy }),
       worker: worker.peer
     })
   }

@@ -56,6 +56,9 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
     case 'wait-for-batch':
       noteBatchMoved(job, plan.attempt, false)
       return false
+    case 'recall':
+      for (const attempt of plan.attempts) endUnneeded(turn, { job, chunk, attempt })
+      return true
     case 'run-again':
       chunk.quorum++
       requeue(turn, job, chunk)

@@ -63,6 +63,8 @@ export type Plan =
   | { readonly kind: 'ask-for-reveals' }
   /** the audit of the batch this result is in decides */
   | { readonly kind: 'wait-for-batch'; readonly attempt: Attempt }
+  /** these runs were overtaken, and cannot check the results that are there */
+  | { readonly kind: 'recall'; readonly attempts: readonly Attempt[] }
   /** one more worker runs the chunk */
   | { readonly kind: 'run-again' }
   /** the coordinator runs the chunk itself */
@@ -231,21 +233,17 @@ const NEWCOMERS = 3
 /**
  * True when enough independent workers stand behind a result, however credible they are. Two members of a coalition
  * that behaves until they meet on a chunk meet in one chunk of eleven while it is 30 % of the workers, three in one of
- * forty. So a third has to agree, where there is one that could, unless both are proven and one of them was bound to
- * its result before the other could tell it that it has the chunk, too.
+ * forty. So a third has to agree, where there is one that could, unless both are proven. And one of them must have been
+ * drawn after a result was shown: until then a liar can wait for its accomplices, and give the chunk back if others
+ * come, even one that is bound to its result.
  */
 function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
   if (voters.length < 2) return false
-  if (outvotes(state, job, chunk, value, now)) return true
+  const isChecked = voters.some(voter => voter.isCheck === true && countedValue(voter) === value)
   const areProven = voters.every(voter => countedValue(voter) === value && isProven(state, job, voter.worker, now))
-  return (areProven && isBoundFirst(voters)) || !othersMayCome(state, job, chunk, now)
-}
-
-/** True when one of these was bound to its result before any other had its lease, as in an audit. */
-function isBoundFirst(voters: readonly RevealedAttempt[]): boolean {
-  const leases = voters.map(({ leasedAt }) => leasedAt).sort((a, b) => a - b)
-  return voters.some(({ commitment }) => commitment !== undefined && commitment.at <= (leases[1] ?? 0))
+  if (isChecked && (areProven || outvotes(state, job, chunk, value, now))) return true
+  return !othersMayCome(state, job, chunk, now)
 }
 
 /**
@@ -282,6 +280,9 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
   const [only] = revealed
   const isInBatch = revealed.length === 1 && only?.commitment?.batch !== undefined
   if (isInBatch && chunk.audit === undefined && !chunk.disputed) return { kind: 'wait-for-batch', attempt: only }
+  const overtaken = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(run => !run.trusted && run.isCheck !== true)
+  if (revealed.length >= Math.max(2, chunk.quorum) && overtaken.length > 0)
+    return { kind: 'recall', attempts: overtaken }
   if (revealed.length === 0 || !needsAnotherRun(chunk, missing)) return { kind: 'ask-for-reveals' }
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
   const isWide = chunk.quorum >= (chunk.disputed ? MOST_DIFFERING : MOST_REPLICAS)

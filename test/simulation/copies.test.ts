@@ -1,0 +1,93 @@
+import { describe, expect, it } from 'vitest'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
+import type { AttemptId } from '../../src/model/task.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+import { fileOf, success, type WorkerBehaviour } from './simulated-worker.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const LIAR = { taskMs: 10, slots: 100, lies: true, coalition: 'x' }
+
+/** Seven honest hosts and one that takes most chunks. All are proven, and the coordinator cannot run the app. */
+function hoarded(taskMs: number, behaviour: WorkerBehaviour) {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined, taskTimeout: 600 }, 900_000_000_000n)
+  const add = (name: string, how = behaviour): void => {
+    const apps = { [appClass(record.spec.app)]: { passes: 20, at: net.now } }
+    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 20, apps })
+    net.addWorker(name, { ...how, network: name })
+  }
+  add('x0')
+  net.quiet(500)
+  net.submit(record, 24)
+  // it has its leases by then, and no result yet
+  net.run(15)
+  for (let i = 0; i < 7; i++) add(`w${i}`, { taskMs, slots: 1 })
+  const attemptsOf = (chunk: number) => net.coordinator.jobs.get(ID)?.chunks[chunk]?.attempts ?? []
+  /** how many of the coalition have a chunk to themselves; 0 where another has it too */
+  const alone = (chunk: number): number =>
+    attemptsOf(chunk).every(({ worker }) => worker.startsWith('x')) ? attemptsOf(chunk).length : 0
+  const giveBack = (peer: string, attempt: AttemptId): void => {
+    const decline = { attempt, reason: { code: 'DISK_TOO_SMALL', text: '' } }
+    net.onCoordinator({ kind: 'message', peer, message: { decline } })
+  }
+  return { net, record, add, alone, giveBack }
+}
+
+describe('hosts that keep themselves free for the copies of late chunks have no lie accepted', () => {
+  it('when one is bound to a lie, and shows it only where its accomplice has the copy', () => {
+    const { net, record, add, alone, giveBack } = hoarded(1000, LIAR)
+    const handle = net.onCoordinator.bind(net)
+    const held = new Map<CoordinatorEvent & { kind: 'message' }, AttemptId>()
+    net.onCoordinator = event => {
+      if (event.kind === 'message' && event.peer.startsWith('x') && event.message.reveal?.attempt !== undefined)
+        held.set(event, event.message.reveal.attempt)
+      else handle(event)
+    }
+    net.run(1000)
+    add('x1')
+    let lies = 0
+    for (let i = 0; i < 300 && record.endedAt === undefined; i++) {
+      net.run(100)
+      for (const [event, attempt] of held) {
+        if (alone(attempt.chunk) === 1) continue
+        held.delete(event)
+        if (alone(attempt.chunk) === 0) giveBack(event.peer, attempt)
+        else {
+          lies++
+          handle(event)
+        }
+      }
+    }
+    expect(lies).toBeGreaterThan(5)
+    expect(net.wrong(ID)).toEqual([])
+  })
+
+  it('when three wait until they have a chunk to themselves', () => {
+    const { net, add, alone } = hoarded(1000, { taskMs: 1e9, slots: 100 })
+    net.run(1000)
+    add('x1')
+    net.run(8000)
+    add('x2')
+    net.run(2500)
+    let lies = 0
+    for (const name of ['x0', 'x1', 'x2'])
+      for (const [key, { id }] of [...net.worker(name).attempts].filter(([, { id }]) => alone(id.chunk) === 3)) {
+        const result = success([fileOf(id.chunk, true, 'x')], 1000, Buffer.alloc(32, id.chunk))
+        net.onWorker(name, { kind: 'task-done', key, result, content: [] })
+        lies++
+      }
+    net.run(10_000)
+    expect(lies).toBeGreaterThan(5)
+    expect(net.wrong(ID)).toEqual([])
+  })
+
+  it('when their quick lies make the honest audits of these look late', () => {
+    const { net, add } = hoarded(20_000, LIAR)
+    net.run(1000)
+    add('x1')
+    net.run(15_000)
+    expect(net.wrong(ID)).toEqual([])
+  })
+})
