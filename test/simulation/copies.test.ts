@@ -91,3 +91,34 @@ describe('hosts that keep themselves free for the copies of late chunks have no 
     expect(net.wrong(ID)).toEqual([])
   })
 })
+
+it('a result whose batch passed while the checker waited for the files of a copy is not left waiting', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const manifest = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
+  const record = simulatedJob(ID, { replicas: undefined }, 900_000_000_000n, manifest)
+  const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
+  net.coordinator.reputations.set('slow', { ...newWorkerReputation('slow'), passes: 100, apps })
+  net.addWorker('slow', { taskMs: 40_000, slots: 4 })
+  net.quiet(500)
+  net.submit(record, 4)
+  net.run(100)
+  net.addWorker('x', { taskMs: 1e9, slots: 4, withholds: true })
+  net.run(41_000)
+  const handle = net.onCoordinator.bind(net)
+  const held: CoordinatorEvent[] = []
+  net.onCoordinator = event => void (event.kind === 'results-checked' ? held.push(event) : handle(event))
+  const job = net.coordinator.jobs.get(ID)
+  const [key = '', copy] = [...net.worker('x').attempts].find(([, { id }]) => !job?.chunks[id.chunk]?.audit) ?? []
+  for (const [other, { id }] of [...net.worker('x').attempts]) {
+    const files = [fileOf(id.chunk, id === copy?.id, 'x')]
+    if (other === key || job?.chunks[id.chunk]?.audit !== undefined)
+      net.onWorker('x', { kind: 'task-done', key: other, result: success(files, 1, Buffer.alloc(32)), content: [] })
+  }
+  net.addWorker('w', { taskMs: 100, slots: 4 })
+  net.run(30_000)
+  expect([held.length, job?.batches.size]).toEqual([1, 0])
+  net.onCoordinator = handle
+  for (const event of held) handle(event)
+  net.run(120_000)
+  expect(record.state).toBe('COMPLETED')
+})

@@ -278,7 +278,8 @@ export function votersAmong(state: CoordinatorState, job: Job, workers: readonly
 function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missing: number): Plan {
   const revealed = attemptsIn(chunk, 'REVEALED')
   const [only] = revealed
-  const isInBatch = revealed.length === 1 && only?.commitment?.batch !== undefined
+  // its batch may have passed while another result of the chunk waited for the result checker
+  const isInBatch = revealed.length === 1 && only !== undefined && job.batches.has(only.commitment?.batch?.id ?? '')
   if (isInBatch && chunk.audit === undefined && !chunk.disputed) return { kind: 'wait-for-batch', attempt: only }
   const overtaken = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(run => !run.trusted && run.isCheck !== true)
   if (revealed.length >= Math.max(2, chunk.quorum) && overtaken.length > 0)
