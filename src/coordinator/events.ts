@@ -88,6 +88,8 @@ export interface ResultsStored {
   readonly kind: 'results-stored'
   readonly jobId: string
   readonly chunk: number
+  /** of the result: the chunk may have another one by now */
+  readonly value: string
   readonly stored: boolean
   readonly unavailableAt: readonly string[]
 }
@@ -140,6 +142,7 @@ export type CoordinatorEffect =
       readonly kind: 'fetch-results'
       readonly jobId: string
       readonly chunk: number
+      readonly value: string
       readonly from: readonly string[]
       readonly files: readonly FileRef[]
     }

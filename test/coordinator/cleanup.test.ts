@@ -118,7 +118,7 @@ describe('cleaning up after a job', () => {
     }
     const fetching = fetchResultFiles(
       bench.io,
-      { jobId: 'j-new', chunk: 0, from: ['w1'], files: [shared, { ...second, path: 'b' }] },
+      { jobId: 'j-new', chunk: 0, value: 'aa', from: ['w1'], files: [shared, { ...second, path: 'b' }] },
       never
     )
     await inFlight
@@ -145,7 +145,11 @@ describe('cleaning up after a job', () => {
     }
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     try {
-      await fetchResultFiles(bench.io, { jobId: 'j-1', chunk: 0, from: ['drips', 'w2'], files: [file] }, never)
+      await fetchResultFiles(
+        bench.io,
+        { jobId: 'j-1', chunk: 0, value: 'aa', from: ['drips', 'w2'], files: [file] },
+        never
+      )
     } finally {
       vi.useRealTimers()
     }
@@ -167,7 +171,11 @@ describe('cleaning up after a job', () => {
     }
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     try {
-      await fetchResultFiles(bench.io, { jobId: 'j-1', chunk: 0, from: ['slow', 'w2'], files: [file] }, never)
+      await fetchResultFiles(
+        bench.io,
+        { jobId: 'j-1', chunk: 0, value: 'aa', from: ['slow', 'w2'], files: [file] },
+        never
+      )
     } finally {
       vi.useRealTimers()
     }

@@ -213,7 +213,13 @@ describe('reveals that point to more', () => {
     }
     receive('w1', reveal('w1', 3))
     const sha256 = createHash('sha256').update(list(3)).digest('hex')
-    const result = { jobId: JOB, chunk: 4, files: [{ path: 'a', size: list(3).length, sha256 }], from: ['w1', 'w2'] }
+    const result = {
+      jobId: JOB,
+      chunk: 4,
+      value: 'aa',
+      files: [{ path: 'a', size: list(3).length, sha256 }],
+      from: ['w1', 'w2']
+    }
     const fetched = fetchResultFiles(bench.io, result, new AbortController().signal)
     await vi.waitFor(() => {
       expect(waiting).toHaveLength(2)
@@ -226,6 +232,7 @@ describe('reveals that point to more', () => {
       kind: 'results-stored',
       jobId: JOB,
       chunk: 4,
+      value: 'aa',
       stored: true,
       unavailableAt: []
     })

@@ -110,7 +110,7 @@ describe('strangers with new keys', () => {
       const result = { value: 'aa', files, attestation: '' }
       Object.assign(chunk, { state: 'VERIFIED', value: 'aa', attempts: [{ ...about, state: 'VERIFIED', result }] })
       active.add(chunk.index)
-      const stored = { jobId: ID, chunk: chunk.index, stored: true, unavailableAt: [] }
+      const stored = { jobId: ID, chunk: chunk.index, value: 'aa', stored: true, unavailableAt: [] }
       handleCoordinatorEvent(new Turn(state, now), { kind: 'results-stored', ...stored })
     }
     const lists = chunks.flatMap(({ attempts }) => attempts.flatMap(({ result }) => result?.files ?? []))

@@ -1,9 +1,10 @@
 import { describe, expect, it } from 'vitest'
-import type { ResultsChecked } from '../../src/coordinator/events.ts'
+import type { CoordinatorEvent, ResultsChecked } from '../../src/coordinator/events.ts'
 import type { JobRecord } from '../../src/coordinator/state.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import type { WorkerBehaviour } from './simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const BUDGET = 90_000_000_000n
@@ -58,4 +59,37 @@ it('unpaid results of such a worker are checked after all, and paid where they a
   net.run(600_000)
   expect(net.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', strikes: 0, checks: { revoked: 0 } })
   expect(net.wrong(ID)).toEqual([])
+})
+
+it('the files of a revoked result do not stand for those of the next one', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined }, BUDGET)
+  const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
+  const add = (name: string, behaviour: WorkerBehaviour): void => {
+    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 100, apps })
+    net.addWorker(name, behaviour)
+  }
+  const handle = net.onCoordinator.bind(net)
+  const fetches: CoordinatorEvent[] = []
+  net.onCoordinator = event =>
+    void (event.kind === 'results-stored' && event.chunk === 0 ? fetches.push(event) : handle(event))
+  let isCaught = false
+  add('liar', { taskMs: 100, slots: 8, lies: ({ chunk }) => chunk === 0 || isCaught })
+  net.quiet(500)
+  net.submit(record, 8)
+  net.run(10_000)
+  expect(net.wrong(ID)).toEqual([0])
+  // it sends slowly, and has itself struck meanwhile
+  isCaught = true
+  net.submit(simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: undefined }, BUDGET), 1)
+  net.run(50)
+  add('accomplice', { taskMs: 100, slots: 8 })
+  net.run(20_000)
+  expect(fetches).toHaveLength(2)
+  handle(fetches[0] as CoordinatorEvent)
+  net.run(1000)
+  expect(record.state).not.toBe('COMPLETED')
+  handle(fetches[1] as CoordinatorEvent)
+  net.run(1000)
+  expect(record.state).toBe('COMPLETED')
 })

@@ -316,9 +316,10 @@ export class SimulatedNetwork {
         const worker = this.workers.get(peer)
         return worker?.alive !== true || worker.behaviour.withholds === true
       })
+      const { jobId, chunk, value } = effect
       const stored = unavailableAt.length < effect.from.length
       this.#later(this.#fetchMs, () => {
-        this.onCoordinator({ kind: 'results-stored', jobId: effect.jobId, chunk: effect.chunk, stored, unavailableAt })
+        this.onCoordinator({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt })
       })
     } else if (effect.kind === 'check-results') {
       const { jobId, chunk, results } = effect

@@ -163,9 +163,9 @@ export class EffectRunner {
           effect.jobId,
           async (_, signal) => await fetchResultFiles(io, effect, signal),
           error => {
-            const { jobId, chunk, from } = effect
+            const { jobId, chunk, value, from } = effect
             io.log.error({ err: error, job: jobId, chunk }, 'results could not be stored')
-            io.post({ kind: 'results-stored', jobId, chunk, stored: false, unavailableAt: [...from] })
+            io.post({ kind: 'results-stored', jobId, chunk, value, stored: false, unavailableAt: [...from] })
           }
         )
     }

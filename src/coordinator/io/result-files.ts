@@ -38,16 +38,17 @@ export async function readPaidChunks(
 /** Fetches the files of a verified result, and posts whether they are all stored. */
 export async function fetchResultFiles(
   io: CoordinatorIo,
-  result: ResultFiles & { readonly jobId: string; readonly chunk: number },
+  result: ResultFiles & { readonly jobId: string; readonly chunk: number; readonly value: string },
   signal: AbortSignal
 ): Promise<void> {
-  const { jobId, chunk } = result
+  const { jobId, chunk, value } = result
   const content = io.locks.openStep(jobId, io.blobs)
   try {
     const unavailableAt = new Set<string>()
     const stored = await fetchFiles(io, content, result, unavailableAt, signal)
     if (stored) await io.blobs.sync()
-    if (!signal.aborted) io.post({ kind: 'results-stored', jobId, chunk, stored, unavailableAt: [...unavailableAt] })
+    if (!signal.aborted)
+      io.post({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt: [...unavailableAt] })
   } finally {
     content.close()
   }

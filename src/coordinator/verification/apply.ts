@@ -127,13 +127,24 @@ export function fetchResult(turn: Turn, job: Job, chunk: Chunk): void {
   const files = agreedFiles(winners) ?? []
   const from = winners.map(({ worker }) => worker)
   if (files.length === 0 || from.includes(turn.state.self)) finalizeChunk(turn, job, chunk)
-  else turn.effect({ kind: 'fetch-results', jobId: job.record.id, chunk: chunk.index, from, files })
+  else
+    turn.effect({
+      kind: 'fetch-results',
+      jobId: job.record.id,
+      chunk: chunk.index,
+      value: chunk.value ?? '',
+      from,
+      files
+    })
 }
 
 /** The files of the agreed value are here, or could not be had from these workers. */
-export function onResultsStored(turn: Turn, job: Job, { chunk: index, stored, unavailableAt }: ResultsStored): void {
+export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): void {
+  const { chunk: index, value, stored, unavailableAt } = event
   const chunk = job.chunks[index]
   if (chunk?.state !== 'VERIFIED' || chunk.storedAt !== undefined || jobEnded(job.record.state)) return
+  // a worker that is caught can still send the files of its revoked result
+  if (chunk.value !== value) return
   if (stored) {
     finalizeChunk(turn, job, chunk)
     return

@@ -256,9 +256,9 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
         })
         break
       case 'fetch-results': {
-        const { jobId, chunk, from, files } = effect
+        const { jobId, chunk, value, from, files } = effect
         this.#fetch(jobId, [...from], [...files], new Set(), (stored, unavailableAt) => {
-          this.post({ kind: 'results-stored', jobId, chunk, stored, unavailableAt })
+          this.post({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt })
         })
         break
       }
