@@ -26,6 +26,8 @@ export interface LeasedTask {
   readonly price: bigint
   /** the time for which it is paid that much, milliseconds */
   readonly mostMs?: number
+  /** of a member's job, who must not use up the credit of the coordinator: the task ends when its pay does */
+  readonly endsWithPay?: true
   /** what the job was announced to need: its task may use nothing else */
   readonly announced: Announced
   /** whom its machine time is charged to, see `chargedFor` */
@@ -49,7 +51,7 @@ interface RunningAttempt extends LeasedTask {
 }
 
 /** It has a result, which is kept until the coordinator pays or rejects it. An accepted one waits for its receipt. */
-export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'announced' | 'showAtOnce'> {
+export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'endsWithPay' | 'announced' | 'showAtOnce'> {
   /** pay for the time it took; once it is accepted, what the coordinator owes for it */
   price: bigint
   state: 'COMMITTED' | 'REVEALED' | 'ACCEPTED'

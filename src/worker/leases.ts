@@ -44,6 +44,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       lotHash: hex(lease.lotHash),
       price: lease.price,
       ...(lease.mostMs === undefined ? {} : { mostMs: lease.mostMs }),
+      ...(state.coordinators.get(peer)?.bids.get(id.jobId)?.announce.ofMember === true ? { endsWithPay: true } : {}),
       announced: announcedNeeds(state, peer, id.jobId),
       charged: chargedFor(state, peer),
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),

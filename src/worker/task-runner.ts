@@ -207,7 +207,11 @@ export class TaskRunner {
     if (executor === undefined)
       throw new NightshiftError('NS_E_PLATFORM', `this worker has no platform ${spec.platform}`)
     const files: FileRef[] = []
-    const limits = { ...spec.limits, outputBytes: Math.min(spec.limits.outputBytes, bounds().outputBytes) }
+    const limits = {
+      ...spec.limits,
+      wallMs: Math.min(spec.limits.wallMs, (task.endsWithPay === true ? task.mostMs : undefined) ?? Infinity),
+      outputBytes: Math.min(spec.limits.outputBytes, bounds().outputBytes)
+    }
     const log = new GatheredLog((stream, text) => this.#sendLog(task, stream, text))
     const running = executor.run(
       {
@@ -253,6 +257,9 @@ export class TaskRunner {
       return {
         ...failedResult(outcome, usage),
         ...(spec.container === undefined ? {} : { image: spec.container.image.reference }),
+        ...(outcome.code === 'TIMEOUT' && limits.wallMs < spec.limits.wallMs
+          ? { message: `${outcome.message}, which is all that was paid for: raise --budget or --max-price` }
+          : {}),
         // on a machine with more room it may work
         ...(outcome.code === 'OUTPUT_EXCEEDED' && limits.outputBytes < spec.limits.outputBytes
           ? { givenBack: reason('DISK_TOO_SMALL', `its disk has room for ${limits.outputBytes} bytes of results`) }

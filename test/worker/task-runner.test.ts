@@ -96,6 +96,21 @@ describe('a worker that runs what a stranger asks', () => {
     expect(stores.tasks[0]?.limits.outputBytes).toBe(500)
   })
 
+  it("ends the task of a coordinator's member when its pay ends, and says so", async () => {
+    stores.outcome = {
+      ok: false,
+      failureClass: 'app',
+      code: 'TIMEOUT',
+      message: 'ran longer than 0.2 s',
+      usage: { wallMs: 200, cpuMs: 1, peakMemoryBytes: 1 },
+      logs: { stdout: '', stderr: '', truncated: false }
+    }
+    const attempt = await stores.attempt(0, await stores.spec())
+    const result = await stores.run({ ...attempt, mostMs: 200, endsWithPay: true })
+    expect(result).toMatchObject({ message: expect.stringContaining('raise --budget') as string })
+    expect(stores.tasks[0]?.limits.wallMs).toBe(200)
+  })
+
   it('tells a coordinator of a failure no more than fits into a message', async () => {
     stores.outcome = {
       ok: false,
