@@ -9,6 +9,7 @@ import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
 import type { DialPolicy } from './dial-policy.ts'
 import { hostAt, HostRates } from './host-rates.ts'
+import { isOfKey } from './library-bounds.ts'
 import { boundedMuxer } from './muxer.ts'
 import type { Protector } from './network-key.ts'
 import { encryption } from './openings.ts'
@@ -95,6 +96,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
         const now = performance.now()
         return !dials.of(hostAt(remoteAddr), now).tryTake(now)
       },
+      denyInboundRelayedConnection: (_relay, peer) => !isOfKey(peer),
       denyInboundEncryptedConnection: peer => bans.isBanned(peer.toString()),
       denyOutboundEncryptedConnection: peer => bans.isBanned(peer.toString())
     },

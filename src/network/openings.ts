@@ -64,11 +64,14 @@ function piecesOf(data: Uint8Array | Iterable<Uint8Array>): readonly Uint8Array[
 /** Names that a peer may try on one stream. */
 const MOST_NAMES = 8
 const LENGTH_BYTES = 4
+const DHT = '/nightshift/kad/1.0.0'
+/** Of a message. From a relay libp2p would take megabytes, and look at every address. The DHT has its own limits. */
+const MOST_BYTES = 16 * 1024
 /** Protocols of libp2p itself, with how many messages are read in its way. Ours read theirs themselves. */
 const MESSAGES: Readonly<Record<string, number>> = {
   '/ipfs/id/1.0.0': Infinity,
   '/ipfs/id/push/1.0.0': Infinity,
-  '/nightshift/kad/1.0.0': Infinity,
+  [DHT]: Infinity,
   '/libp2p/circuit/relay/0.2.0/hop': 1,
   '/libp2p/circuit/relay/0.2.0/stop': 1
 }
@@ -85,12 +88,12 @@ export function checkMessages(stream: Stream, onBytes: (count: number) => void, 
   const receiver = stream as Stream & Receiver
   const take = receiver.onData.bind(receiver)
   const lengths = new Lengths()
-  let [names, messages] = [0, 0]
+  let [names, messages, protocol] = [0, 0, '']
   receiver.onData = data => {
     for (const piece of piecesOf(data)) {
       for (let at = 0; at < piece.length;) {
         if (lengths.isStart) {
-          const protocol = stream.protocol === '' && names >= ANSWER_LINES ? asked : stream.protocol
+          protocol = stream.protocol === '' && names >= ANSWER_LINES ? asked : stream.protocol
           if (protocol === '') names++
           else if (++messages > (MESSAGES[protocol] ?? 0)) {
             receiver.onData = take
@@ -98,6 +101,8 @@ export function checkMessages(stream: Stream, onBytes: (count: number) => void, 
           }
         }
         at = lengths.read(piece, at)
+        if (lengths.left > MOST_BYTES && protocol !== DHT)
+          return stream.abort(new PeerFault('FRAME_TOO_LARGE', `a message is over the limit of ${MOST_BYTES} bytes`))
       }
     }
     onBytes(data.byteLength)
@@ -115,6 +120,10 @@ class Lengths {
 
   get isStart(): boolean {
     return this.#bytes === 0 && this.#left === 0
+  }
+
+  get left(): number {
+    return this.#left
   }
 
   get areValid(): boolean {

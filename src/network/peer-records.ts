@@ -1,4 +1,5 @@
 import type { PeerData, PeerStore } from '@libp2p/interface'
+import type { Multiaddr } from '@multiformats/multiaddr'
 import { MemoryDatastore } from 'datastore-core'
 import type { Key, Pair, Query } from 'interface-datastore'
 
@@ -32,9 +33,19 @@ function withFewAddresses({ multiaddrs, addresses, protocols, ...rest }: PeerDat
   return {
     ...rest,
     ...(protocols === undefined ? {} : { protocols: protocols.slice(0, MOST_PROTOCOLS) }),
-    ...(multiaddrs === undefined ? {} : { multiaddrs: multiaddrs.slice(0, MOST_ADDRESSES) }),
-    ...(addresses === undefined ? {} : { addresses: addresses.slice(0, MOST_ADDRESSES) })
+    ...(multiaddrs === undefined ? {} : { multiaddrs: multiaddrs.slice(0, MOST_ADDRESSES).filter(isKept) }),
+    ...(addresses === undefined
+      ? {}
+      : { addresses: addresses.slice(0, MOST_ADDRESSES).filter(it => isKept(it.multiaddr)) })
   }
+}
+
+/** A host, its port, and a peer there that may be a relay. */
+const DIALABLE = /^\/(ip[46]|dns\w*)\/[\w.:-]{1,253}(\/tcp\/\d+)?(\/p2p\/\w{1,64})?(\/p2p-circuit(\/p2p\/\w{1,64})?)?$/
+
+/** Others are of no use here, and can have a hundred parts that are read again with each question. */
+function isKept(address: Multiaddr): boolean {
+  return DIALABLE.test(address.toString())
 }
 
 class RecordTooLong extends Error {}

@@ -3,9 +3,10 @@ import { generateKeyPair, publicKeyToProtobuf } from '@libp2p/crypto/keys'
 import type { PeerId, Stream } from '@libp2p/interface'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
+import { base58btc } from 'multiformats/bases/base58'
 import { CID } from 'multiformats/cid'
 import * as varint from 'uint8-varint'
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { carrier, FRAME, frameHead, sendEncrypted, stopReading } from './support/carrier.ts'
@@ -338,6 +339,70 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     }
     await node.node.dial(peer.node.getMultiaddrs())
     expect([await answer(10), await answer(2000)]).toEqual(['PEER_RESPONSE', 'QUERY_ERROR'])
+  })
+
+  /** A hash that names a peer, or a part of an address, with so many bytes. */
+  const longPart = (code: number, length: number): Buffer =>
+    Buffer.concat([varint.encode(code), varint.encode(length), Buffer.alloc(length, 'a')])
+  const [SHA2_256, P2P, DNS] = [0x12, 421, 53]
+  const LONG_ID = longPart(SHA2_256, 2000)
+
+  it.each([
+    ['an id of thousands of bytes', () => field(1, LONG_ID)],
+    ['such an id in an address', (peer: RawPeer) => [...provider(peer, []), ...field(2, longPart(P2P, 2000))]],
+    ['such a name in an address', (peer: RawPeer) => [...provider(peer, []), ...field(2, longPart(DNS, 2000))]]
+  ])('by an answer of the DHT with %s, which takes time by the square of that', async (_, named) => {
+    const [{ node }, peer] = [await dhtServer(), await rawPeer()]
+    await peer.node.handle('/nightshift/kad/1.0.0', stream => {
+      stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(8, Buffer.concat(named(peer)))])))
+    })
+    await node.dial(peer.node.getMultiaddrs())
+    const { network } = node.services.dht as unknown as { network: Asking }
+    const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
+    let last: string | undefined
+    for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) last = name
+    expect(last).toBe('QUERY_ERROR')
+  })
+
+  /** Sends a request to connect a peer with a long id. Returns the bytes of the longest id that was made a text. */
+  async function longestAfterConnect(stream: Stream, type: number): Promise<number> {
+    const encode = vi.spyOn(base58btc, 'encode')
+    onTestFinished(() => encode.mockRestore())
+    const reader = new StreamReader(stream)
+    stream.send(framed(Buffer.concat([Uint8Array.of(0x08, type), ...field(2, Buffer.concat(field(1, LONG_ID)))])))
+    await reader.readMessage(100, deadline(5000))
+    return Math.max(0, ...encode.mock.calls.map(([bytes]) => bytes.length))
+  }
+
+  it('by asking a relay for a peer with such an id', async () => {
+    const [relay, peer] = [await rawPeer({ serveRelay: true }), await rawPeer()]
+    const stream = await peer.node.dialProtocol(relay.node.getMultiaddrs(), '/libp2p/circuit/relay/0.2.0/hop')
+    expect(await longestAfterConnect(stream, 1)).toBeLessThan(100)
+  })
+
+  it('as its relay, with a peer that has such an id', async () => {
+    const peer = await rawPeer()
+    await serveAsRelay(peer)
+    const a = await startNode({ role: 'coordinator', listen: [], peers: peer.node.getMultiaddrs().map(String) })
+    await until(() => a.transport.reachability().relay?.peer === peer.peerId, 4000)
+    const stream = await peer.node.getConnections()[0]!.newStream('/libp2p/circuit/relay/0.2.0/stop')
+    expect(await longestAfterConnect(stream, 0)).toBeLessThan(100)
+  })
+
+  it('with a message of megabytes for a relay', async () => {
+    const [relay, peer] = [await rawPeer({ serveRelay: true }), await rawPeer()]
+    const stream = await peer.node.dialProtocol(relay.node.getMultiaddrs(), '/libp2p/circuit/relay/0.2.0/hop')
+    stream.send(varint.encode(4_000_000))
+    await until(() => stream.status === 'reset', 3000)
+  })
+
+  it('with addresses that cannot be dialled, or not be read again', async () => {
+    const [{ node }, { node: other }] = [await rawPeer(), await rawPeer()]
+    const [good, relay] = ['/ip4/192.0.2.1/tcp/1', `/p2p/${node.peerId.toString()}/p2p-circuit`]
+    const addresses = [good, good + relay, good + '/ws'.repeat(100), `${good}/p2p/${'1'.repeat(200)}`]
+    await node.peerStore.merge(other.peerId, { multiaddrs: addresses.map(it => multiaddr(it)) })
+    const kept = (await node.peerStore.get(other.peerId)).addresses
+    expect(kept.map(it => it.multiaddr.toString())).toEqual([good, good + relay])
   })
 
   it('by what it says in the DHT before it is forgotten', async () => {

@@ -15,6 +15,7 @@ import type { Random } from '../../model/services.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
 import { hostAt, HostRates } from '../host-rates.ts'
+import { isOfKey } from '../library-bounds.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { BoundedDatastore } from '../peer-records.ts'
 import { toError } from '../stream-io.ts'
@@ -199,7 +200,10 @@ type Answer = (peer: PeerId, question: Question) => Promise<unknown>
 /** libp2p's class has these properties, its type does not. */
 interface Internals {
   readonly rpc: { onIncomingStream: StreamHandler; handleMessage: Answer }
-  readonly network: { _writeReadMessage: (stream: Stream, question: unknown, options: object) => Promise<unknown> }
+  readonly network: {
+    _writeReadMessage: (stream: Stream, question: unknown, options: object) => Promise<unknown>
+    readonly safeDispatchEvent: (name: 'peer', event: { readonly detail: PeerInfo }) => boolean
+  }
   readonly providers: {
     readonly datastore: Datastore
     loadProviders: (...about: unknown[]) => Promise<unknown>
@@ -231,7 +235,12 @@ function withBounds(dht: KadDHT, peerStore: PeerStore, questions: HostRates): Ka
     }
     await serve.call(Object.create(rpc, { handleMessage: { value: handleMessage } }), stream, connection)
   }
-  const ask = network._writeReadMessage.bind(network)
+  // each peer of an answer is told in this way, before anything else is done with it
+  const tell: typeof network.safeDispatchEvent = (name, event) => {
+    if (!isOfKey(event.detail.id)) throw new PeerFault('MESSAGE_INVALID', 'an answer of the DHT names no real peer')
+    return network.safeDispatchEvent(name, event)
+  }
+  const ask = network._writeReadMessage.bind(Object.create(network, { safeDispatchEvent: { value: tell } }))
   network._writeReadMessage = async (stream, question, options) => {
     endAfter(stream, ANSWER_BYTES)
     return await ask(stream, question, { ...options, limits: ANSWERED })

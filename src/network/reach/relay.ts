@@ -26,6 +26,7 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, publicNetwork, relayOf, scopeOf } from '../addresses.ts'
 import { HostRates } from '../host-rates.ts'
+import { isOfKey } from '../library-bounds.ts'
 import { pace, toError } from '../stream-io.ts'
 import type { OwnAddresses } from './own-addresses.ts'
 
@@ -227,6 +228,7 @@ const makeRelayServer = circuitRelayServer({
 interface RelayServer {
   readonly reservationStore: {
     reserve: (peer: PeerId, address: Multiaddr) => { readonly status: string }
+    get: (peer: PeerId) => unknown
     readonly removeReservation: (peer: PeerId) => void
   }
   onHop: StreamHandler
@@ -259,6 +261,8 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     }
     return reserve(peer, address)
   }
+  const get = server.reservationStore.get.bind(server.reservationStore)
+  server.reservationStore.get = peer => (isOfKey(peer) ? get(peer) : undefined)
   const asked = new HostRates(RELAY_LIMITS.asked)
   server.onHop = async (stream, connection) => {
     const host = publicNetwork(connection.remoteAddr)
