@@ -7,6 +7,7 @@ import { newWorker } from '../../src/coordinator/workers.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 import type { Message, Reveal } from '../../src/protocol/control.ts'
 import { DiskReserve, noSpace } from '../../src/util/files/disk-reserve.ts'
+import { fromHex } from '../../src/util/hex.ts'
 import { Bench } from './support.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
@@ -355,6 +356,47 @@ describe('reveals that point to more', () => {
     await vi.waitFor(async () => {
       expect(await bench.io.blobs.has(createHash('sha256').update(list(0)).digest('hex'))).toBe(false)
     })
+  })
+
+  it('are not read where they name other content that is here, and say that it is small', async () => {
+    const { sha256 } = await bench.io.blobs.put(Buffer.alloc(1_000_000))
+    const open = vi.spyOn(bench.io.blobs, 'open')
+    // as the network does with what is here
+    bench.fetch = () => Promise.resolve()
+    const fileList = { sha256: fromHex(sha256), size: 10, inline: new Uint8Array() }
+    receive('w1', { reveal: { ...(reveal('w1', 3).reveal as Reveal), fileList } })
+    await posted('message', 1)
+    expect(open).not.toHaveBeenCalled()
+    expect(await bench.io.blobs.has(sha256)).toBe(true)
+  })
+
+  it.each(['is here', 'comes with them'])('have no files with the hash of larger content that %s', async way => {
+    const large = Buffer.alloc(1_000_000)
+    const sha256 = createHash('sha256').update(large).digest('hex')
+    if (way === 'is here') await bench.io.blobs.put(large)
+    bench.fetch = async (_, __, into) => {
+      await into.put(large)
+    }
+    const files = [large.length, 0].map(size => ({ path: `${size}`, size, sha256 }))
+    await fetchResultFiles(bench.io, { jobId: JOB, chunk: 4, files, from: ['w1'] }, new AbortController().signal)
+    expect(bench.posted).toMatchObject([{ kind: 'results-stored', stored: false, unavailableAt: ['w1'] }])
+  })
+
+  it('name all files that were stored for them, also where one is false', async () => {
+    const known = await bench.io.blobs.put(Buffer.from('known'))
+    const texts = Array.from({ length: 30 }, (_, i) => `file ${i}`)
+    const hashes = texts.map(text => createHash('sha256').update(text).digest('hex'))
+    const files = ['false', ...texts].map((path, i) => ({
+      path,
+      content: {
+        sha256: fromHex(hashes[i - 1] ?? known.sha256),
+        size: path.length,
+        inline: Uint8Array.from(Buffer.from(path))
+      }
+    }))
+    receive('w1', { reveal: { ...(reveal('w1', 3).reveal as Reveal), fileList: undefined, files } })
+    await posted('message', 1)
+    expect(bench.posted.at(-1)).toMatchObject({ stored: expect.arrayContaining(hashes) as unknown })
   })
 
   it('are ignored when nobody asked for them', () => {

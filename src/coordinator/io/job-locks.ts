@@ -99,6 +99,12 @@ export class StepContent {
     return await this.#blobs.has(sha256)
   }
 
+  /** Locks content and returns its size, if it is here. */
+  async size(sha256: string): Promise<number | undefined> {
+    await this.#lock(sha256)
+    return await this.#blobs.size(sha256)
+  }
+
   /** Stores content and locks it. */
   async put(data: AsyncIterable<Uint8Array> | Uint8Array, options: Omit<PutOptions, 'lock'> = {}): Promise<BlobRef> {
     return await this.#blobs.put(data, { ...options, lock: async sha256 => await this.#lock(sha256) })

@@ -68,7 +68,7 @@ export async function fetchFiles(
   signal: AbortSignal
 ): Promise<boolean> {
   const missing: FileRef[] = []
-  for (const file of files) if (!(await content.has(file.sha256))) missing.push(file)
+  for (const file of files) if ((await content.size(file.sha256)) !== file.size) missing.push(file)
   if (missing.length === 0) return !signal.aborted
   const allCame = new AbortController()
   const over = AbortSignal.any([signal, allCame.signal])
@@ -123,7 +123,11 @@ async function fetchFrom(io: CoordinatorIo, peer: string, missing: FileRef[], si
     while (missing.length > 0) {
       const next = missing.slice(-FILES_AT_ONCE)
       const fetched = await Promise.allSettled(
-        next.map(async ({ sha256, size }) => await io.transport.fetch(peer, { sha256, size }, io.blobs, inTime.signal))
+        next.map(async ({ sha256, size }) => {
+          await io.transport.fetch(peer, { sha256, size }, io.blobs, inTime.signal)
+          // what is here already is not fetched, and the bounds of a result hold for the sizes that it names
+          if ((await io.blobs.size(sha256)) !== size) throw new Error(`it has not the ${size} bytes that were said`)
+        })
       )
       for (const result of fetched) if (result.status === 'rejected') throw result.reason
       missing.length -= next.length

@@ -96,7 +96,8 @@ export class RevealInbox {
           remedy: 'it is asked for again; if that does not help, let tasks write fewer files'
         })
       const files = reveal.fileList === undefined ? reveal.files : await this.#filesOf(peer, reveal.fileList, key)
-      await Promise.all(
+      // all must have ended before `stored` is told: else they would stay for good
+      const puts = await Promise.allSettled(
         files.map(async ({ content }) => {
           if (content === undefined || content.inline.length === 0) return
           const sha256 = hex(content.sha256)
@@ -105,6 +106,7 @@ export class RevealInbox {
           await blobs.put(content.inline, { expect: sha256 }).catch(unlessFull)
         })
       )
+      for (const put of puts) if (put.status === 'rejected') throw put.reason
       post({ kind: 'message', peer, message: { ...message, reveal: { ...reveal, files } } })
     } catch (error) {
       const { code, message: why } = asNightshiftError(error)
@@ -238,6 +240,12 @@ class ResultLists {
     const done = await this.#read(ref.sha256)
     try {
       await transport.fetch(peer, ref, blobs, deadline(mostMs))
+      // what is here already is not fetched: it could be an input of gigabytes
+      if ((await blobs.size(ref.sha256)) !== ref.size)
+        throw new NightshiftError(
+          'NS_E_PROTOCOL',
+          `a list of result files has not the ${ref.size} bytes that were said`
+        )
       return await this.#inTurn(peer, async () => {
         const parts: Uint8Array[] = []
         for await (const part of blobs.open(ref.sha256)) parts.push(part)
