@@ -1,4 +1,5 @@
 import type { PeerId } from '@libp2p/interface'
+import { RecordEnvelope } from '@libp2p/peer-record'
 import { CODE_P2P, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
 import { PeerFault } from './peer-faults.ts'
 
@@ -26,4 +27,12 @@ for (const codec of protocolsByCode.values()) {
     if (bytes.length > most) throw new PeerFault('MESSAGE_INVALID', `a part of an address has ${bytes.length} bytes`)
     return bytesToValue(bytes)
   }
+}
+
+// a stranger's key for RSA can make each check of its signature take ten milliseconds
+const readEnvelope = RecordEnvelope.createFromProtobuf
+RecordEnvelope.createFromProtobuf = bytes => {
+  const envelope = readEnvelope(bytes)
+  if (envelope.publicKey.type === 'Ed25519') return envelope
+  throw new PeerFault('IDENTITY_UNSUPPORTED', 'a record of a peer is not signed with an Ed25519 key')
 }

@@ -2,12 +2,15 @@ import { connect } from 'node:net'
 import { generateKeyPair, publicKeyToProtobuf } from '@libp2p/crypto/keys'
 import type { PeerId, Stream } from '@libp2p/interface'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
+import { PeerRecord, RecordEnvelope } from '@libp2p/peer-record'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { base58btc } from 'multiformats/bases/base58'
 import { CID } from 'multiformats/cid'
 import * as varint from 'uint8-varint'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { createNode } from '../../src/network/node.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
+import { Traffic } from '../../src/network/traffic.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { carrier, FRAME, frameHead, sendEncrypted, stopReading } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
@@ -16,6 +19,7 @@ import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 /** What a node of the DHT keeps. */
 interface Providers {
   readonly addProvider: (cid: CID, provider: PeerId) => Promise<void>
+  readonly getProviders: (cid: CID) => Promise<readonly PeerId[]>
   readonly loadProviders: (cid: CID) => Promise<{ readonly size: number }>
 }
 
@@ -403,6 +407,45 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     await node.peerStore.merge(other.peerId, { multiaddrs: addresses.map(it => multiaddr(it)) })
     const kept = (await node.peerStore.get(other.peerId)).addresses
     expect(kept.map(it => it.multiaddr.toString())).toEqual([good, good + relay])
+  })
+
+  it('by many questions whose answers take long', async () => {
+    const node = await createNode({
+      privateKey: await generateKeyPair('Ed25519'),
+      listen: ['/ip4/127.0.0.1/tcp/0'],
+      announce: [],
+      profile: 'open',
+      bans: { isBanned: () => false },
+      traffic: new Traffic(),
+      dht: true
+    })
+    await node.start()
+    onTestFinished(async () => await node.stop())
+    await node.services.dht?.setMode('server')
+    const [peer, now] = [await rawPeer(), performance.now.bind(performance)]
+    let [answers, aheadMs] = [0, 0]
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
+    onTestFinished(() => clock.mockRestore())
+    const { providers } = node.services.dht as unknown as { providers: Providers }
+    vi.spyOn(providers, 'getProviders').mockImplementation(() => {
+      aheadMs += 200
+      answers++
+      return Promise.resolve([])
+    })
+    const ask = async (): Promise<void> => {
+      const stream = await askDht({ ...peer, node }, peer, question(GET_PROVIDERS, node.peerId.toCID().bytes))
+      await new StreamReader(stream).readMessage(65_536, deadline(5000))
+      stream.abort(new Error('asked'))
+    }
+    for (let i = 0; i < 30; i++) await ask().catch(() => undefined)
+    expect(answers).toBeGreaterThan(5)
+    expect(answers).toBeLessThan(20)
+  })
+
+  it('with records that are signed by RSA, whose keys can make that slow to check', async () => {
+    const key = await generateKeyPair('RSA', 1024)
+    const record = await RecordEnvelope.seal(new PeerRecord({ peerId: peerIdFromPrivateKey(key) }), key)
+    await expect(RecordEnvelope.openAndCertify(record.marshal(), PeerRecord.DOMAIN)).rejects.toThrow('Ed25519')
   })
 
   it('by what it says in the DHT before it is forgotten', async () => {

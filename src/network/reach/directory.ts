@@ -190,9 +190,15 @@ const KEY_BYTES = 64
 const MOST_PROVIDERS = 32
 /** Questions of the nodes of one host. A node that starts asks a few dozen, and then one now and then. */
 const QUESTIONS = { perSecond: 5, atOnce: 200 } as const
+/**
+ * An answer counts as one more question for each of these times: strangers can have thousands of addresses in it. There
+ * is a limit, as the machine may be busy.
+ */
+const SLOW_ANSWER = { ms: 10, most: 20 } as const
 
 interface Question {
   readonly key?: Uint8Array
+  readonly record?: Uint8Array
   readonly providers?: readonly unknown[]
 }
 type Answer = (peer: PeerId, question: Question) => Promise<unknown>
@@ -220,8 +226,8 @@ function withBounds(dht: KadDHT, peerStore: PeerStore, questions: HostRates): Ka
   const serve = rpc.onIncomingStream
   rpc.onIncomingStream = async (stream, connection) => {
     const now = performance.now()
-    if (!questions.of(hostAt(connection.remoteAddr), now).tryTake(now))
-      return stream.abort(new Error('the peers of one host ask the DHT too often'))
+    const rate = questions.of(hostAt(connection.remoteAddr), now)
+    if (!rate.tryTake(now)) return stream.abort(new Error('the peers of one host ask the DHT too often'))
     endAfter(stream, QUESTION_BYTES)
     let isAsked = false
     const handleMessage: Answer = async (peer, question) => {
@@ -230,8 +236,15 @@ function withBounds(dht: KadDHT, peerStore: PeerStore, questions: HostRates): Ka
         throw new PeerFault('FRAME_TOO_LARGE', `a key for the DHT is over the limit of ${KEY_BYTES} bytes`)
       if ((question.providers?.length ?? 0) > 1)
         throw new PeerFault('MISBEHAVED', 'the peer says more than once that it can do something')
+      if (question.record !== undefined) throw new PeerFault('MISBEHAVED', 'this DHT keeps no values')
       isAsked = true
-      return await rpc.handleMessage(peer, question)
+      const start = performance.now()
+      try {
+        return await rpc.handleMessage(peer, question)
+      } finally {
+        const end = performance.now()
+        rate.take(Math.min(SLOW_ANSWER.most, Math.floor((end - start) / SLOW_ANSWER.ms)), end)
+      }
     }
     await serve.call(Object.create(rpc, { handleMessage: { value: handleMessage } }), stream, connection)
   }
