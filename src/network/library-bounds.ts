@@ -22,7 +22,7 @@ const { protocolsByCode } = registry as unknown as { readonly protocolsByCode: R
 for (const codec of protocolsByCode.values()) {
   if (codec.size !== V) continue
   const most = codec.code === CODE_P2P ? ID_BYTES : PART_BYTES
-  const { bytesToValue = (bytes: Uint8Array) => Buffer.from(bytes).toString() } = codec
+  const bytesToValue = codec.bytesToValue?.bind(codec) ?? ((bytes: Uint8Array) => Buffer.from(bytes).toString())
   codec.bytesToValue = bytes => {
     if (bytes.length > most) throw new PeerFault('MESSAGE_INVALID', `a part of an address has ${bytes.length} bytes`)
     return bytesToValue(bytes)

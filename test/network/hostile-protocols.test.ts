@@ -1,41 +1,18 @@
 import { connect } from 'node:net'
-import { generateKeyPair, publicKeyToProtobuf } from '@libp2p/crypto/keys'
-import type { PeerId, Stream } from '@libp2p/interface'
-import { peerIdFromPrivateKey } from '@libp2p/peer-id'
-import { PeerRecord, RecordEnvelope } from '@libp2p/peer-record'
-import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
+import { publicKeyToProtobuf } from '@libp2p/crypto/keys'
+import type { Stream } from '@libp2p/interface'
+import { multiaddr } from '@multiformats/multiaddr'
 import { base58btc } from 'multiformats/bases/base58'
-import { CID } from 'multiformats/cid'
 import * as varint from 'uint8-varint'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { createNode } from '../../src/network/node.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
-import { Traffic } from '../../src/network/traffic.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { carrier, FRAME, frameHead, sendEncrypted, stopReading } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
 import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
-
-/** What a node of the DHT keeps. */
-interface Providers {
-  readonly addProvider: (cid: CID, provider: PeerId) => Promise<void>
-  readonly getProviders: (cid: CID) => Promise<readonly PeerId[]>
-  readonly loadProviders: (cid: CID) => Promise<{ readonly size: number }>
-}
-
-/** What asks other nodes of the DHT. */
-interface Asking {
-  readonly sendRequest: (to: PeerId, question: object, options: object) => AsyncIterable<{ readonly name: string }>
-}
+import { field, LONG_ID } from './support/wire.ts'
 
 describe('strangers cannot end or stop a node by the protocols of libp2p', () => {
-  /** of a protobuf message */
-  const field = (id: number, bytes: Uint8Array): Uint8Array[] => [
-    varint.encode((id << 3) | 2),
-    varint.encode(bytes.length),
-    bytes
-  ]
-
   const line = (text: string): Buffer => Buffer.from(`${String.fromCharCode(text.length + 1)}${text}\n`)
   const header = line('/multistream/1.0.0')
   const ENDLESS_LENGTH = Buffer.alloc(5, 0x80)
@@ -260,114 +237,6 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     expect(a.transport.addresses().filter(address => address.includes('1.2.3.4'))).toEqual([])
   })
 
-  const [ADD_PROVIDER, GET_PROVIDERS, FIND_NODE] = [2, 3, 4]
-
-  /** What one peer asks another that serves the DHT. */
-  function question(type: number, key: Uint8Array, provider: readonly Uint8Array[] = []): Uint8Array {
-    const about = provider.length === 0 ? [] : field(9, Buffer.concat(provider))
-    return framed(Buffer.concat([Uint8Array.of(0x08, type), ...field(2, key), ...about])).subarray()
-  }
-
-  async function dhtServer(): Promise<RawPeer> {
-    const server = await rawPeer({ dht: true })
-    await server.node.services.dht?.setMode('server')
-    return server
-  }
-
-  async function askDht(server: RawPeer, peer: RawPeer, ...questions: readonly Uint8Array[]): Promise<Stream> {
-    const connection = await peer.node.dial(server.node.getMultiaddrs())
-    const stream = await connection.newStream('/nightshift/kad/1.0.0')
-    stream.send(Buffer.concat(questions))
-    return stream
-  }
-
-  /** One that can do something, with these addresses. */
-  const provider = ({ node }: RawPeer, addresses: readonly Multiaddr[]): Uint8Array[] => [
-    ...field(1, node.peerId.toMultihash().bytes),
-    ...addresses.flatMap(({ bytes }) => field(2, bytes))
-  ]
-
-  async function answerNames(stream: Stream, { node }: RawPeer): Promise<boolean> {
-    const answer = await new StreamReader(stream).readMessage(65_536, deadline(5000))
-    return Buffer.from(answer ?? []).includes(Buffer.from(node.peerId.toMultihash().bytes))
-  }
-
-  it.each([
-    [
-      'thousands of addresses',
-      (peer: RawPeer) => {
-        const addresses = Array.from({ length: 10_000 }, (_, i) => multiaddr(`/ip4/192.0.2.1/tcp/${i + 1}`))
-        return [question(ADD_PROVIDER, peer.node.peerId.toCID().bytes, provider(peer, addresses))]
-      }
-    ],
-    [
-      'a key as long as a page',
-      (peer: RawPeer) => {
-        const [CID_OF_TEXT, LENGTH] = [Uint8Array.of(1, 0x55, 0), 4096]
-        const key = Buffer.concat([CID_OF_TEXT, varint.encode(LENGTH), Buffer.alloc(LENGTH)])
-        return [question(ADD_PROVIDER, key, provider(peer, peer.node.getMultiaddrs()))]
-      }
-    ],
-    [
-      'one provider hundreds of times',
-      (peer: RawPeer) => {
-        const said = field(9, Buffer.concat(provider(peer, peer.node.getMultiaddrs())))
-        const about = [Uint8Array.of(0x08, ADD_PROVIDER), ...field(2, peer.node.peerId.toCID().bytes)]
-        return [framed(Buffer.concat([...about, ...Array.from({ length: 300 }, () => said).flat()])).subarray()]
-      }
-    ],
-    [
-      'many questions at a time',
-      ({ node }: RawPeer) => Array.from({ length: 9 }, () => question(GET_PROVIDERS, node.peerId.toCID().bytes))
-    ]
-  ])('with %s for the DHT', async (_, ask) => {
-    const [server, peer] = [await dhtServer(), await rawPeer()]
-    const stream = await askDht(server, peer, ...ask(peer))
-    await until(() => stream.status === 'reset', 5000)
-  })
-
-  it('by an answer of the DHT that names thousands of peers', async () => {
-    const [node, peer] = [await dhtServer(), await rawPeer()]
-    const answer = async (count: number): Promise<string | undefined> => {
-      const named = field(8, Buffer.concat(provider(peer, peer.node.getMultiaddrs())))
-      const peers = Array.from({ length: count }, () => named).flat()
-      await peer.node.handle('/nightshift/kad/1.0.0', stream => {
-        stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...peers])))
-      })
-      const { network } = node.node.services.dht as unknown as { network: Asking }
-      const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
-      let last: string | undefined
-      for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) last = name
-      await peer.node.unhandle('/nightshift/kad/1.0.0')
-      return last
-    }
-    await node.node.dial(peer.node.getMultiaddrs())
-    expect([await answer(10), await answer(2000)]).toEqual(['PEER_RESPONSE', 'QUERY_ERROR'])
-  })
-
-  /** A hash that names a peer, or a part of an address, with so many bytes. */
-  const longPart = (code: number, length: number): Buffer =>
-    Buffer.concat([varint.encode(code), varint.encode(length), Buffer.alloc(length, 'a')])
-  const [SHA2_256, P2P, DNS] = [0x12, 421, 53]
-  const LONG_ID = longPart(SHA2_256, 2000)
-
-  it.each([
-    ['an id of thousands of bytes', () => field(1, LONG_ID)],
-    ['such an id in an address', (peer: RawPeer) => [...provider(peer, []), ...field(2, longPart(P2P, 2000))]],
-    ['such a name in an address', (peer: RawPeer) => [...provider(peer, []), ...field(2, longPart(DNS, 2000))]]
-  ])('by an answer of the DHT with %s, which takes time by the square of that', async (_, named) => {
-    const [{ node }, peer] = [await dhtServer(), await rawPeer()]
-    await peer.node.handle('/nightshift/kad/1.0.0', stream => {
-      stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(8, Buffer.concat(named(peer)))])))
-    })
-    await node.dial(peer.node.getMultiaddrs())
-    const { network } = node.services.dht as unknown as { network: Asking }
-    const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
-    let last: string | undefined
-    for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) last = name
-    expect(last).toBe('QUERY_ERROR')
-  })
-
   /** Sends a request to connect a peer with a long id. Returns the bytes of the longest id that was made a text. */
   async function longestAfterConnect(stream: Stream, type: number): Promise<number> {
     const encode = vi.spyOn(base58btc, 'encode')
@@ -398,97 +267,5 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     const stream = await peer.node.dialProtocol(relay.node.getMultiaddrs(), '/libp2p/circuit/relay/0.2.0/hop')
     stream.send(varint.encode(4_000_000))
     await until(() => stream.status === 'reset', 3000)
-  })
-
-  it('with addresses that cannot be dialled, or not be read again', async () => {
-    const [{ node }, { node: other }] = [await rawPeer(), await rawPeer()]
-    const [good, relay] = ['/ip4/192.0.2.1/tcp/1', `/p2p/${node.peerId.toString()}/p2p-circuit`]
-    const addresses = [good, good + relay, good + '/ws'.repeat(100), `${good}/p2p/${'1'.repeat(200)}`]
-    await node.peerStore.merge(other.peerId, { multiaddrs: addresses.map(it => multiaddr(it)) })
-    const kept = (await node.peerStore.get(other.peerId)).addresses
-    expect(kept.map(it => it.multiaddr.toString())).toEqual([good, good + relay])
-  })
-
-  it('by many questions whose answers take long', async () => {
-    const node = await createNode({
-      privateKey: await generateKeyPair('Ed25519'),
-      listen: ['/ip4/127.0.0.1/tcp/0'],
-      announce: [],
-      profile: 'open',
-      bans: { isBanned: () => false },
-      traffic: new Traffic(),
-      dht: true
-    })
-    await node.start()
-    onTestFinished(async () => await node.stop())
-    await node.services.dht?.setMode('server')
-    const [peer, now] = [await rawPeer(), performance.now.bind(performance)]
-    let [answers, aheadMs] = [0, 0]
-    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
-    onTestFinished(() => clock.mockRestore())
-    const { providers } = node.services.dht as unknown as { providers: Providers }
-    vi.spyOn(providers, 'getProviders').mockImplementation(() => {
-      aheadMs += 200
-      answers++
-      return Promise.resolve([])
-    })
-    const ask = async (): Promise<void> => {
-      const stream = await askDht({ ...peer, node }, peer, question(GET_PROVIDERS, node.peerId.toCID().bytes))
-      await new StreamReader(stream).readMessage(65_536, deadline(5000))
-      stream.abort(new Error('asked'))
-    }
-    for (let i = 0; i < 30; i++) await ask().catch(() => undefined)
-    expect(answers).toBeGreaterThan(5)
-    expect(answers).toBeLessThan(20)
-  })
-
-  it('with records that are signed by RSA, whose keys can make that slow to check', async () => {
-    const key = await generateKeyPair('RSA', 1024)
-    const record = await RecordEnvelope.seal(new PeerRecord({ peerId: peerIdFromPrivateKey(key) }), key)
-    await expect(RecordEnvelope.openAndCertify(record.marshal(), PeerRecord.DOMAIN)).rejects.toThrow('Ed25519')
-  })
-
-  it('by what it says in the DHT before it is forgotten', async () => {
-    const [server, gone, here] = [await dhtServer(), await rawPeer(), await rawPeer()]
-    // an answer repeats the key
-    const key = server.node.peerId.toCID().bytes
-    for (const peer of [here, gone]) {
-      await askDht(server, peer, question(ADD_PROVIDER, key, provider(peer, peer.node.getMultiaddrs())))
-      await vi.waitFor(async () => {
-        const stream = await askDht(server, peer, question(GET_PROVIDERS, key))
-        expect(await answerNames(stream, peer)).toBe(true)
-      })
-    }
-    await server.node.peerStore.delete(gone.node.peerId)
-    const stream = await askDht(server, here, question(GET_PROVIDERS, key))
-    expect(await answerNames(stream, here)).toBe(true)
-  })
-
-  it('by questions of who can do something, when thousands said that they can', async () => {
-    const { node } = await dhtServer()
-    const { providers } = node.services.dht as unknown as { providers: Providers }
-    for (let i = 0; i < 500; i++)
-      await providers.addProvider(node.peerId.toCID(), peerIdFromPrivateKey(await generateKeyPair('Ed25519')))
-    expect((await providers.loadProviders(node.peerId.toCID())).size).toBeLessThan(50)
-  })
-
-  it('by many keys that say in the DHT again and again what another says, too', async () => {
-    const [server, honest] = [await dhtServer(), await rawPeer()]
-    const key = server.node.peerId.toCID().bytes
-    await askDht(server, honest, question(ADD_PROVIDER, key, provider(honest, honest.node.getMultiaddrs())))
-    const names = async (): Promise<boolean> =>
-      await answerNames(await askDht(server, honest, question(GET_PROVIDERS, key)), honest)
-    await vi.waitFor(async () => {
-      expect(await names()).toBe(true)
-    })
-    const { providers } = server.node.services.dht as unknown as { providers: Providers }
-    for (let i = 0; i < 40; i++) {
-      const other = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
-      await server.node.peerStore.merge(other, { multiaddrs: [multiaddr(`/ip4/192.0.2.1/tcp/${i + 1}`)] })
-      await providers.addProvider(CID.decode(key), other)
-    }
-    await vi.waitFor(async () => {
-      expect(await names()).toBe(true)
-    }, 5000)
   })
 })
