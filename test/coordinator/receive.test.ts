@@ -378,7 +378,11 @@ describe('reveals that point to more', () => {
       await into.put(large)
     }
     const files = [large.length, 0].map(size => ({ path: `${size}`, size, sha256 }))
-    await fetchResultFiles(bench.io, { jobId: JOB, chunk: 4, files, from: ['w1'] }, new AbortController().signal)
+    await fetchResultFiles(
+      bench.io,
+      { jobId: JOB, chunk: 4, value: '', files, from: ['w1'] },
+      new AbortController().signal
+    )
     expect(bench.posted).toMatchObject([{ kind: 'results-stored', stored: false, unavailableAt: ['w1'] }])
   })
 
