@@ -1,6 +1,7 @@
 import type { OpenPlace } from '../coordinator/io/coordinator-io.ts'
 import { isRemote, kindOf } from '../model/address.ts'
 import type { DataLocation } from '../model/block.ts'
+import { NightshiftError } from '../model/errors.ts'
 import type { Submission } from '../model/job.ts'
 import { type Login, nameOfPlace, placeOf } from '../sources/locations.ts'
 import type { Connections } from '../sources/network-guard.ts'
@@ -41,6 +42,7 @@ export class Places {
   sealed(user: string, location: DataLocation): DataLocation {
     if (!isRemote(location)) return location
     const { accessKey, access_key, username, secretKey, secret_key, password, ...params } = location.params ?? {}
+    requireShortTexts(location)
     const address = firstText(params['url'])
     const url = URL.canParse(address) ? new URL(address) : undefined
     const name = firstText(accessKey, access_key, username, url?.username)
@@ -72,6 +74,17 @@ export class Places {
     if (sealed === '') return undefined
     return { accessKey: firstText(params['accessKey']), secretKey: key.open(sealed, `location/${user}`), params: {} }
   }
+}
+
+/** Longest address, name or key in a location, characters. Signed addresses have a few thousand. */
+const MOST_CHARS = 8192
+
+/** To read the host of an address, or the name of a bucket, takes a time that grows with the square of its length. */
+function requireShortTexts({ params: { sealedKey: _, ...params } = {} }: DataLocation): void {
+  if (Object.values(params).some(value => typeof value === 'string' && value.length > MOST_CHARS))
+    throw new NightshiftError('NS_E_TOO_LARGE', `a place for data has a text of more than ${MOST_CHARS} characters`, {
+      remedy: 'check its address and its names'
+    })
 }
 
 const firstText = (...values: readonly unknown[]): string =>

@@ -204,6 +204,17 @@ it('a password in the address of data is locked away, also where no user name is
   expect(JSON.stringify(places.sealed('zoe', location))).not.toContain('password')
 })
 
+it.each([
+  ['url', { url: `https://${'語'.repeat(9000)}` }],
+  ['s3', { bucketName: 'data', endpoint: `https://${'語'.repeat(9000)}` }],
+  ['gcs', { bucketName: `${'/'.repeat(9000)}a`, secretKey: '{"client_email":"a@b","private_key":"c"}' }]
+])('no place of kind %s is read whose texts are long: megabytes would take hours', async (kind, params) => {
+  const { places } = (await openParts()).parts
+  const location = { dataSourceDescriptor: kind, params }
+  await expect(places.open({ id: '', user: 'eve' }, location)).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
+  expect(() => places.sealed('eve', location)).toThrow('characters')
+})
+
 it('a block that only a draft or a template names is kept for it', async () => {
   const opened = await openParts()
   const { people, templates, orders } = await openOrders(opened)
