@@ -86,10 +86,16 @@ async function loginHeaders(storage: Storage, uri: string): Promise<Readonly<Rec
   })
 }
 
+/**
+ * Longest private key, characters: enough for 4096 bits. The library signs with it while nothing else runs, and twice
+ * the length takes eight times as long.
+ */
+const MOST_KEY_CHARS = 3400
+
 function accountOf(json: string) {
   try {
     const { client_email, private_key, project_id } = JSON.parse(json) as Record<string, unknown>
-    if (typeof client_email === 'string' && typeof private_key === 'string')
+    if (typeof client_email === 'string' && typeof private_key === 'string' && private_key.length <= MOST_KEY_CHARS)
       // without the name of a project the library would ask this machine's own account for one
       return {
         credentials: { client_email, private_key },

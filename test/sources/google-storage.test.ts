@@ -35,3 +35,14 @@ it('a refusal that breaks off ends the read, and not the process', async () => {
   expect(unheard).not.toHaveBeenCalled()
   expect(failure).toMatchObject({ message: expect.stringContaining('access is denied') as string })
 })
+
+it('takes a key of 4096 bits, and no longer one: to sign with it could take an hour', async () => {
+  const { connections } = await startService()
+  const open = async (chars: number): Promise<unknown> => {
+    const secretKey = JSON.stringify({ client_email: 'a@b', private_key: 'c'.repeat(chars) })
+    const login = { accessKey: '', secretKey, params: {} }
+    return await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '', login }, connections)
+  }
+  await open(3280)
+  await expect(open(8000)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+})
