@@ -280,6 +280,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
   it.each([
     ['an answer without end', endless, 400, 'without end'],
     ['names of very many folders', deepNames, 413, 'folders'],
+    ['long names of many folders', longDeepNames, 413, 'too long names'],
     ['very many documents', documents, 400, 'several documents'],
     ['very many parts', parts, 400, 'many parts'],
     ['characters that stand for others', entities, 400, 'many parts'],
@@ -324,7 +325,15 @@ function* longName(): Generator<string> {
 
 function* deepNames(): Generator<string> {
   yield '<ListBucketResult>'
-  for (let i = 0; i < 300; i++) yield `<Contents><Key>${i}/${'a/'.repeat(500)}b</Key><Size>1</Size></Contents>`
+  for (let i = 0; i < 2000; i++) yield `<Contents><Key>${i}/${'a/'.repeat(60)}b</Key><Size>1</Size></Contents>`
+  yield '</ListBucketResult>'
+}
+
+/** Each folder has its whole path in the answer. */
+function* longDeepNames(): Generator<string> {
+  yield '<ListBucketResult>'
+  for (let i = 0; i < 200; i++)
+    yield `<Contents><Key>${`${'x'.repeat(200)}/`.repeat(4)}${i}/${'a/'.repeat(100)}b</Key><Size>1</Size></Contents>`
   yield '</ListBucketResult>'
 }
 

@@ -176,18 +176,24 @@ interface Folder {
 
 /** Most folders in one answer: the names of a few files can have millions. */
 const MAX_FOLDERS = 100_000
+/** Most characters in the paths of its files and folders: it is in memory until it is read, and so are seven others. */
+const MAX_PATH_CHARS = 8 * 1024 * 1024
 
 /** The listed files as a tree of folders. */
 function folderOf(files: readonly RemoteFile[], name: string): Folder {
   const root: Folder = { name, path: '', directories: [], files: [] }
   const folders = new Map([['', root]])
+  const tooMuch = (what: string): NightshiftError =>
+    new NightshiftError('NS_E_TOO_LARGE', `${name} has ${what}`, {
+      remedy: 'name one of its folders, or ask without "listFiles"'
+    })
+  let chars = files.reduce((sum, { path }) => sum + path.length, 0)
   const folderAt = (path: string): Folder => {
+    if (chars > MAX_PATH_CHARS) throw tooMuch('too long names to be listed')
     const known = folders.get(path)
     if (known !== undefined) return known
-    if (folders.size >= MAX_FOLDERS)
-      throw new NightshiftError('NS_E_TOO_LARGE', `${name} has more than ${MAX_FOLDERS} folders`, {
-        remedy: 'name one of them, or ask without "listFiles"'
-      })
+    if (folders.size >= MAX_FOLDERS) throw tooMuch(`more than ${MAX_FOLDERS} folders`)
+    chars += path.length
     const made: Folder = { name: path.slice(path.lastIndexOf('/') + 1), path, directories: [], files: [] }
     folders.set(path, made)
     folderAt(parentOf(path)).directories.push(made)
