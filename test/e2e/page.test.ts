@@ -8,6 +8,7 @@ import { createLogger } from '../../src/util/logger.ts'
 import { askNode, barriers, enter, hasBrowser, openBrowser, openPage, signIn, tabTo } from '../support/browser.ts'
 import { FULL, SLOW } from '../support/full.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
+import { pushPython } from '../support/push.ts'
 
 /** One of them is an error in every ten. */
 const LINES = Array.from({ length: 4000 }, (_, i) => `${i} ${i % 10 === 0 ? 'error' : 'fine'}\n`).join('')
@@ -158,6 +159,21 @@ describe.skipIf(!hasBrowser)('the page', () => {
       `/v1/computing/jobs/${page.url().split('/').pop() ?? ''}`
     )
     expect(job.run.executions).toBe(job.run.chunks.total + 1)
+  })
+
+  it.runIf(SLOW)('keeps its secret from the script of a picture that is opened in a tab of its own', async () => {
+    const page = await open(coordinator)
+    const script = 'try { window.found = localStorage["nightshift-proof"] } catch {}'
+    const svg = `<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9"><script>${script}</script></svg>`
+    const code = `import os\nopen(os.environ['TASK_RESULTS_DIR'] + '/a.svg', 'w').write('${svg}')`
+    const order = { app: await pushPython(network.api, 'app', code), run: true }
+    const { job } = await askNode<{ job: { id: string } }>(coordinator, 'POST', '/v1/computing/jobs', order)
+    await page.goto(new URL(`/jobs/${job.id}`, page.url()).href)
+    const picture = page.locator('img.shown[src]')
+    expect(await picture.evaluate(image => (image as HTMLImageElement).decode().then(() => true))).toBe(true)
+    const tab = await page.context().newPage()
+    await tab.goto((await picture.getAttribute('src')) ?? '')
+    expect(await tab.evaluate('window.found')).toBeUndefined()
   })
 
   it('lets the owner of a machine pause it, choose its hours, and see what it does', async () => {

@@ -47,6 +47,19 @@ export function Preview({ result }: { result: Result }) {
   )
 }
 
+/**
+ * An address that belongs to no site. That of a blob belongs to this page: a picture that is opened there in a tab of
+ * its own runs its scripts as the user who is signed in.
+ */
+async function dataUrlOf(blob: Blob): Promise<string> {
+  return await new Promise((resolve, reject) => {
+    const reader = new FileReader()
+    reader.onload = () => resolve(reader.result as string)
+    reader.onerror = () => reject(new Error('the picture cannot be read'))
+    reader.readAsDataURL(blob)
+  })
+}
+
 function MediaPreview({ result, kind }: { result: Result; kind: Kind }) {
   const [url, setUrl] = useState<string>()
   const file = useQuery({
@@ -57,11 +70,12 @@ function MediaPreview({ result, kind }: { result: Result; kind: Kind }) {
       const answer = await fetch(result.link, { signal })
       if (!answer.ok) throw new Error(`${result.name} cannot be read`)
       const type = KINDS.find(([endings]) => endings.test(result.name))?.[2] ?? ''
-      return new Blob([await answer.arrayBuffer()], { type })
+      const blob = new Blob([await answer.arrayBuffer()], { type })
+      return type === 'image/svg+xml' ? await dataUrlOf(blob) : blob
     }
   })
   useEffect(() => {
-    if (file.data === undefined) return
+    if (!(file.data instanceof Blob)) return setUrl(file.data)
     const made = URL.createObjectURL(file.data)
     setUrl(made)
     return () => URL.revokeObjectURL(made)
