@@ -2,7 +2,7 @@ import { IncomingMessage } from 'node:http'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../model/errors.ts'
 import { ByteQueue } from '../util/byte-queue.ts'
-import { MOST_NAME_LENGTH } from '../util/json-memory.ts'
+import { MOST_LEVELS, MOST_NAME_LENGTH } from '../util/json-memory.ts'
 
 /** Shorter pieces of a body are joined while they wait to be read, up to this size. */
 const JOINED_BYTES = 4096
@@ -38,8 +38,7 @@ export class JoiningRequest extends IncomingMessage {
   }
 }
 
-/** Most levels of lists and objects in a JSON body, and most values in all. A deeper body could not be stored. */
-const BODY_LEVELS = 100
+/** Most values in a JSON body. */
 const BODY_VALUES = 500_000
 
 /**
@@ -101,9 +100,9 @@ function requireFewValues(json: string): void {
       values++
       levels++
     }
-    if (values <= BODY_VALUES && levels <= BODY_LEVELS) continue
+    if (values <= BODY_VALUES && levels <= MOST_LEVELS) continue
     throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has too many values, or too many levels', {
-      remedy: `send at most ${BODY_VALUES} values, on ${BODY_LEVELS} levels`
+      remedy: `send at most ${BODY_VALUES} values, on ${MOST_LEVELS} levels`
     })
   }
 }

@@ -2,6 +2,7 @@ import { readFile, stat } from 'node:fs/promises'
 import type { TSchema } from '@sinclair/typebox'
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
+import { isTooDeep, MOST_LEVELS } from '../util/json-memory.ts'
 
 export type JsonObject = Record<string, unknown>
 
@@ -27,6 +28,7 @@ export async function readJsonObject(
   try {
     const value: unknown = JSON.parse(text)
     if (!isObject(value)) throw new Error('it is not an object')
+    if (isTooDeep(value)) throw new Error(`it has more than ${MOST_LEVELS} levels`)
     return { value, text }
   } catch (error) {
     throw new NightshiftError(code, `${path} is not a JSON object: ${errorMessage(error)}`, {

@@ -4,6 +4,7 @@ import formats from 'ajv-formats'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { errorMessage } from '../model/errors.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
+import { isTooDeep, MOST_LEVELS } from '../util/json-memory.ts'
 import { describeErrors } from '../util/schema-errors.ts'
 
 // This runs in its own thread, because a schema is an app's: one pattern in it can take years.
@@ -37,9 +38,10 @@ function answer({ schema, params }: Question): ParamsAnswer {
     const validate = compiled.get(schema) ?? compile(JSON.parse(schema) as Record<string, unknown>)
     compiled.set(schema, validate)
     const effective: unknown = JSON.parse(params)
-    return validate(effective)
-      ? { params: JSON.stringify(effective) }
-      : { paramsProblem: describeErrors(validate.errors) }
+    if (!validate(effective)) return { paramsProblem: describeErrors(validate.errors) }
+    // a default can have a default within it, and so on
+    if (isTooDeep(effective)) return { schemaProblem: `its defaults make more than ${MOST_LEVELS} levels` }
+    return { params: JSON.stringify(effective) }
   } catch (error) {
     return { schemaProblem: errorMessage(error) }
   }

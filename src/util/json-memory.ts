@@ -1,6 +1,14 @@
 /** V8 gives longer names of one length the same hash: thousands of them keep `JSON.parse` busy for seconds. */
 export const MOST_NAME_LENGTH = 16_000
 
+/** Most levels of lists and objects in the JSON of a user. Thousands can be read, but not be written again. */
+export const MOST_LEVELS = 100
+
+export function isTooDeep(value: unknown, levels = MOST_LEVELS): boolean {
+  if (typeof value !== 'object' || value === null) return false
+  return levels === 0 || Object.values(value).some(inner => isTooDeep(inner, levels - 1))
+}
+
 /** What an object or a list takes at least, and what any other value does, bytes. */
 const [HOLDER_BYTES, VALUE_BYTES] = [100, 10]
 

@@ -18,6 +18,11 @@ describe('validateParams', () => {
     expect(params).toEqual({ a: 1, deep: {} })
   })
 
+  it('refuses defaults that are deeper than a request may be', async () => {
+    const deep: unknown = JSON.parse('['.repeat(200) + ']'.repeat(200))
+    await expect(validateParams(owner({ properties: { a: { default: deep } } }), {})).rejects.toThrow('levels')
+  })
+
   it('accepts anything when there is no schema', async () => {
     expect(await validateParams({ name: 'demo' }, { any: [1] })).toEqual({ any: [1] })
   })

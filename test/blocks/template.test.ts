@@ -33,6 +33,11 @@ describe('readTemplate', () => {
     })
   })
 
+  it('refuses a file that is deeper than a request may be', async () => {
+    const deep = `{"id":"t","app":"a","params":{"app":{"a":${'['.repeat(200)}${']'.repeat(200)}}}}`
+    await expect(read(deep)).rejects.toThrow('levels')
+  })
+
   it('reads default_params, and tags from them when none are given', async () => {
     expect(
       await read({
