@@ -2,6 +2,7 @@ import pLimit from 'p-limit'
 import { validateParams } from '../blocks/params.ts'
 import { resolveTag } from '../blocks/tags.ts'
 import type { BlockRegistry, PushedBlock, RegisteredBlock } from '../coordinator/io/block-registry.ts'
+import { withEngineNames } from '../coordinator/io/submit.ts'
 import { builtinEngines } from '../engines/engines.ts'
 import { type Block, type BlockKind, secretsOf } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -123,14 +124,13 @@ export class Catalog {
       if (!(await Promise.all(pushers)).includes(true)) requireHarmless(user, name, block)
       return name
     }
-    const all = await this.#all()
-    // the coordinator itself refuses a name that no block has
-    if (!all.some(({ block }) => block.manifest.name === name.split('@')[0])) return name
-    const visible = all.filter(block => block.isPublic || mayChange(user, block))
-    const { found } = resolveTag(
-      name,
-      visible.map(found => ({ ...versionOf(found), active: found.active, found }))
-    )
+    // one that is pushed meanwhile would have no owner yet, and count as that of the coordinator's owner
+    const found = await this.#oneByOne(async () => {
+      const visible = (await this.list(user)).map(found => ({ ...versionOf(found), active: found.active, found }))
+      return resolveTag(name, visible).found
+    }).catch((error: unknown) => {
+      throw withEngineNames(error, kind)
+    })
     if (![user.id, OWNER].includes(found.owner)) requireHarmless(user, found.tag, found.block)
     // by its hash: its author may give the tag to another block before the job has it
     return `sha256:${found.block.hash}`

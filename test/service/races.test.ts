@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { Readable } from 'node:stream'
+import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { JobAccess } from '../../src/coordinator/access/jobs.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
@@ -63,6 +64,27 @@ it('a job has the block that was checked, also when its author gives the tag to 
   await push(['API_KEY'])
   expect(secretsOf(await blocks.find(name))).toEqual([])
   await expect(catalog.resolve(member('zoe'), 'tool', 'app')).rejects.toMatchObject({ code: 'NS_E_FORBIDDEN' })
+})
+
+it('a job has no block that was pushed while its name was looked up, with rights that nobody checked', async () => {
+  const { bench, store } = await openParts()
+  const { blocks } = bench.io
+  const catalog = new Catalog(store, clock, blocks)
+  const owner: User = { ...member('local'), role: 'admin' }
+  // a name that is handed on as it is could mean a block of anybody a moment later
+  await expect(catalog.resolve(owner, 'tool', 'app')).rejects.toMatchObject({ code: 'NS_E_BLOCK_UNKNOWN' })
+
+  const file = await bench.put('pass')
+  const manifest = { ...MANIFEST, entrypoint: file.path, platform_config: { secrets: ['API_KEY'] } }
+  let pushing: Promise<unknown> | undefined
+  // the owners of blocks are read by now, and the blocks themselves not yet
+  vi.spyOn(blocks, 'list').mockImplementationOnce(async () => {
+    pushing = catalog.push(member('eve'), { manifest, files: [file], register: true })
+    await Promise.race([pushing, delay(500)])
+    return await blocks.list()
+  })
+  await expect(catalog.resolve(owner, 'tool', 'app')).rejects.toMatchObject({ code: 'NS_E_BLOCK_UNKNOWN' })
+  await pushing
 })
 
 it('a name is of one user, also when another pushes a block of that name at the same time', async () => {

@@ -161,7 +161,7 @@ async function findBlock(
 }
 
 /** An unknown engine may be a built-in one whose name was mistyped. */
-function withEngineNames(error: unknown, kind: BlockKind): unknown {
+export function withEngineNames(error: unknown, kind: BlockKind): unknown {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_BLOCK_UNKNOWN' || kind === 'app') return error
   return new NightshiftError(
     error.code,
