@@ -74,7 +74,8 @@ function endOfLines(bytes: Uint8Array): number {
 
 /** Parts of a text of whole lines. Its bytes are taken for characters: so offsets are the same, and headings too. */
 function partsOf(bytes: Buffer, isStart: boolean): DocumentPart[] {
-  const text = bytes.toString('latin1')
+  // A0 is a part of many letters. Taken for a space too, it lets the parser try for years where a short tag ends.
+  const text = bytes.toString('latin1').replaceAll('\xa0', '\xa1')
   const skipped = isStart
     ? (/^(?:\xef\xbb\xbf)?---\r?\n[^]{0,65536}?\n(?:---|\.\.\.)[ \t]*(?:\r?\n|$)/.exec(text)?.[0].length ?? 0)
     : 0

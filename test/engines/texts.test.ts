@@ -238,6 +238,13 @@ describe('document', () => {
     expect((user + system) / 1e6).toBeLessThan(5)
   })
 
+  it('does not keep the node busy with a tag whose bytes may be spaces or letters', async () => {
+    const tag = Buffer.from(`<a${' a=b\xa0\xa0c'.repeat(16)}"\n`, 'latin1')
+    const startedAt = performance.now()
+    expect(await partition('document', sourceOf({ 'a.md': tag }))).toEqual([tag])
+    expect(performance.now() - startedAt).toBeLessThan(2000)
+  })
+
   it('does not keep the node busy with quotes within quotes', async () => {
     const text = `${'>'.repeat(99)}x\n${'a\n'.repeat(100_000)}`
     const started = process.cpuUsage()
