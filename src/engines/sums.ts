@@ -13,6 +13,7 @@ const MOST_DEPTH = 100
 /** Largest total. It is held in memory, where a name or value takes so much beside its text. */
 const MOST_TOTAL_BYTES = 256 * 1024 * 1024
 const VALUE_BYTES = 64
+const FIELDS_BYTES = 192
 
 export const sumAssembler: Assembler = {
   kind: 'assembler',
@@ -96,6 +97,16 @@ function parse(text: string, from: string): unknown {
   }
 }
 
+/** An object of the total. A plain one that is given the name "1000" takes room for all numbers below it. */
+class Fields extends Map<string, unknown> {
+  /** As a plain object has them: numbers first, by their size. */
+  names(): readonly string[] {
+    const names = [...this.keys()]
+    const isNumber = (name: string): boolean => /^(0|[1-9]\d{0,9})$/.test(name)
+    return [...names.filter(isNumber).sort((a, b) => Number(a) - Number(b)), ...names.filter(name => !isNumber(name))]
+  }
+}
+
 /** The sum of JSON values. */
 class Total {
   value: unknown
@@ -106,7 +117,7 @@ class Total {
   }
 
   #sum(sum: unknown, value: unknown, name: string, from: string): unknown {
-    if (isObject(value) && (sum === undefined || isObject(sum))) return this.#addFields(sum, value, name, from)
+    if (isObject(value) && (sum === undefined || sum instanceof Fields)) return this.#addFields(sum, value, name, from)
     if (sum === undefined) return this.#kept(value)
     if (typeof sum === 'number' && typeof value === 'number') return sum + value
     if (Array.isArray(sum) && Array.isArray(value)) {
@@ -117,12 +128,12 @@ class Total {
     throw unfit(`"${name}" in ${from} is ${textOf(value)}, which cannot be added to ${textOf(sum)}`)
   }
 
-  #addFields(sum: JsonObject | undefined, value: JsonObject, name: string, from: string): JsonObject {
-    // without a prototype every name is a plain field
-    const fields = sum ?? (Object.create(null) as JsonObject)
+  #addFields(sum: Fields | undefined, value: JsonObject, name: string, from: string): Fields {
+    if (sum === undefined) this.#bytes += FIELDS_BYTES
+    const fields = sum ?? new Fields()
     for (const [key, entry] of Object.entries(value)) {
-      if (!(key in fields)) this.#count(key)
-      fields[key] = this.#sum(fields[key], entry, name === '' ? key : `${name}.${key}`, from)
+      if (!fields.has(key)) this.#count(key)
+      fields.set(key, this.#sum(fields.get(key), entry, name === '' ? key : `${name}.${key}`, from))
     }
     return fields
   }
@@ -147,7 +158,7 @@ class Total {
 
 /** A list or object that is being written. */
 interface Level {
-  readonly value: Readonly<Record<string | number, unknown>>
+  readonly value: Fields | Readonly<Record<string | number, unknown>>
   /** undefined for a list */
   readonly keys: readonly string[] | undefined
   readonly length: number
@@ -167,7 +178,7 @@ export function* jsonPieces(root: unknown): Iterable<Uint8Array> {
   let value = root
   for (;;) {
     if (isObject(value) || Array.isArray(value)) {
-      const keys = Array.isArray(value) ? undefined : Object.keys(value)
+      const keys = Array.isArray(value) ? undefined : value instanceof Fields ? value.names() : Object.keys(value)
       open.push({ value: value as Level['value'], keys, length: (keys ?? (value as unknown[])).length, at: 0 })
       text += keys === undefined ? '[' : '{'
     } else text += JSON.stringify(value)
@@ -180,7 +191,7 @@ export function* jsonPieces(root: unknown): Iterable<Uint8Array> {
     if (level === undefined) break
     const key = level.keys?.[level.at]
     text += `${level.at === 0 ? '' : ','}${lineStart()}${key === undefined ? '' : `${JSON.stringify(key)}: `}`
-    value = level.value[key ?? level.at]
+    value = level.value instanceof Fields ? level.value.get(key ?? '') : level.value[key ?? level.at]
     level.at++
     if (text.length < PIECE_CHARS) continue
     yield Buffer.from(text)
@@ -196,7 +207,7 @@ function isObject(value: unknown): value is JsonObject {
 }
 
 function textOf(value: unknown): string {
-  return JSON.stringify(value).slice(0, 60)
+  return value instanceof Fields ? 'an object' : JSON.stringify(value).slice(0, 60)
 }
 
 function unfit(problem: string): NightshiftError {

@@ -49,6 +49,16 @@ describe('sum', () => {
     expect(Math.max(...sizes)).toBeLessThan(100_000)
   })
 
+  it('takes no room for all numbers below a name, and writes numbers in order', async () => {
+    const deep = `${'{"1023":'.repeat(90)}0${'}'.repeat(90)}`
+    const text = `{${Array.from({ length: 300 }, (_, i) => `"k${i}":${deep}`).join()}}`
+    const before = process.memoryUsage().heapUsed
+    await assemble('sum', [{ 'a.json': text }])
+    expect(process.memoryUsage().heapUsed - before).toBeLessThan(150e6)
+    const output = await assemble('sum', [{ 'a.json': '{"b": 1, "10": 1}' }, { 'a.json': '{"a": 1, "9": 1}' }])
+    expect(String(output['total.json']).replaceAll(/\s/g, '')).toBe('{"9":1,"10":1,"b":1,"a":1}')
+  })
+
   it('refuses a total that would fill the memory', async () => {
     const lists = { 'a.json': `{"a": [[${'0,'.repeat(450_000)}0]]}` }
     await expect(assemble('sum', Array(10).fill(lists))).rejects.toMatchObject({
