@@ -1,6 +1,7 @@
 import { Tokenizer, TokenType } from '@streamparser/json'
 import type { Partitioner } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { MOST_NAME_LENGTH } from '../util/json-memory.ts'
 import { describe } from './parameters.ts'
 import { SIZE } from './quantities.ts'
 import { BOM, MAX_RECORD_BYTES, type RecordBlock } from './records.ts'
@@ -44,6 +45,12 @@ async function* elements(data: AsyncIterable<Uint8Array>, pointer: string, file:
   let rest: Buffer = Buffer.alloc(0)
   for await (const piece of withoutMark(data)) {
     const spans = finder.write(piece, file)
+    if (finder.longestName > MOST_NAME_LENGTH)
+      throw new NightshiftError(
+        'NS_E_INPUT_UNREADABLE',
+        `${file} has a name of more than ${MOST_NAME_LENGTH} characters`,
+        { remedy: 'cut the file by "lines" or "bytes"' }
+      )
     const all = Buffer.concat([rest, piece])
     const lines: Buffer[] = []
     const ends: number[] = []
@@ -141,6 +148,8 @@ class ElementFinder {
   #inner = 0
   #written = 0
   #tokenAt = 0
+  #textLength = 0
+  longestName = 0
 
   constructor(pointer: string) {
     this.#pointer = pointer
@@ -150,6 +159,8 @@ class ElementFinder {
       .map(part => part.replaceAll('~1', '/').replaceAll('~0', '~'))
     this.#tokens.onToken = ({ token, value, offset }) => {
       this.#tokenAt = offset
+      if (token === TokenType.STRING) this.#textLength = (value as string).length
+      else if (token === TokenType.COLON) this.longestName = Math.max(this.longestName, this.#textLength)
       this.#next(token, value, offset)
     }
   }

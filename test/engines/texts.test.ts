@@ -69,6 +69,14 @@ describe('extract', () => {
     })
   })
 
+  it('refuses very long names, which the parser compares with each other', async () => {
+    const long = 'a'.repeat(20_000)
+    expect(await texts('extract', sourceOf({ 'a.json': `[{"a":"${long}","b":1}]` }, 4096))).toHaveLength(1)
+    await expect(texts('extract', sourceOf({ 'a.json': `[{"${long}":1}]` }, 4096))).rejects.toThrow(
+      'has a name of more'
+    )
+  })
+
   it('refuses a value without end before memory runs out', async () => {
     let read = 0
     const endless = {
