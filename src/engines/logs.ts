@@ -52,7 +52,7 @@ async function findWindows(
   windowMs: number,
   signal: AbortSignal
 ): Promise<readonly (readonly Run[])[]> {
-  const windows = new Map<number, Run[]>()
+  const found: (readonly [window: number, run: Run])[] = []
   let runs = 0
   for (const file of source) {
     const clock = new LogClock()
@@ -69,9 +69,9 @@ async function findWindows(
           if (++runs > MOST_RUNS) throw disordered(file.path)
           run = { file, start: at + lineStart, end: 0, isOpen: false }
           // lines before the first time wait for it
-          if (window !== undefined) add(windows, window, run)
+          if (window !== undefined) found.push([window, run])
         } else if (current === undefined && window !== undefined) {
-          add(windows, window, run)
+          found.push([window, run])
         }
         current = window
         run.end = at + end
@@ -82,16 +82,18 @@ async function findWindows(
     }
     if (run !== undefined && current === undefined) throw timeless(file.path)
   }
-  return [...windows].sort(([a], [b]) => a - b).map(([, found]) => found)
+  // no Map: times can be chosen that all have the same place in it
+  const windows: Run[][] = []
+  let last: number | undefined
+  for (const [window, run] of found.sort(([a], [b]) => a - b)) {
+    if (window === last) windows.at(-1)?.push(run)
+    else windows.push([run])
+    last = window
+  }
+  return windows
 }
 
 const NEWLINE = 0x0a
-
-function add(windows: Map<number, Run[]>, window: number, run: Run): void {
-  const runs = windows.get(window)
-  if (runs === undefined) windows.set(window, [run])
-  else runs.push(run)
-}
 
 async function* linesOf(runs: readonly Run[], isLastWindow: boolean): ChunkData {
   for (const run of runs) {

@@ -125,6 +125,22 @@ describe('time and logs', () => {
     ])
   })
 
+  it('does not keep the node busy with times that have the same hash', async () => {
+    // that of V8 for whole numbers, backwards: the last 16 bits are 0 for all of them
+    const undo = (hash: number, shift: number): number => {
+      for (let by = shift; by < 32; by *= 2) hash ^= hash >>> by
+      return hash
+    }
+    const times = Array.from({ length: 2 ** 16 }, (_, i) => {
+      const mixed = Math.imul(undo(Math.imul(undo(i << 16, 16), 0xc8de0639), 4), 0xcccccccd)
+      return Math.imul(undo(mixed, 12) + 1, 0xbfff7fff)
+    }).filter(time => time >= 0)
+    const log = times.map(time => `${String(time).padStart(10, '0')}\n`).join('')
+    const startedAt = performance.now()
+    await partition('time', sourceOf({ 'a.log': log.repeat(3) }, 65_536), { every: 1 }, 1)
+    expect(performance.now() - startedAt).toBeLessThan(3000)
+  })
+
   it('refuses a file without times', async () => {
     await expect(partition('time', sourceOf({ 'a.log': 'one\ntwo\n' }))).rejects.toMatchObject({
       message: expect.stringContaining('a.log'),
