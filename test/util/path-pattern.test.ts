@@ -38,11 +38,16 @@ it('takes no longer than the pattern and the path are', () => {
 
 it('is refused where it would stop all else for a while', () => {
   const long = `*${'a'.repeat(100)}{${Array.from({ length: 50 }, (_, i) => String.fromCodePoint(0x100 + i)).join()}}`
-  const isMatch = pathPattern(Array<string>(100).fill(long), { hidden: true })
+  const isMatch = pathPattern(Array<string>(20).fill(long), { hidden: true })
   expect(() => isMatch('a'.repeat(255))).toThrow('takes too long')
   const withSets = pathPattern(Array<string>(100).fill(`*[${'b'.repeat(240)}a]!`), { hidden: true })
   expect(() => withSets('a'.repeat(255))).toThrow('takes too long')
   expect(() => pathPattern(`*${'a'.repeat(1024)}`, { hidden: true })).toThrow('1025 characters')
+})
+
+it('is refused where its braces would fill the memory', () => {
+  const patterns = Array<string>(100).fill(`${'{0,1,2,3,4,5,6,7,8,9}'.repeat(2)}${'a'.repeat(210)}`)
+  expect(() => pathPattern(patterns, { hidden: true })).toThrow('takes too long')
 })
 
 it('is not refused for very many usual names', () => {

@@ -4,6 +4,8 @@ import { NightshiftError } from '../../model/errors.ts'
 const MOST_ALTERNATIVES = 100
 /** Longest pattern, characters: no path is longer. */
 const MOST_CHARS = 1024
+/** Characters of all that the patterns of a test stand for: each takes two hundred bytes of memory. */
+const MOST_ALL_CHARS = MOST_ALTERNATIVES * MOST_CHARS
 /** Signs that are compared for a path, of many on average, and of one at most: nothing else runs meanwhile. */
 const USUAL_STEPS = 50_000
 const MOST_STEPS = 1_000_000
@@ -30,15 +32,16 @@ export function pathPattern(
 ): (path: string) => boolean {
   const all = [patterns].flat()
   let left = MOST_STEPS
+  const tooSlow = (): NightshiftError =>
+    new NightshiftError('NS_E_USAGE', `it takes too long to compare names with ${all.join(', ').slice(0, 200)}`, {
+      remedy: 'use fewer patterns, or shorter ones'
+    })
   const step = (): void => {
-    if (--left < 0)
-      throw new NightshiftError(
-        'NS_E_USAGE',
-        `it takes too long to compare names with ${all.join(', ').slice(0, 200)}`,
-        { remedy: 'use fewer patterns, or shorter ones' }
-      )
+    if (--left < 0) throw tooSlow()
   }
-  const alternatives = all.flatMap(withoutBraces).map(one => one.split('/').map(part => partOf(part, hidden, step)))
+  const plain = all.flatMap(withoutBraces)
+  if (plain.reduce((sum, { length }) => sum + length, 0) > MOST_ALL_CHARS) throw tooSlow()
+  const alternatives = plain.map(one => one.split('/').map(part => partOf(part, hidden, step)))
   const isPart = ({ signs, mayBeHidden }: Exclude<Part, 'any'>, name: readonly string[]): boolean =>
     (mayBeHidden || name[0] !== '.') &&
     fits(
