@@ -5,6 +5,7 @@ import { pack } from 'tar-stream'
 import yazl from 'yazl'
 import { layoutResults } from '../blocks/task-files.ts'
 import type { Assembler, Partitioner, ResultSet } from '../model/block.ts'
+import { ByteQueue } from '../util/byte-queue.ts'
 import { describe, OUTPUT } from './parameters.ts'
 
 export const filesPartitioner: Partitioner = {
@@ -114,12 +115,21 @@ export async function* tarArchive(
 /** The date of all entries, so that equal content gives equal archives. */
 const EPOCH = new Date(1980, 0, 1)
 
+/** What the library needs of an entry at the end of an archive. */
+interface ListedEntry {
+  /** grows until it is written */
+  readonly state: number
+  readonly getCentralDirectoryRecord: () => Buffer
+}
+
+const NOTHING = Buffer.alloc(0)
+
 /** Streams a zip archive. Opens one entry at a time. Equal entries give equal bytes. */
 export async function* zipArchive(
   entries: AsyncIterable<ZipEntry> | Iterable<ZipEntry>,
   options: { compress: boolean; signal: AbortSignal }
 ): AsyncIterable<Uint8Array> {
-  const zip = new yazl.ZipFile() as yazl.ZipFile & { entries: readonly unknown[] }
+  const zip = new yazl.ZipFile() as yazl.ZipFile & { entries: readonly ListedEntry[] }
   const output = zip.outputStream as Readable
   const fail = (error: Error): void => {
     output.destroy(error)
@@ -128,7 +138,8 @@ export async function* zipArchive(
   let giveUp = fail
   zip.on('error', fail)
   const adding = (async () => {
-    const all: unknown[] = []
+    const directory = new ByteQueue()
+    let done = 0
     for await (const { path, open } of entries) {
       options.signal.throwIfAborted()
       if (output.destroyed) return
@@ -146,12 +157,20 @@ export async function* zipArchive(
           }
         )
       })
-      // The library looks at all its entries to find the next one: with a million it would need hours. Those before
-      // one that has begun are done, and are needed again only at the end.
+      // The library looks at all its entries to find the next one: with a million it would need hours, and gigabytes.
+      // Those before one that has begun are done, and only their lines of the directory are needed again.
+      for (const entry of zip.entries.slice(0, -1)) {
+        directory.append(entry.getCentralDirectoryRecord())
+        done++
+      }
       zip.entries = zip.entries.slice(-1)
-      all.push(zip.entries[0])
     }
-    zip.entries = all
+    // the first of them gives the lines of all
+    const ended = {
+      state: Infinity,
+      getCentralDirectoryRecord: () => (directory.length > 0 ? directory.takeAll() : NOTHING)
+    }
+    zip.entries = Array<ListedEntry>(done).fill(ended).concat(zip.entries)
     zip.end()
   })()
   adding.catch(fail)
