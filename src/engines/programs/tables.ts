@@ -201,10 +201,10 @@ async function merge(): Promise<void> {
   const combine =
     typeof given === 'string'
       ? given
-      : Object.fromEntries(Object.entries(given).map(([column, how]) => [columnOf(table, column), how]))
+      : new Map(Object.entries(given).map(([column, how]) => [columnOf(table, column), how]))
   const columns = table.columns.map(column => {
     if (keys.includes(column)) return sqlName(column)
-    const how = typeof combine === 'string' ? combine : (combine[column] ?? 'same')
+    const how = typeof combine === 'string' ? combine : (combine.get(column) ?? 'same')
     return `${combined(table, column, how, keys)} as ${sqlName(column)}`
   })
   const order = keys.flatMap(key => [...orderTerms(table, sqlValue(table, key)), sqlName(key)])
