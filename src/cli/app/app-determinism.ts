@@ -77,7 +77,9 @@ interface KeptRun {
 }
 
 async function withHashes(dir: string, files: SandboxResult['files']): Promise<KeptRun['files']> {
-  const all = await Promise.all(files.map(async file => ({ ...file, sha256: await fileSha256(pathIn(dir, file)) })))
+  const all: KeptRun['files'][number][] = []
+  // one after the other: each takes a descriptor and two MiB, and an app may write a hundred thousand
+  for (const file of files) all.push({ ...file, sha256: await fileSha256(pathIn(dir, file)) })
   return all.sort((a, b) => comparePaths(a.path, b.path))
 }
 
@@ -133,8 +135,9 @@ async function differencesOf([first, ...others]: readonly KeptRun[]): Promise<re
   if (first === undefined) return []
   const found = new Map<string, string>()
   for (const other of others) {
+    const both = [first, other].map(({ files }) => new Map(files.map(file => [file.path, file])))
     for (const path of new Set([...first.files, ...other.files].map(file => file.path))) {
-      const [a, b] = [first, other].map(run => run.files.find(file => file.path === path))
+      const [a, b] = both.map(files => files.get(path))
       if (found.has(path) || (a !== undefined && a.sha256 === b?.sha256)) continue
       found.set(
         path,
