@@ -59,6 +59,7 @@ module.exports = {
           '^src/dashboard/main\\.tsx$',
           '^src/index\\.ts$',
           '^src/blocks/params-thread\\.ts$',
+          '^src/engines/process/main\\.ts$',
           '^src/execution/runner/',
           '^src/engines/programs/',
           '^src/hardware/speed-process\\.ts$',

@@ -20,6 +20,7 @@ const PROGRAM = { 'cli/main': 'src/cli/main.ts', index: 'src/index.ts' }
 /** Each runs in a sandbox, in a thread, or beside what it measures: it shares no file with the program. */
 const PROCESSES = {
   'blocks/params-thread': 'src/blocks/params-thread.ts',
+  'engines/process/main': 'src/engines/process/main.ts',
   ...Object.fromEntries(
     ['languages', 'media', 'pictures', 'records', 'tables'].map(name => [
       `engines/programs/${name}`,

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { validateParams } from '../../src/blocks/params.ts'
 import { builtinEngines } from '../../src/engines/engines.ts'
+import { assemblerApart, partitionerApart, type ProcessLimits } from '../../src/engines/process/engine-process.ts'
 import type { ChunkResult, OutputSink, Partitioner, SourceFile } from '../../src/model/block.ts'
 import type { FileRef } from '../../src/model/files.ts'
 import { bytesOf } from '../support/bytes.ts'
@@ -33,11 +34,13 @@ export async function partition(
   name: string,
   source: readonly SourceFile[],
   params: Record<string, unknown> = {},
-  most = Infinity
+  most = Infinity,
+  limits?: ProcessLimits
 ): Promise<Buffer[]> {
   const engine = lightPartitioner(name)
+  const run = limits === undefined ? engine.partition : partitionerApart(engine, limits)
   const chunks: Buffer[] = []
-  for await (const data of engine.partition(source, await validateParams(engine, params), {
+  for await (const data of run(source, await validateParams(engine, params), {
     signal: new AbortController().signal
   })) {
     chunks.push(await bytesOf(data))
@@ -58,7 +61,8 @@ export async function texts(
 export async function assemble(
   name: string,
   chunks: readonly Files[],
-  params: Record<string, unknown> = {}
+  params: Record<string, unknown> = {},
+  limits?: ProcessLimits
 ): Promise<Record<string, Buffer>> {
   const engine = builtinEngines.assembler(name)
   if (engine === undefined || 'program' in engine) throw new Error(`no assembler ${name} runs without a sandbox`)
@@ -75,7 +79,7 @@ export async function assemble(
       output[path] = await bytesOf(data)
     }
   }
-  await engine.assemble(
+  await (limits === undefined ? engine.assemble : assemblerApart(engine, limits))(
     {
       chunkCount: chunks.length,
       chunks: async function* () {

@@ -1,5 +1,6 @@
 import { blobInputs, layoutResults, resultsIndex } from '../../blocks/task-files.ts'
 import { builtinEngines } from '../../engines/engines.ts'
+import { assemblerApart } from '../../engines/process/engine-process.ts'
 import type { Assembler, Block, ChunkResult, OutputSink, ProgramEngine, ResultSet } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -9,7 +10,7 @@ import type { Job } from '../state.ts'
 import { CUTS, RESULTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './job-locks.ts'
-import { runEngine } from './run-engine.ts'
+import { processLimits, runEngine } from './run-engine.ts'
 
 /**
  * Fans the decided results in: the job's output files, in the blob store. Failed chunks of a partial job have no files.
@@ -41,7 +42,8 @@ async function assembleHere(
   const step = io.steps.start(job.record.id, total)
   try {
     const counted = { ...results, open: (file: FileRef) => step.count(results.open(file)) }
-    await engine.assemble(counted, outputs, job.record.spec.params.assembler, { signal })
+    const assemble = assemblerApart(engine, processLimits(io, job.record.user))
+    await assemble(counted, outputs, job.record.spec.params.assembler, { signal })
   } finally {
     step.end()
   }

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { blobInputs, chunkFiles, noChunks } from '../../blocks/task-files.ts'
 import { builtinEngines } from '../../engines/engines.ts'
+import { partitionerApart } from '../../engines/process/engine-process.ts'
 import type { Block, ByteRange, ChunkData, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -16,7 +17,7 @@ import { CUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { requireRoom } from './job-room.ts'
 import type { StepContent } from './job-locks.ts'
-import { type EngineRun, runEngine } from './run-engine.ts'
+import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
 
 /** Chunks in one event. */
 const EVENT_CHUNKS = 256
@@ -106,7 +107,7 @@ export async function countChunks(
     )
     return { count, inputBytes: Math.ceil(size / count), exact: true }
   }
-  for await (const chunk of builtinChunks(io, spec, spec.partitioner.builtin, signal)) {
+  for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, signal)) {
     for await (const part of chunk) size += part.length
     checkCount(++count)
   }
@@ -143,7 +144,7 @@ async function* storedChunks(
   }
   const step = io.steps.start(job.record.id, sizeOf(spec.source))
   try {
-    yield* store(io, spec, content, builtinChunks(io, spec, spec.partitioner.builtin, signal, step.count), signal)
+    yield* store(io, spec, content, builtinChunks(io, job.record, spec.partitioner.builtin, signal, step.count), signal)
   } finally {
     step.end()
   }
@@ -169,7 +170,7 @@ function sizeOf(files: readonly FileRef[]): number {
 
 async function* builtinChunks(
   io: CoordinatorIo,
-  spec: JobSpec,
+  { user, spec }: Pick<JobRecord, 'user' | 'spec'>,
   name: string,
   signal: AbortSignal,
   count: (data: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array> = data => data
@@ -181,7 +182,8 @@ async function* builtinChunks(
   const counted = source.map(file => ({ ...file, open: (range?: ByteRange) => count(file.open(range)) }))
   const options = { signal, usualBytes: usualBytes(io, spec) }
   const breaks = new Breaks()
-  for await (const chunk of engine.partition(counted, spec.params.partitioner, options)) {
+  const partition = partitionerApart(engine, processLimits(io, user))
+  for await (const chunk of partition(counted, spec.params.partitioner, options)) {
     // a million small ones may wait for no disk
     await breaks.take()
     signal.throwIfAborted()

@@ -1,7 +1,9 @@
 import { blockEnvironment, type EnvironmentInput } from '../../blocks/task-files.ts'
 import { builtinEngines } from '../../engines/engines.ts'
 import { checkPart, PROGRAM_ENTRY, programBundle } from '../../engines/parts.ts'
+import type { ProcessLimits } from '../../engines/process/engine-process.ts'
 import { FAILURE_MARK } from '../../engines/programs/program.ts'
+import { Slots } from '../../execution/slots.ts'
 import type { Block, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
@@ -175,5 +177,28 @@ function failureIn(stderr: string): ToldFailure | undefined {
     return { message: message.slice(0, 2000), ...(typeof remedy === 'string' ? { remedy: remedy.slice(0, 500) } : {}) }
   } catch {
     return undefined
+  }
+}
+
+/** Built-in engines that one user has in processes of their own at a time. */
+const PROCESSES_OF_USER = 3
+const PROCESS_MEMORY_MIB = 2048
+const PROCESS_SILENT_MS = 120_000
+
+const processes = new WeakMap<CoordinatorIo['state'], Map<string, Slots>>()
+
+/** What a built-in engine that needs no sandbox may take for a job of this user. */
+export function processLimits({ state, memoryMiB }: CoordinatorIo, user: string): ProcessLimits {
+  const users = processes.get(state) ?? new Map<string, Slots>()
+  processes.set(state, users)
+  const slots = users.get(user) ?? new Slots(PROCESSES_OF_USER)
+  users.set(user, slots)
+  return {
+    memoryMiB: Math.min(PROCESS_MEMORY_MIB, memoryMiB),
+    silentMs: PROCESS_SILENT_MS,
+    async enter(signal) {
+      if (!(await slots.acquire(signal))) signal.throwIfAborted()
+      return () => slots.release()
+    }
   }
 }

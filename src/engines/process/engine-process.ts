@@ -1,0 +1,143 @@
+import { fork } from 'node:child_process'
+import type { Assembler, ByteRange, ChunkData, Partitioner, ResultSet } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import { builtProgram } from '../../util/program-files.ts'
+import { Link, type LinkMessage, type Methods } from './link.ts'
+
+// An engine that looks into data runs in a process of its own. Whatever a stranger's file makes of it, the job fails
+// and the node goes on.
+
+/** Engines that only pass bytes on. They need no process, which takes a tenth of a second to start. */
+const PLAIN: readonly string[] = ['passthrough', 'replicate', 'bytes', 'lines', 'concat']
+
+export interface ProcessLimits {
+  readonly memoryMiB: number
+  /** longest time that it may compute without a break, milliseconds */
+  readonly silentMs: number
+  /** Resolves when it may start, with what is to be called at its end. */
+  readonly enter: (signal: AbortSignal) => Promise<() => void>
+}
+
+/** What a partitioner's process sends before the bytes of a chunk, and after them. */
+export type ChunkEnd =
+  | 'chunk'
+  | 'placed chunk'
+  | { readonly place: ReturnType<Required<ChunkData>['place']> | undefined }
+
+/** A list, so that a batch is weighed by its files. */
+export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
+
+/** The same partitioner, out of the way of its node. */
+export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Partitioner['partition'] {
+  if (PLAIN.includes(engine.name)) return engine.partition
+  return async function* (source, params, { signal, ...options }) {
+    const { link, end } = await start(engine.name, limits, signal, {
+      source: async function* (i: number, range?: ByteRange) {
+        yield* source[i]?.open(range) ?? []
+      }
+    })
+    try {
+      const files = source.map(({ path, size }) => ({ path, size }))
+      const items = link.stream<Uint8Array | ChunkEnd>('partition', engine.name, files, params, options)
+      for await (const first of items) {
+        const chunk = chunkFrom(items, first === 'placed chunk')
+        yield chunk
+        for await (const _ of chunk) continue
+      }
+    } finally {
+      await end()
+    }
+  }
+}
+
+/** The bytes up to the end of the next chunk. A reader that stops early leaves the rest to the next one. */
+function chunkFrom(items: AsyncIterator<Uint8Array | ChunkEnd>, isPlaced: boolean): ChunkData {
+  let end: Exclude<ChunkEnd, string> | undefined
+  const next = async (): Promise<IteratorResult<Uint8Array>> => {
+    if (end === undefined) {
+      const item = (await items.next()).value as Uint8Array | typeof end
+      if (item instanceof Uint8Array) return { done: false, value: item }
+      end = item
+    }
+    return { done: true, value: undefined }
+  }
+  const place = () => end?.place ?? { file: '', parts: [] }
+  return { [Symbol.asyncIterator]: () => ({ next }), ...(isPlaced ? { place } : {}) }
+}
+
+/** The same assembler, out of the way of its node. */
+export function assemblerApart(engine: Assembler, limits: ProcessLimits): Assembler['assemble'] {
+  if (PLAIN.includes(engine.name)) return engine.assemble
+  return async (results, out, params, { signal }) => {
+    const { link, end } = await start(engine.name, limits, signal, {
+      results: () => listed(results),
+      result: (file: FileRef) => results.open(file),
+      write: async (path: string, id: number): Promise<void> => await out.write(path, link.stream('output', id))
+    })
+    try {
+      await link.call('assemble', engine.name, results.chunkCount, params)
+    } finally {
+      await end()
+    }
+  }
+}
+
+async function* listed(results: ResultSet): AsyncGenerator<ListedResult> {
+  for await (const { chunk, files } of results.chunks()) yield [chunk, ...files]
+}
+
+async function start(
+  name: string,
+  limits: ProcessLimits,
+  signal: AbortSignal,
+  methods: Methods
+): Promise<{ readonly link: Link; readonly end: () => Promise<void> }> {
+  const leave = await limits.enter(signal)
+  try {
+    signal.throwIfAborted()
+    const words = [process.pid, limits.memoryMiB * 1024 ** 2, limits.silentMs].map(String)
+    const child = fork(builtProgram('engines/process/main.js'), words, {
+      // Ctrl-C is for the node
+      detached: true,
+      env: {},
+      execArgv: [`--max-old-space-size=${limits.memoryMiB}`],
+      serialization: 'advanced',
+      stdio: ['ignore', 'ignore', 'ignore', 'ipc']
+    })
+    // where a message cannot be sent the process has ended, which says why
+    const link = new Link(message => child.connected && child.send(message, () => undefined), methods)
+    const ended = new Promise<Error>(resolve => {
+      child.on('error', resolve)
+      child.on('exit', (code, by) => resolve(endOf(name, limits, by ?? `exit code ${code}`)))
+    })
+    const onAbort = (): void => void child.kill('SIGKILL')
+    signal.addEventListener('abort', onAbort)
+    child.on('message', message => link.receive(message as LinkMessage))
+    const closed = ended.then(async error => {
+      signal.removeEventListener('abort', onAbort)
+      await link.close(signal.aborted ? (signal.reason as Error) : error)
+      leave()
+    })
+    const end = async (): Promise<void> => {
+      child.kill('SIGKILL')
+      await closed
+    }
+    return { link, end }
+  } catch (error) {
+    leave()
+    throw error
+  }
+}
+
+function endOf(name: string, { memoryMiB, silentMs }: ProcessLimits, by: string): NightshiftError {
+  const what =
+    by === 'SIGALRM'
+      ? `did not get on for ${silentMs / 1000} s`
+      : by === 'SIGKILL' || by === 'SIGABRT' || by === 'SIGTRAP'
+        ? `needed more than ${memoryMiB} MiB of memory`
+        : `ended with ${by}`
+  return new NightshiftError('NS_E_ENGINE_FAILED', `the engine ${name} ${what}`, {
+    remedy: 'check the files that it was given, or choose another engine'
+  })
+}

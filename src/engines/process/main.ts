@@ -1,0 +1,78 @@
+import { Worker } from 'node:worker_threads'
+import type { Assembler, ChunkResult, Partitioner, ResultSet, SourceFile } from '../../model/block.ts'
+import type { FileRef } from '../../model/files.ts'
+import { builtinEngines } from '../engines.ts'
+import type { ChunkEnd, ListedResult } from './engine-process.ts'
+import { Link, type LinkMessage } from './link.ts'
+
+// The program of engine-process.ts. It runs one engine, and asks its node for all that the engine reads and writes.
+
+type Params = Readonly<Record<string, unknown>>
+
+/** The node ends this process instead. */
+const { signal } = new AbortController()
+/** What the engine writes, until the node asks for it. */
+const outputs = new Map<number, AsyncIterable<Uint8Array>>()
+let written = 0
+
+const link = new Link(message => process.send?.(message), {
+  partition,
+  assemble,
+  async *output(id: number) {
+    yield* outputs.get(id) ?? []
+  }
+})
+
+async function* partition(
+  name: string,
+  files: readonly Pick<SourceFile, 'path' | 'size'>[],
+  params: Params,
+  options: { readonly usualBytes?: number }
+): AsyncGenerator<Uint8Array | ChunkEnd> {
+  const source = files.map((file, i): SourceFile => ({ ...file, open: range => link.stream('source', i, range) }))
+  const engine = builtinEngines.partitioner(name, source) as Partitioner
+  for await (const chunk of engine.partition(source, params, { ...options, signal })) {
+    yield chunk.place === undefined ? 'chunk' : 'placed chunk'
+    yield* chunk
+    yield { place: chunk.place?.() }
+  }
+}
+
+async function assemble(name: string, chunkCount: number, params: Params): Promise<void> {
+  const results: ResultSet = {
+    chunkCount,
+    async *chunks(): AsyncGenerator<ChunkResult> {
+      for await (const [chunk, ...files] of link.stream<ListedResult>('results')) yield { chunk, files }
+    },
+    open: (file: FileRef) => link.stream('result', file)
+  }
+  const write = async (path: string, data: AsyncIterable<Uint8Array>): Promise<void> => {
+    const id = written++
+    outputs.set(id, data)
+    await link.call('write', path, id).finally(() => outputs.delete(id))
+  }
+  await (builtinEngines.assembler(name) as Assembler).assemble(results, { write }, params, { signal })
+}
+
+/**
+ * Ends this process when it takes too much memory, hangs, or has lost its node. It is a thread, as the engine may be
+ * caught in one pattern for years. The node tells the reasons apart by the signal.
+ */
+const WATCH = `
+const { node, mostBytes, mostMs, beats } = require('node:worker_threads').workerData
+let silentMs = 0
+setInterval(() => {
+  silentMs = Atomics.exchange(beats, 0, 0) === 0 ? silentMs + 100 : 0
+  if (process.ppid !== node || process.memoryUsage.rss() > mostBytes) process.kill(process.pid, 'SIGKILL')
+  if (silentMs > mostMs) process.kill(process.pid, 'SIGALRM')
+}, 100)`
+
+const [node, mostBytes, mostMs] = process.argv.slice(2).map(Number)
+const beats = new Int32Array(new SharedArrayBuffer(4))
+new Worker(WATCH, { eval: true, execArgv: [], workerData: { node, mostBytes, mostMs, beats } }).unref()
+setInterval(() => Atomics.store(beats, 0, 1), 100)
+
+process.on('message', message => link.receive(message as LinkMessage))
+process.on('disconnect', () => process.exit())
+// a service manager says so to all processes of a node: its job would fail, and not go on after the restart
+process.on('SIGTERM', () => undefined)
