@@ -5,7 +5,7 @@ import rateLimit from '@fastify/rate-limit'
 import swagger from '@fastify/swagger'
 import files from '@fastify/static'
 import type { TObject, TSchema } from '@sinclair/typebox'
-import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../model/errors.ts'
 import { OWNER, type User } from '../service/people.ts'
 import type { Service } from '../service/service.ts'
@@ -120,7 +120,7 @@ export function createCoordinatorApi(
   server.register(files, { root: join(PROGRAM_FOLDER, 'dist/static/docs'), prefix: '/docs/' })
   pageRoutes(server, 'coordinator')
   const page = pageAccess(service)
-  server.addHook('onRequest', async request => {
+  const requireRights = async (request: FastifyRequest): Promise<void> => {
     if (needsNoToken(request)) {
       // a signed link is as good as a token
       if (given === undefined && !asksForSignature(request)) await requireOwnName(request)
@@ -134,7 +134,10 @@ export function createCoordinatorApi(
     request.keyId = keyId
     if (request.routeOptions.config.isForAdmins === true && request.user.role !== 'admin')
       throw new NightshiftError('NS_E_FORBIDDEN', `${request.method} ${request.url} is for administrators`)
-  })
+  }
+  server.addHook('onRequest', requireRights)
+  // again, as a client can hold a request back for as long as it likes, until its key has ended
+  server.addHook('preHandler', requireRights)
   queueRequests(server)
   endLostRights(server, service)
   server.addHook('preValidation', async request => {
@@ -185,16 +188,22 @@ function pageAccess({ sessions, people, coordinator }: Service): PageAccess {
 /** Time between two looks at those who have a lasting answer, milliseconds. */
 const LOOK_MS = 2000
 
-/** Ends an answer that goes on after its reader lost the right to it. */
+/** Ends an answer or an upload that goes on after its user lost the right to it. */
 function endLostRights(server: FastifyInstance, { people }: Service): void {
-  server.addHook('onSend', async (request, { raw }, payload) => {
+  const watch = (request: FastifyRequest, { raw }: FastifyReply): void => {
     const { user, keyId } = request as Partial<Asking>
     // the reader may have gone before there was an answer
-    if (user === undefined || !(payload instanceof Readable) || raw.destroyed) return
+    if (user === undefined || raw.destroyed) return
     const looking = setInterval(() => {
       if (!people.isStill(user, keyId)) raw.destroy()
     }, LOOK_MS)
     raw.once('close', () => clearInterval(looking))
+  }
+  server.addHook('preHandler', async (request, reply) => {
+    if (request.routeOptions.config.isStream === true) watch(request, reply)
+  })
+  server.addHook('onSend', async (request, reply, payload) => {
+    if (payload instanceof Readable) watch(request, reply)
   })
 }
 

@@ -103,9 +103,12 @@ export class People {
   /**
    * Changes what is given; `undefined` takes a field away. One change follows the other: what a user says of themselves
    * must not undo what an administrator says of them at the same time.
+   * @param by the administrator who asks for it, whom the change before may have shut out
    */
-  async changeUser(id: string, change: { readonly [K in keyof User]?: User[K] | undefined }): Promise<User> {
+  async changeUser(id: string, change: { readonly [K in keyof User]?: User[K] | undefined }, by?: User): Promise<User> {
     return await this.#oneByOne(async () => {
+      if (by !== undefined && !this.isStill(by, undefined))
+        throw new NightshiftError('NS_E_FORBIDDEN', `${by.id} is no administrator any more`)
       const changed = { ...this.user(id), ...change, id } as User
       if (id === OWNER && (changed.role !== 'admin' || changed.disabled === true))
         throw new NightshiftError('NS_E_USAGE', `${OWNER} is the owner of this coordinator and stays its administrator`)

@@ -1,10 +1,11 @@
 import { once } from 'node:events'
 import { mkdir, writeFile } from 'node:fs/promises'
-import { createServer } from 'node:http'
+import { createServer, type IncomingMessage, request } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { readEndpoint } from '../../src/api/endpoint.ts'
 import { DiskReserve, noSpace } from '../../src/util/files/disk-reserve.ts'
@@ -143,6 +144,48 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect((await keyOf('eve', apiKey)).status).toBe(200)
     expect((await keyOf('local', apiKey)).status).toBe(403)
     expect((await keyOf('local', owner)).status).toBe(200)
+  })
+
+  /** A request whose body is held back, until the returned function sends it. That tells its status. */
+  async function begun(path: string, token: string, body: string, method: string): Promise<() => Promise<number>> {
+    const headers = { authorization: token, 'content-type': 'application/json', expect: '100-continue' }
+    const sent = request(`${network.coordinator.apiUrl}/v1${path}`, { method, headers })
+    const status = once(sent, 'response').then(
+      ([answer]) => (answer as IncomingMessage).resume().statusCode ?? 0,
+      () => 0
+    )
+    await once(sent, 'continue')
+    return async () => {
+      sent.end(body)
+      return await status
+    }
+  }
+
+  async function newAdmin(id: string): Promise<{ readonly id: string; readonly apiKey: string }> {
+    await ask('/auth/users', owner, JSON.stringify({ id, role: 'admin' }))
+    return JSON.parse((await ask('/auth/api_key', owner, JSON.stringify({ name: id, userId: id }))).text) as never
+  }
+
+  it('keeps no right for later by a request that it does not send to its end', async () => {
+    const { id, apiKey } = await newAdmin('bob')
+    const promotion = await begun('/auth/users/bob', apiKey, '{"role":"admin"}', 'PATCH')
+    const image = await begun('/dev/images?name=python', apiKey, '', 'PUT')
+    const newKey = await begun('/auth/api_key', apiKey, '{"name":"spare"}', 'POST')
+    await ask('/auth/users/bob', owner, '{"role":"member"}', 'PATCH')
+    expect(await promotion()).toBe(403)
+    await ask(`/auth/api_keys/${id}/revoke`, owner)
+    expect(await newKey()).toBe(401)
+    // a stream is read as it comes, so its connection ends
+    await delay(2200)
+    expect(await image()).toBe(0)
+  })
+
+  it('cannot undo it as an administrator while it is shut out', async () => {
+    const { apiKey } = await newAdmin('max')
+    const shutOut = await begun('/auth/users/max', owner, '{"disabled":true}', 'PATCH')
+    const letIn = await begun('/auth/users/max', apiKey, '{"disabled":false}', 'PATCH')
+    await Promise.all([shutOut(), letIn()])
+    expect((await ask('/auth/user', apiKey, undefined, 'GET')).status).toBe(401)
   })
 
   it('hears no more of jobs once its key has ended', async () => {

@@ -318,12 +318,12 @@ function userRoutes(server: Routes, service: Service): void {
         response: One
       }
     },
-    async ({ params, body: { monthlyLimit, disabled, ...rest } }) => {
+    async ({ user: by, params, body: { monthlyLimit, disabled, ...rest } }) => {
       const change = {
         ...rest,
         ...(disabled === undefined ? {} : { disabled: disabled ? (true as const) : undefined })
       }
-      const user = await people.changeUser(params.id, change)
+      const user = await people.changeUser(params.id, change, by)
       if (monthlyLimit !== undefined) await ledger.limitUser(user.id, monthlyLimit ?? undefined)
       return { user: publishedUser(user, service) }
     }
