@@ -50,7 +50,7 @@ export type ManifestDocument = Static<typeof ManifestSchema>
 
 type IndexDocument = Static<typeof IndexSchema>
 
-type ConfigDocument = Static<typeof ConfigSchema>
+type ConfigDocument = Omit<Static<typeof ConfigSchema>, 'config'>
 
 type Document =
   | { readonly kind: 'manifest'; readonly manifest: ManifestDocument }
@@ -59,12 +59,22 @@ type Document =
 /** Reads an OCI or Docker manifest, or an index of several. Throws NS_E_IMAGE. */
 export function parseDocument(bytes: Uint8Array, what: string): Document {
   const value = parseJson(bytes, what)
-  if (Value.Check(IndexSchema, value)) return { kind: 'index', index: value }
-  if (Value.Check(ManifestSchema, value)) return { kind: 'manifest', manifest: value }
+  if (Value.Check(IndexSchema, value)) return { kind: 'index', index: { manifests: value.manifests.map(usedOf) } }
+  if (Value.Check(ManifestSchema, value))
+    return { kind: 'manifest', manifest: { config: usedOf(value.config), layers: value.layers.map(usedOf) } }
   throw new NightshiftError(
     'NS_E_IMAGE',
     `${what} is not an image manifest this version knows (OCI, or Docker schema 2)`
   )
+}
+
+/** What is kept while the image comes. Other fields could take 20 times the size of their document in memory. */
+function usedOf({ digest, size, platform }: Static<typeof Descriptor>): Static<typeof Descriptor> {
+  return {
+    digest,
+    size,
+    ...(platform === undefined ? {} : { platform: { architecture: platform.architecture, os: platform.os } })
+  }
 }
 
 /** Variables, labels and volumes of an image. Nodes keep them in memory, and give them to each container. */
@@ -92,7 +102,8 @@ export function parseConfig(bytes: Uint8Array, what: string): ConfigDocument {
     throw new NightshiftError('NS_E_IMAGE', `${what} is an image for ${value.os}; only Linux images can run`)
   if (!hasFewSettings(value.config))
     throw new NightshiftError('NS_E_IMAGE', `${what} has variables, labels and volumes without end`)
-  return value
+  // nothing else, as of a manifest
+  return { architecture: value.architecture, os: value.os, rootfs: { diff_ids: value.rootfs.diff_ids } }
 }
 
 /** The digest of the manifest for an architecture; undefined when the index has none. */

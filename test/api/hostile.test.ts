@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { mkdir, writeFile } from 'node:fs/promises'
-import { createServer, type IncomingMessage, request } from 'node:http'
+import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -186,6 +186,22 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     const letIn = await begun('/auth/users/max', apiKey, '{"disabled":false}', 'PATCH')
     await Promise.all([shutOut(), letIn()])
     expect((await ask('/auth/user', apiKey, undefined, 'GET')).status).toBe(401)
+  })
+
+  it('has few images pulled at a time, as each takes memory for as long as its registry likes', async () => {
+    const asked: ServerResponse[] = []
+    const server = createServer((_, response) => asked.push(response)).listen(0, '127.0.0.1')
+    await once(server, 'listening')
+    const name = `127.0.0.1:${(server.address() as AddressInfo).port}/slow`
+    const pulls = [1, 2, 3].map(async () => await ask('/dev/images/pull', owner, JSON.stringify({ name })))
+    await vi.waitFor(() => expect(asked.length).toBeGreaterThan(1), 10_000)
+    await delay(200)
+    const atOnce = asked.length
+    server.on('request', (_, response: ServerResponse) => response.end())
+    for (const response of asked) response.end()
+    for (const { text } of await Promise.all(pulls)) expect(text).toContain('NS_E_IMAGE')
+    server.close()
+    expect(atOnce).toBe(2)
   })
 
   it('hears no more of jobs once its key has ended', async () => {

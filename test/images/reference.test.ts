@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { parseConfig } from '../../src/images/manifests.ts'
+import { parseConfig, parseDocument } from '../../src/images/manifests.ts'
 import { formatReference, parseReference } from '../../src/images/references.ts'
 import { nameRefusal } from '../../src/model/owner-rules.ts'
 
@@ -70,4 +70,17 @@ it('an image cannot fill the memory of nodes with its variables, labels and volu
   expect(parseConfig(configWith({ Env: names.slice(1), Labels: null }), 'it').os).toBe('linux')
   for (const config of [{ Env: names }, { Labels: many }, { Volumes: many }, { Env: ['a='.padEnd(600_000)] }])
     expect(() => parseConfig(configWith(config), 'it')).toThrow(/without end/)
+})
+
+it('nothing is kept of the documents of an image but what is used: a few kilobytes can unpack to 100 MB', () => {
+  const more = { junk: [{}] }
+  const bytesOf = (value: object): Buffer => Buffer.from(JSON.stringify({ ...value, ...more }))
+  const part = { digest: DIGEST, size: 1, platform: { architecture: 'amd64', os: 'linux', ...more }, ...more }
+  const config = { architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [DIGEST], ...more }, config: more }
+  const kept = [
+    parseDocument(bytesOf({ config: part, layers: [part] }), 'it'),
+    parseDocument(bytesOf({ manifests: [part] }), 'it'),
+    parseConfig(bytesOf(config), 'it')
+  ]
+  expect(JSON.stringify(kept)).not.toContain('junk')
 })

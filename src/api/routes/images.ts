@@ -6,6 +6,7 @@ import { type Image, imageBytes } from '../../model/machine.ts'
 import type { Service } from '../../service/service.ts'
 import { sendLasting } from '../lasting-answer.ts'
 import { cutOff, keepBodies, readerGone, SHORT_BODY_BYTES } from '../server.ts'
+import { ReadQueues } from '../user-queues.ts'
 import { streams, type Routes } from './common-schemas.ts'
 import { LIMITS } from '../../model/limits.ts'
 
@@ -27,6 +28,8 @@ export type ImageView = Static<typeof ImageSchema>
 /** Container images: imported from an archive or pulled from a registry, listed, exported, removed. */
 export function imageRoutes(server: Routes, { coordinator: { images } }: Service): void {
   const admins = { isForAdmins: true }
+  // each takes memory for as long as its registry likes
+  const pulls = new ReadQueues(2)
   server.get(
     '/images',
     { schema: { summary: 'Images that are here', response: Type.Object({ images: Type.Array(ImageSchema) }) } },
@@ -72,8 +75,10 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
         response: streams('application/x-ndjson')
       }
     },
-    async ({ body, user }, reply) =>
-      await sendLasting(reply, 'lines', pull(images, body.name, user.role !== 'admin', readerGone(reply)))
+    async ({ body, user }, reply) => {
+      const lines = pulls.of(user.id, () => pull(images, body.name, user.role !== 'admin', readerGone(reply)))
+      return await sendLasting(reply, 'lines', lines)
+    }
   )
   server.delete(
     '/images',
