@@ -40,6 +40,8 @@ export class JoiningRequest extends IncomingMessage {
 
 /** Most values in a JSON body. */
 const BODY_VALUES = 500_000
+/** Most names in one object of it. Objects are copied many times, and one of 500,000 would take seconds. */
+const OBJECT_NAMES = 20_000
 
 /**
  * Reads bodies in place of the framework, which would keep single bytes as they come, and would parse lists and objects
@@ -85,6 +87,8 @@ const OF_OBJECTS = 0x20
 /** Refuses JSON with more in it than can be read and checked in a moment. */
 function requireFewValues(json: string): void {
   let [values, levels, textLength] = [1, 0, 0]
+  /** of the open object on each level */
+  const names: number[] = []
   for (let at = 0; at < json.length; at++) {
     const char = json.charCodeAt(at)
     if (char === COLON && textLength > MOST_NAME_LENGTH)
@@ -94,12 +98,19 @@ function requireFewValues(json: string): void {
     if (char === QUOTE) {
       textLength = endOfText(json, at) - at - 1
       at += textLength + 1
+    } else if (char === COLON) {
+      if ((names[levels] = (names[levels] ?? 0) + 1) > OBJECT_NAMES)
+        throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has an object with too many names', {
+          remedy: `send at most ${OBJECT_NAMES} in one object, and long tables as a file`
+        })
     } else if (char === COMMA) values++
     else if ((char | OF_OBJECTS) === CLOSING) levels--
     else if ((char | OF_OBJECTS) === OPENING) {
       values++
-      levels++
+      names[++levels] = 0
     }
+    // what goes on after the end is no JSON, and the parser stops there
+    if (levels < 0) return
     if (values <= BODY_VALUES && levels <= MOST_LEVELS) continue
     throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has too many values, or too many levels', {
       remedy: `send at most ${BODY_VALUES} values, on ${MOST_LEVELS} levels`

@@ -204,6 +204,15 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect(atOnce).toBe(2)
   })
 
+  it('cannot keep it busy with an object of very many names', async () => {
+    const names = (count: number) => Object.fromEntries(Array.from({ length: count }, (_, i) => [`n${i}`, [{ a: 0 }]]))
+    const template = (more: object): string => JSON.stringify({ id: 'wide', app: 'a', ...more })
+    expect((await ask('/dev/templates', member, template(names(20_000)))).status).toBe(413)
+    const params = { app: names(15_000), assembler: names(15_000) }
+    expect((await ask('/dev/templates', member, template({ params }))).status).toBe(200)
+    await ask('/dev/templates/wide', member, undefined, 'DELETE')
+  })
+
   it('hears no more of jobs once its key has ended', async () => {
     const made = await ask('/auth/api_key', owner, JSON.stringify({ name: 'second', userId: 'eve' }))
     const { id, apiKey } = JSON.parse(made.text) as { readonly id: string; readonly apiKey: string }
@@ -267,7 +276,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
 
   it.each([
     ['unknown fields, without a token', '/auth/access_token', '', `"apiKey":"x",${manyFields(100_000)}`, 413],
-    ['unknown fields', '/computing/jobs', 'member', `"app":"a",${manyFields(100_000)}`, 200],
+    ['unknown fields', '/computing/jobs', 'member', `"app":"a",${manyFields(19_000)}`, 200],
     ['wrong items', '/computing/jobs', 'member', `"app":"a","files":[${Array(100_000).fill('{}').join()}]`, 400]
   ])('cannot keep it busy with many %s', async (_, path, token, fields, status) => {
     const before = process.cpuUsage()

@@ -8,8 +8,8 @@ import { type Routes } from './common-schemas.ts'
 const LogInput = Type.Object({
   jobId: Type.String({ maxLength: 64 }),
   taskIds: Type.Optional(Type.Array(Type.String({ maxLength: 64, description: 'or numbers of chunks' }))),
-  levels: Type.Optional(Type.Array(Type.String({ maxLength: 16 }))),
-  services: Type.Optional(Type.Array(Type.String({ maxLength: 32 }))),
+  levels: Type.Optional(Type.Array(Type.String({ maxLength: 16 }), { maxItems: 50 })),
+  services: Type.Optional(Type.Array(Type.String({ maxLength: 32 }), { maxItems: 50 })),
   text: Type.Optional(Type.String({ maxLength: 200 }))
 })
 const Log = Type.Object({
