@@ -50,6 +50,8 @@ export class Orders {
   readonly #list: JobList
   /** jobs that were started, and have their file still to be copied */
   readonly #uploaded = new Set<string>()
+  /** orders that are being stored or started */
+  readonly #busy = new Set<Order>()
 
   private constructor(context: OrderContext) {
     this.#context = context
@@ -97,7 +99,7 @@ export class Orders {
         remedy: 'run some of them, or delete them'
       })
     const order = await this.#orderOf(user, wanted, id)
-    return startsNow ? await this.#start(order) : await this.#save(order)
+    return startsNow ? await this.#start(order) : await this.#withId(order, async () => await this.#save(order))
   }
 
   /** Hashes of the blocks that jobs to come name, as drafts and templates say. */
@@ -171,7 +173,8 @@ export class Orders {
       // it may have begun, or changed, meanwhile
       if (this.#draft(user, id) !== order) return await this.change(user, id, change)
     }
-    return await this.#save({ ...order, ...change, params, config: { ...order.config, ...change.config } })
+    const changed = { ...order, ...change, params, config: { ...order.config, ...change.config } }
+    return await this.#withId(changed, async () => await this.#save(changed))
   }
 
   /** Starts the job, or a failed job again. A job that runs already goes on. */
@@ -181,7 +184,23 @@ export class Orders {
     return job.state === 'FAILED' ? await this.retry(user, id) : this.#list.get(user, id)
   }
 
-  async #start(wanted: Order): Promise<OrderedJob> {
+  /**
+   * Keeps the id of an order for its user meanwhile. Users choose ids, and a start can wait long for an image: it would
+   * then get the upload or the results of another one with that id.
+   */
+  async #withId(order: Order, work: () => Promise<OrderedJob>): Promise<OrderedJob> {
+    const { id, user } = order
+    if ([this.#list.order(id), ...this.#busy].some(other => other?.id === id && other.user !== user))
+      throw new NightshiftError('NS_E_JOB_UNKNOWN', `there is no job ${id}`)
+    this.#busy.add(order)
+    return await work().finally(() => this.#busy.delete(order))
+  }
+
+  async #start(order: Order): Promise<OrderedJob> {
+    return await this.#withId(order, async () => await this.#submit(order))
+  }
+
+  async #submit(wanted: Order): Promise<OrderedJob> {
     const { jobs, uploads, places } = this.#context
     const order = places.sealedIn(wanted.user, wanted)
     this.#list.requireRoom(order)

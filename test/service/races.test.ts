@@ -286,6 +286,23 @@ it('a job that begins while it is changed has begun, and counts with what it has
   expect(retried.order.jobBytes).toBeGreaterThan(100_000)
 })
 
+it('an id is of one user, also while their job waits for something before it begins', async () => {
+  const opened = await openParts()
+  const { people, catalog, orders } = await openOrders(opened)
+  const eve = await people.addUser({ id: 'eve', role: 'member' })
+  const id = jobId('a')
+  const take = async (): Promise<unknown> => await orders.create(member('zoe'), { app: 'tool' }, { id })
+  let meanwhile: unknown
+  // a registry of her own could keep it waiting until zoe has sent her data
+  vi.spyOn(catalog, 'resolve').mockImplementationOnce(async () => {
+    meanwhile = await take().catch((error: unknown) => error)
+    throw new Error('no image')
+  })
+  await expect(orders.create(eve, { app: 'tool' }, { id, startsNow: true })).rejects.toThrow('no image')
+  expect(meanwhile).toMatchObject({ code: 'NS_E_JOB_UNKNOWN' })
+  await expect(take()).resolves.toMatchObject({ order: { user: 'zoe' } })
+})
+
 it('a job does not begin when its record would take the last of the disk', async () => {
   const opened = await openParts()
   const { people, catalog, orders } = await openOrders(opened)
