@@ -1,9 +1,8 @@
 import './polyfill.ts'
 import { setTimeout as delay } from 'node:timers/promises'
 import { type Identify, identify, identifyPush } from '@libp2p/identify'
-import type { Libp2p, PeerDiscovery, PeerInfo, PrivateKey } from '@libp2p/interface'
+import type { Libp2p, PeerInfo, PrivateKey } from '@libp2p/interface'
 import type { KadDHT } from '@libp2p/kad-dht'
-import { mdns, type MulticastDNSComponents } from '@libp2p/mdns'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
@@ -17,6 +16,7 @@ import { BoundedDatastore, keepFewAddresses } from './peer-records.ts'
 import type { Bans } from './peer-faults.ts'
 import { Pings } from './pings.ts'
 import { directoryService } from './reach/directory.ts'
+import { localDiscovery } from './reach/local-discovery.ts'
 import { OwnAddresses } from './reach/own-addresses.ts'
 import { relayServer, RelayTransport } from './reach/relay.ts'
 import type { Traffic } from './traffic.ts'
@@ -128,14 +128,5 @@ function boundedTcp(local: boolean, policy: DialPolicy | undefined): ReturnType<
       throw new Error('its host was dialled too often')
     }
     return transport
-  }
-}
-
-/** libp2p reports a peer only once; the service reports it each time it is seen, so that a lost one is found again. */
-function localDiscovery(onDiscovered: (peer: PeerInfo) => void): (components: MulticastDNSComponents) => PeerDiscovery {
-  return components => {
-    const service = mdns()(components)
-    service.addEventListener('peer', event => onDiscovered(event.detail))
-    return service
   }
 }

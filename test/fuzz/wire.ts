@@ -19,6 +19,7 @@ import { openFrame } from '../../src/network/control-frames.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
 import { parseMessage } from '../../src/network/questions.ts'
 import { DIAL_BACK, planDials } from '../../src/network/reach/dial-back.ts'
+import { isOfNode } from '../../src/network/reach/local-discovery.ts'
 import { PEERS, readPeers } from '../../src/network/reach/peer-exchange.ts'
 import { locationIn, serviceIn } from '../../src/network/reach/port-forwarding.ts'
 import { plausibleResults } from '../../src/network/reach/reachability.ts'
@@ -26,6 +27,7 @@ import { BlobReply, BlobRequest, BlobStatus } from '../../src/protocol/blob.ts'
 import { encodeBody } from '../../src/protocol/codec.ts'
 import { Frame } from '../../src/protocol/control.ts'
 import { SAMPLES } from '../network/support/samples.ts'
+import { announcement } from '../network/support/wire.ts'
 import { simulatedSigner } from '../simulation/world/signer.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
@@ -160,6 +162,22 @@ export async function peerLists(): Promise<Target> {
             throw new Error(`nobody signed that ${id.toString()} is at ${multiaddrs.join(' ')}`)
         }
       })
+    }
+  }
+}
+
+/** What anybody can send to the port of mDNS. The library is given no more records than there is room for. */
+export function localPackets(): Target {
+  const sample = announcement('/ip4/192.168.0.2/tcp/4001')
+  const LEAST_RECORD_BYTES = 11
+  return {
+    name: 'packets of the local network',
+    every: 1,
+    feed: dice => {
+      const packet = dice.chance(0.8) ? Buffer.from(mutateBytes(dice, sample)) : sample
+      if (!isOfNode(packet)) return false
+      if (packet.readUInt16BE(6) * LEAST_RECORD_BYTES > packet.length) throw new Error('it names too many records')
+      return true
     }
   }
 }

@@ -13,3 +13,22 @@ export const longPart = (code: number, length: number): Buffer =>
 
 const SHA2_256 = 0x12
 export const LONG_ID = longPart(SHA2_256, 2000)
+
+const counted = (text: string): Buffer => Buffer.concat([Uint8Array.of(text.length), Buffer.from(text)])
+const dnsName = (name: string): Buffer => Buffer.concat(`${name}.`.split('.').map(counted))
+
+/** of DNS; `length` is what it says of its data */
+export const dnsRecord = (name: Buffer, type: number, data: Buffer, length = data.length): Buffer =>
+  Buffer.concat([name, Uint8Array.of(0, type, 0, 1, 0, 0, 0, 120, length >> 8, length & 0xff), data])
+
+export const [PTR, TXT] = [12, 16]
+
+/** What a node says by mDNS, with more records if there are any. */
+export function announcement(address: string, ...more: readonly Buffer[]): Buffer {
+  return Buffer.concat([
+    Uint8Array.of(0, 0, 0x84, 0, 0, 0, 0, 2 + more.length, 0, 0, 0, 0),
+    dnsRecord(dnsName('_p2p._udp.local'), PTR, dnsName('other._p2p._udp.local')),
+    dnsRecord(dnsName('other._p2p._udp.local'), TXT, counted(`dnsaddr=${address}`)),
+    ...more
+  ])
+}

@@ -1,0 +1,82 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import type { networkInterfaces } from 'node:os'
+import type { MulticastDNSComponents } from '@libp2p/mdns'
+import { multiaddr } from '@multiformats/multiaddr'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { isNearby, localDiscovery } from '../../src/network/reach/local-discovery.ts'
+import { until } from './support/nodes.ts'
+import { announcement, dnsRecord, PTR, TXT } from './support/wire.ts'
+
+const PEER = '12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA'
+const at = (port: number): string => `/ip4/192.168.0.2/tcp/${port}/p2p/${PEER}`
+const ROOT = Buffer.of(0)
+
+/** The service on loopback, with the ports of the peers that it has found. */
+async function listening(): Promise<{ found: number[]; send: (packet: Buffer) => void; heard: unknown[] }> {
+  const free = createSocket('udp4').bind(0, '127.0.0.1')
+  await once(free, 'listening')
+  const { port } = free.address()
+  await once(free.close(), 'close')
+  const found: number[] = []
+  const log = Object.assign(() => undefined, { trace: () => undefined, error: () => undefined })
+  const service = localDiscovery(({ multiaddrs }) => found.push(Number(multiaddrs[0]?.getComponents()[1]?.value)), {
+    ip: '127.0.0.1',
+    port
+  })({
+    logger: { forComponent: () => log },
+    addressManager: { getAddresses: () => [multiaddr(at(1))] }
+  } as unknown as MulticastDNSComponents)
+  await service.start()
+  const sender = createSocket('udp4')
+  onTestFinished(async () => {
+    sender.close()
+    await service.stop()
+  })
+  // it hears its own question, and its answer to that
+  const heard: unknown[] = []
+  ;(service as unknown as { mdns: NodeJS.EventEmitter }).mdns.on('response', packet => heard.push(packet))
+  await until(() => heard.length > 0, 2000)
+  return { found, send: packet => sender.send(packet, port, '127.0.0.1'), heard }
+}
+
+describe('discovery on the local network', () => {
+  it.each([
+    ['a text that is cut off, after which the library would begin again', dnsRecord(ROOT, TXT, Buffer.of(), 1)],
+    ['a name that points to another', dnsRecord(Buffer.of(0xc0, 12), TXT, Buffer.of())],
+    ['a record of another kind', dnsRecord(ROOT, 10, Buffer.of())],
+    ['tens of kilobytes', dnsRecord(ROOT, TXT, Buffer.alloc(30_000))]
+  ])('reads no packet with %s', async (_, record) => {
+    const { found, send } = await listening()
+    send(announcement(at(2), record))
+    send(announcement(at(3)))
+    await until(() => found.includes(3), 2000)
+    expect(found).toEqual([3])
+  })
+
+  it('reads no packet with records inside a name, which the library would find there', async () => {
+    const { send, heard, found } = await listening()
+    send(announcement(at(2), dnsRecord(ROOT, PTR, Buffer.concat([ROOT, dnsRecord(ROOT, TXT, Buffer.of(), 1)]))))
+    send(announcement(at(3)))
+    await until(() => found.includes(3), 2000)
+    expect(heard).toHaveLength(2)
+  })
+
+  it('reads only so many packets of one host', async () => {
+    const { found, send } = await listening()
+    for (let i = 0; i < 100; i++) send(announcement(at(2)))
+    await until(() => {
+      send(announcement(at(3)))
+      return found.includes(3)
+    }, 2000)
+    expect(found.length).toBeLessThan(70)
+  })
+
+  it('believes no host of the internet', () => {
+    const interfaces = (() => ({
+      eth0: [{ family: 'IPv4', address: '93.184.216.34', cidr: '93.184.216.34/24' }]
+    })) as unknown as typeof networkInterfaces
+    const hosts = ['192.168.0.2', '93.184.216.1', '93.184.217.1']
+    expect(hosts.map(ip => isNearby(ip, interfaces))).toEqual([true, true, false])
+  })
+})
