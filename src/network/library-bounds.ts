@@ -36,3 +36,25 @@ RecordEnvelope.createFromProtobuf = bytes => {
   if (envelope.publicKey.type === 'Ed25519') return envelope
   throw new PeerFault('IDENTITY_UNSUPPORTED', 'a record of a peer is not signed with an Ed25519 key')
 }
+
+// libp2p reads an id that is no key as a URL, before anybody can look at it. A host with letters of other scripts takes
+// time by the square of its length, too: a second for 64 KB.
+
+/** A name in the DNS has 253 at most. */
+const HOST_CHARS = 512
+/** The host, with its port, in the kinds of URL whose hosts are read that way. A file has no user before it. */
+const HOST = /^[\0- ]*(?:file:[/\\]*|(?:(?:https?|wss?|ftp):|[/\\]{2})[/\\]*(?:[^/\\?#]*@)?)([^/\\?#]*)/i
+
+function hasLongHost(url: unknown): boolean {
+  if (typeof url !== 'string' || url.length <= HOST_CHARS) return false
+  return (HOST.exec(url.replaceAll(/[\t\n\r]/g, ''))?.[1] ?? '').length > HOST_CHARS
+}
+
+const canParse = URL.canParse.bind(URL)
+URL.canParse = (url, base) => !hasLongHost(url) && canParse(url, base)
+globalThis.URL = new Proxy(URL, {
+  construct: (target, args: unknown[], made) => {
+    if (hasLongHost(args[0])) throw new TypeError(`Invalid URL: its host has more than ${HOST_CHARS} characters`)
+    return Reflect.construct(target, args, made) as URL
+  }
+})

@@ -130,6 +130,28 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(last).toBe('QUERY_ERROR')
   })
 
+  it('by an id that is a URL with a very long host, which takes seconds to read', async () => {
+    const [{ node }, peer] = [await dhtServer(), await rawPeer()]
+    const host = Array.from({ length: 60_000 }, (_, i) => String.fromCodePoint(0x4e00 + (i % 20_000))).join('')
+    const url = Buffer.from(` ht\ttp:\\/me@${host}`)
+    const id = Buffer.concat([Uint8Array.of(0), varint.encode(url.length), url])
+    await peer.node.handle('/nightshift/kad/1.0.0', stream => {
+      stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(8, Buffer.concat(field(1, id)))])))
+    })
+    await node.dial(peer.node.getMultiaddrs())
+    const { network } = node.services.dht as unknown as { network: Asking }
+    const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
+    const before = process.cpuUsage()
+    let last: string | undefined
+    for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) last = name
+    expect(last).toBe('QUERY_ERROR')
+    expect(process.cpuUsage(before).user / 1000).toBeLessThan(500)
+    const long = 'a'.repeat(2000)
+    expect(URL.canParse(`//${long}`, 'http://192.168.0.1')).toBe(false)
+    for (const honest of [`https://me:${long}@example.org/${long}?${long}`, `data:,${long}`, `file:///tmp/${long}`])
+      expect(new URL(honest).href).toBe(honest)
+  })
+
   it('with addresses that cannot be dialled, or not be read again', async () => {
     const [{ node }, { node: other }] = [await rawPeer(), await rawPeer()]
     const [good, relay] = ['/ip4/192.0.2.1/tcp/1', `/p2p/${node.peerId.toString()}/p2p-circuit`]
