@@ -188,6 +188,29 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     await until(() => a.transport.reachability().relay === undefined)
   })
 
+  it.each([
+    ['a peer that is none', multiaddr('/ip4/127.0.0.1/tcp/1/p2p/1abc').bytes],
+    ['a name that grows too long as a text', Buffer.concat([Uint8Array.of(53, 100), Buffer.alloc(100, 0xff)])]
+  ])('as its relay, with %s in an address when it renews the reservation', async (_, address) => {
+    const [IS_STATUS, OK, EXPIRES] = [Uint8Array.of(0x08, 2), Uint8Array.of(0x28, 100), Uint8Array.of(0x08)]
+    const [peer, now, later] = [await rawPeer(), Math.floor(Date.now() / 1000), setTimeout]
+    // libp2p renews five minutes before the end
+    const soon = (run: () => void, ms = 0, ...about: []) =>
+      later(run, ms > 230_000 && ms <= 240_000 ? 200 : ms, ...about)
+    const timers = vi.spyOn(globalThis, 'setTimeout').mockImplementation(soon)
+    onTestFinished(() => timers.mockRestore())
+    const reservations = [[varint.encode(now + 540)], [varint.encode(now + 3600), ...field(2, address)]]
+    await peer.node.handle('/libp2p/circuit/relay/0.2.0/hop', stream => {
+      const reservation = Buffer.concat([EXPIRES, ...(reservations.shift() ?? [])])
+      stream.send(framed(Buffer.concat([IS_STATUS, ...field(3, reservation), OK])))
+    })
+    const a = await startNode({ role: 'coordinator', listen: [], peers: peer.node.getMultiaddrs().map(String) })
+    await until(() => a.transport.reachability().relay?.expires === (now + 3600) * 1000, 4000)
+    // an error that nothing handles would end the process, and fails this run
+    await new Promise(resolve => later(resolve, 100))
+    expect(a.transport.addresses()).toEqual([expect.stringContaining(`/p2p/${peer.peerId}/p2p-circuit`)])
+  })
+
   it('as the relay of a connection, with an end that has more behind it', async () => {
     const [relay, peer] = [await rawPeer(), await rawPeer()]
     const port = Number(peer.node.getMultiaddrs()[0]?.getComponents()[1]?.value)

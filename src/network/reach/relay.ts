@@ -18,7 +18,6 @@ import type {
   Transport
 } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
-import { isNetworkAddress } from '@libp2p/utils'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { errorMessage } from '../../model/errors.ts'
 import type { Clock } from '../../model/services.ts'
@@ -186,6 +185,17 @@ function withId(address: Multiaddr, peer: PeerId): string {
   return `${address.toString().replace(/\/p2p\/[^/]+$/, '')}/p2p/${peer.toString()}`
 }
 
+/** True for a host and port of a relay. libp2p throws for many other addresses, where nothing catches it. */
+function leadsTo(relay: PeerId, bytes: Uint8Array): boolean {
+  try {
+    const [host, port, id, ...more] = multiaddr(bytes).getComponents()
+    const isEndpoint = /^(ip[46]|dns[46]?)$/.test(host?.name ?? '') && host?.value !== undefined && port?.name === 'tcp'
+    return isEndpoint && more.length === 0 && (id === undefined || (id.name === 'p2p' && id.value === relay.toString()))
+  } catch {
+    return false
+  }
+}
+
 /** From where an address of a relay can be reached. */
 function reachOf(bytes: Uint8Array): string | undefined {
   const endpoint = endpointOf(multiaddr(bytes))
@@ -318,7 +328,10 @@ interface WithReservations {
   onStop: StreamHandler
 }
 interface AtRelay {
-  addedRelay: (relay: { readonly details: { readonly reservation: { addrs: readonly Uint8Array[] } } }) => void
+  addedRelay: (relay: {
+    readonly relay: PeerId
+    readonly details: { readonly reservation: { addrs: readonly Uint8Array[] } }
+  }) => void
 }
 
 /** Dials through relays, and knows which listeners are theirs. */
@@ -350,8 +363,7 @@ export class RelayTransport {
       const add = listener.addedRelay.bind(listener)
       listener.addedRelay = relay => {
         const { reservation } = relay.details
-        // libp2p throws for an address without a host, where nothing catches it
-        const addresses = reservation.addrs.filter(bytes => isNetworkAddress(multiaddr(bytes)))
+        const addresses = reservation.addrs.filter(bytes => leadsTo(relay.relay, bytes))
         // the first is the one that this node has reached the relay at
         const [reached] = addresses.map(reachOf)
         reservation.addrs = addresses.filter(bytes => reachOf(bytes) === reached).slice(0, MOST_ADDRESSES)
