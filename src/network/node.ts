@@ -1,6 +1,6 @@
 import './polyfill.ts'
 import { setTimeout as delay } from 'node:timers/promises'
-import { type Identify, identify, identifyPush } from '@libp2p/identify'
+import type { Identify } from '@libp2p/identify'
 import type { Libp2p, PeerInfo, PrivateKey } from '@libp2p/interface'
 import type { KadDHT } from '@libp2p/kad-dht'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
@@ -8,6 +8,7 @@ import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
 import type { DialPolicy } from './dial-policy.ts'
 import { hostAt, HostRates } from './host-rates.ts'
+import { identifyPushService, identifyService } from './identify.ts'
 import { isOfKey } from './library-bounds.ts'
 import { boundedMuxer } from './muxer.ts'
 import type { Protector } from './network-key.ts'
@@ -102,11 +103,9 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     },
     peerDiscovery: init.onDiscovered === undefined ? [] : [localDiscovery(init.onDiscovered)],
     services: {
-      // libp2p would keep addresses that strangers say are this node's: it would ask others to dial them, not its own
-      identify: components => Object.assign(identify()(components), { maybeAddObservedAddress: () => undefined }),
+      identify: identifyService,
       ping: components => new Pings(components),
-      // tells connected peers when addresses or the part in the DHT change
-      ...(init.dht === true ? { dht: directoryService(local), identifyPush: identifyPush() } : {}),
+      ...(init.dht === true ? { dht: directoryService(local), identifyPush: identifyPushService(local) } : {}),
       own: components => new OwnAddresses(components),
       relays: () => relays,
       ...(init.serveRelay === true ? { relay: relayServer } : {})

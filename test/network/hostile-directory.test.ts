@@ -6,7 +6,7 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { CID } from 'multiformats/cid'
 import * as varint from 'uint8-varint'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { createNode } from '../../src/network/node.ts'
+import { createNode, type NetworkNode } from '../../src/network/node.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { Traffic } from '../../src/network/traffic.ts'
 import { deadline } from '../../src/util/deadline.ts'
@@ -40,6 +40,22 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     const server = await rawPeer({ dht: true })
     await server.node.services.dht?.setMode('server')
     return server
+  }
+
+  /** With the limits for each host. */
+  async function amongStrangers(): Promise<NetworkNode> {
+    const node = await createNode({
+      privateKey: await generateKeyPair('Ed25519'),
+      listen: ['/ip4/127.0.0.1/tcp/0'],
+      announce: [],
+      profile: 'open',
+      bans: { isBanned: () => false },
+      traffic: new Traffic(),
+      dht: true
+    })
+    await node.start()
+    onTestFinished(async () => await node.stop())
+    return node
   }
 
   async function askDht(server: RawPeer, peer: RawPeer, ...questions: readonly Uint8Array[]): Promise<Stream> {
@@ -152,6 +168,40 @@ describe('strangers cannot end or stop a node by the DHT', () => {
       expect(new URL(honest).href).toBe(honest)
   })
 
+  it('by saying hundreds of times at once that it serves the DHT', async () => {
+    const [server, peer] = [await dhtServer(), await rawPeer()]
+    const connection = await peer.node.dial(server.node.getMultiaddrs())
+    const named = Array.from({ length: 300 }, () => field(3, Buffer.from('/nightshift/kad/1.0.0'))).flat()
+    let told = 0
+    await server.node.register('/nightshift/kad/1.0.0', {
+      onConnect: () => {
+        told++
+      }
+    })
+    const stream = await connection.newStream('/ipfs/id/push/1.0.0')
+    stream.send(framed(Buffer.concat(named)))
+    await stream.close()
+    await until(() => told > 0, 3000)
+    expect(told).toBe(1)
+  })
+
+  it('by saying again and again that its addresses have changed', async () => {
+    const [node, peer] = [await amongStrangers(), await rawPeer()]
+    const connection = await peer.node.dial(node.getMultiaddrs())
+    let heard = 0
+    node.addEventListener('peer:identify', () => heard++)
+    for (let i = 0; i < 100; i++) {
+      const stream = await connection.newStream('/ipfs/id/push/1.0.0').catch(() => undefined)
+      if (stream?.status !== 'open') continue
+      const ended = new Promise(resolve => stream.addEventListener('close', resolve))
+      stream.send(framed(Buffer.concat(field(3, Buffer.from('/new')))))
+      await stream.close().catch(() => undefined)
+      await ended
+    }
+    expect(heard).toBeGreaterThan(60)
+    expect(heard).toBeLessThan(100)
+  })
+
   it('with addresses that cannot be dialled, or not be read again', async () => {
     const [{ node }, { node: other }] = [await rawPeer(), await rawPeer()]
     const [good, relay] = ['/ip4/192.0.2.1/tcp/1', `/p2p/${node.peerId.toString()}/p2p-circuit`]
@@ -162,17 +212,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
   })
 
   it('by many questions whose answers take long', async () => {
-    const node = await createNode({
-      privateKey: await generateKeyPair('Ed25519'),
-      listen: ['/ip4/127.0.0.1/tcp/0'],
-      announce: [],
-      profile: 'open',
-      bans: { isBanned: () => false },
-      traffic: new Traffic(),
-      dht: true
-    })
-    await node.start()
-    onTestFinished(async () => await node.stop())
+    const node = await amongStrangers()
     await node.services.dht?.setMode('server')
     const [peer, now] = [await rawPeer(), performance.now.bind(performance)]
     let [answers, aheadMs] = [0, 0]

@@ -1,0 +1,45 @@
+import {
+  type Identify,
+  identify,
+  type IdentifyComponents,
+  type IdentifyPush,
+  identifyPush,
+  type IdentifyPushComponents
+} from '@libp2p/identify'
+import type { IdentifyResult, StreamHandler } from '@libp2p/interface'
+import { hostAt, HostRates } from './host-rates.ts'
+
+/** Tells peers the addresses and protocols of this node when they connect, and asks for theirs. */
+export function identifyService(components: IdentifyComponents): Identify {
+  const { events } = components
+  const dispatch = events.dispatchEvent.bind(events)
+  events.dispatchEvent = event => {
+    if (event.type === 'peer:identify') {
+      const { detail } = event as CustomEvent<IdentifyResult>
+      // libp2p reads all that it knows of a peer each time that it names the DHT, and it can do so hundreds of times
+      detail.protocols = [...new Set(detail.protocols)]
+    }
+    return dispatch(event)
+  }
+  // libp2p would keep addresses that strangers say are this node's: it would ask others to dial them, not its own
+  return Object.assign(identify()(components), { maybeAddObservedAddress: () => undefined })
+}
+
+/** Of the nodes of one host. Each takes ten milliseconds and more, and a node has a few when it starts. */
+const CHANGES = { perSecond: 2, atOnce: 64 } as const
+
+/** Tells connected peers when addresses or the part in the DHT change, and hears the same of them. */
+export function identifyPushService(local: boolean): (components: IdentifyPushComponents) => IdentifyPush {
+  const changes = new HostRates(CHANGES, { local })
+  return components => {
+    // libp2p's class has this property, its type does not
+    const service = identifyPush()(components) as IdentifyPush & { handleProtocol: StreamHandler }
+    const hear = service.handleProtocol
+    service.handleProtocol = async (stream, connection) => {
+      const now = performance.now()
+      if (changes.of(hostAt(connection.remoteAddr), now).tryTake(now)) await hear(stream, connection)
+      else stream.abort(new Error('the peers of one host change too often'))
+    }
+    return service
+  }
+}
