@@ -6,6 +6,7 @@ import { newChunk } from '../../src/coordinator/state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { MINT, peerAccount, userAccount } from '../../src/ledger/accounts.ts'
 import type { Transfer } from '../../src/ledger/journal-entry.ts'
+import { MAX_COVERS } from '../../src/ledger/payment-receipt.ts'
 import type { BlobRef } from '../../src/model/services.ts'
 import { newWorkerReputation, withStrike } from '../../src/verification/worker-reputation.ts'
 import { inputsOf, simulatedJob } from './jobs.ts'
@@ -164,3 +165,18 @@ it.runIf(SLOW)(
     expect(process.cpuUsage(begun).user / 1e6).toBeLessThan(5)
   }
 )
+
+it('a worker that acknowledges no receipts gets no more work once a whole further one waits', () => {
+  const network = new SimulatedNetwork(1, { unchecked: true })
+  network.withholdReceipts = true
+  network.addWorker('x', { taskMs: 10, slots: 1, asksForPay: true })
+  network.quiet(500)
+  const record = simulatedJob(ID, { replicas: 1 })
+  network.submit(record, 100)
+  network.run(10_000, () => (network.coordinator.channels.get('x')?.owed.length ?? 0) > 0)
+  const owed = network.coordinator.channels.get('x')?.owed as unknown[]
+  owed.push(...Array.from({ length: MAX_COVERS }, () => ({ holdId: '0'.repeat(32), amount: 0n })))
+  network.run(3000)
+  expect(record.verified).toBeLessThan(60)
+  expect(record.reason?.text).toContain('has not acknowledged its receipts')
+})

@@ -1,3 +1,4 @@
+import { MAX_COVERS } from '../../ledger/payment-receipt.ts'
 import { mismatches } from '../../market/pricing.ts'
 import { secretsOf } from '../../model/block.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
@@ -34,6 +35,9 @@ export function obstacles(state: CoordinatorState, job: Job, worker: WorkerView,
   if (state.dismissed.has(worker.peer)) return [DISMISSAL]
   if (worker.rejection !== undefined) return [worker.rejection]
   if (worker.offer === undefined) return [reason('NO_ANSWER', 'has not sent an offer yet')]
+  // each payment writes down again all that is in no receipt yet
+  if ((state.channels.get(worker.peer)?.owed.length ?? 0) >= MAX_COVERS)
+    return [reason('NO_ANSWER', 'has not acknowledged its receipts')]
   if (worker.offer.suspended !== undefined) return [worker.offer.suspended]
   if (worker.offer.slotsTotal < 1) return [reason('BUSY', 'offers no slot')]
   if (worker.draining) return [reason('DRAINING', 'takes no new work: it is shutting down')]
