@@ -146,7 +146,7 @@ function hasRoom(turn: Turn, job: Job, award: Award): boolean {
 export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
   const { state, now } = turn
   const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job)])]
-  const most = COALITION * independentAmong(participants(state, job))
+  const most = COALITION * independentAmong([...new Set([...participants(state, job), ...awarded])])
   const fixed = fixedReplicas(job)
   const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
     if (workers.some(({ peer }) => decidesAlone(state, job, peer, now))) return true
