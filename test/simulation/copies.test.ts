@@ -122,3 +122,27 @@ it('a result whose batch passed while the checker waited for the files of a copy
   net.run(120_000)
   expect(record.state).toBe('COMPLETED')
 })
+
+describe('three hosts of ten that alone are proven', () => {
+  function lies(passes: number, shunsOthers: boolean): readonly number[] {
+    const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+    const record = simulatedJob(ID, { replicas: undefined }, 900_000_000_000n)
+    const apps = { [appClass(record.spec.app)]: { passes, at: net.now } }
+    const isSafe = ({ chunk }: { readonly chunk: number }): boolean =>
+      net.coordinator.jobs.get(ID)?.chunks[chunk]?.attempts.every(({ worker }) => worker.startsWith('x')) === true
+    for (const name of ['x0', 'x1', 'x2']) {
+      net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes, apps })
+      net.addWorker(name, { ...LIAR, slots: 4, lies: shunsOthers ? isSafe : true, network: name })
+    }
+    for (let i = 0; i < 7; i++) net.addWorker(`w${i}`, { taskMs: 200, slots: 1, network: `w${i}` })
+    net.quiet(500)
+    net.submit(record, 20)
+    net.run(60_000)
+    expect(record.state).toBe('COMPLETED')
+    return net.wrong(ID)
+  }
+
+  it('do not audit each other', () => expect(lies(20, true)).toEqual([]))
+
+  it('do not outweigh the seven that contradict them', () => expect(lies(200, false)).toEqual([]))
+})

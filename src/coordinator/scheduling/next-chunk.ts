@@ -7,7 +7,16 @@ import type { Chunk, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { chunkNumericClass } from './comparability.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
-import { canRunReference, COALITION, drawByHost, independentAmong, isAdaptive, isProven, passesFor } from './trust.ts'
+import {
+  canRunReference,
+  COALITION,
+  drawByHost,
+  independentAmong,
+  isAdaptive,
+  isProven,
+  isTrusted,
+  passesFor
+} from './trust.ts'
 import { isFreeWithin } from './work-left.ts'
 
 /** Begun chunks looked at for one worker before it gets a fresh one. */
@@ -15,10 +24,20 @@ const LOOK_AHEAD = 128
 /** When so many chunks wait for another worker, no fresh one is leased. */
 const MAX_WAITING = 256
 
-/** Proven workers that take part: they check those on probation. */
-export function provenAwards(turn: Turn, job: Job): readonly WorkerView[] {
+/**
+ * Proven workers that take part: they check the others. Until half of the hosts are proven only trusted ones do: a
+ * coalition with quick machines is proven first, and would check itself.
+ */
+export function provenAwards({ state, now }: Turn, job: Job): readonly WorkerView[] {
   if (!isAdaptive(job)) return []
-  return participants(turn.state, job).filter(({ peer }) => isProven(turn.state, job, peer, turn.now))
+  const workers = participants(state, job)
+  const proven = workers.filter(({ peer }) => isProven(state, job, peer, now))
+  // newcomers that wait for their pay do not bid, and are there all the same
+  const unpaid = [...job.explanations].flatMap(([peer, [why]]) =>
+    why?.code === 'CREDIT_LIMIT' ? (state.workers.get(peer) ?? []) : []
+  )
+  if (2 * independentAmong(proven) >= independentAmong([...new Set([...workers, ...unpaid])])) return proven
+  return proven.filter(({ peer }) => isTrusted(state, peer, now, job.record.user))
 }
 
 /** True when as many chunks are under way as the submitter wants at a time. */

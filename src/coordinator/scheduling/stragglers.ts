@@ -9,8 +9,8 @@ import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { lease } from './leases.ts'
-import { isFull, longestPatienceOf, usualMsOf } from './next-chunk.ts'
-import { canRunReference, drawByHost, independentAmong, isProven } from './trust.ts'
+import { isFull, longestPatienceOf, provenAwards, usualMsOf } from './next-chunk.ts'
+import { canRunReference, drawByHost, independentAmong } from './trust.ts'
 
 /**
  * Near the end, or when most hosts can get no chunk, copies of straggling chunks go to free slots. The first result
@@ -102,7 +102,8 @@ function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): Aw
     // it may have got a copy just now
     return hasFreeSlot(worker) && mayRun(job, chunk, worker, turn.now) && canAfford(turn, job, award) ? [worker] : []
   })
-  const proven = able.filter(({ peer }) => isProven(turn.state, job, peer, turn.now))
+  const checkers = new Set(able.length > 1 ? provenAwards(turn, job) : [])
+  const proven = able.filter(worker => checkers.has(worker))
   const drawn = drawByHost(proven.length > 0 ? proven : able, turn.state.chance)
   return drawn === undefined ? undefined : job.awards.get(drawn.peer)
 }

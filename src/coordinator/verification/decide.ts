@@ -10,9 +10,10 @@ import {
   riskOfBatch,
   riskOfOne,
   riskOfVotes,
-  type Vote
+  type Vote,
+  type WeighedVote
 } from '../../verification/credibility.ts'
-import { MOST_REPLICAS } from '../../verification/worker-reputation.ts'
+import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
 import {
   type Attempt,
   attemptsIn,
@@ -191,11 +192,19 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
     return decideByQuorum(isRunHere ? votesOf(voters.filter(({ worker }) => worker === state.self)) : votes, 1)
   }
   if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
-  const best = mostCredible(voters.map(attempt => weighedVote(state, job, attempt, now)))
+  const best = mostCredible(weighVotes(state, job, voters, now))
   if (best === undefined) return { kind: 'wait', missing: chunk.quorum }
   return areEnough(state, job, chunk, best.value, now) && best.credibility >= 1 - job.policy.epsilon
     ? { kind: 'agreed', value: best.value }
     : { kind: 'wait', missing: 1 }
+}
+
+/** Those who are outvoted weigh as much as newcomers: else a few that have long behaved would outweigh all others. */
+function weighVotes(state: CoordinatorState, job: Job, voters: readonly Attempt[], now: number): WeighedVote[] {
+  const votes = voters.map(voter => weighedVote(state, job, voter, now))
+  const countOf = ({ value }: WeighedVote): number => votes.filter(vote => vote.value === value).length
+  const most = Math.max(...votes.map(countOf))
+  return votes.map(vote => (countOf(vote) < most ? { ...vote, bad: BAD_SHARE } : vote))
 }
 
 /** True while the result of a trusted peer is to be compared with the reference run. */
@@ -360,7 +369,7 @@ function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
   if (hasResultChecker(job) || voters.some(voter => voter.trusted && countedValue(voter) === value)) return true
   if (!outvotes(state, job, chunk, value, now)) return false
   if (!isAdaptive(job)) return true
-  const best = mostCredible(voters.map(voter => weighedVote(state, job, voter, now)))
+  const best = mostCredible(weighVotes(state, job, voters, now))
   return best?.value === value && best.credibility >= ENOUGH_TO_STRIKE
 }
 
