@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { ContainerOptions } from '../../execution/containers/owner-settings.ts'
+import { errorMessage } from '../../model/errors.ts'
 import { DEFAULT_IMAGE_RULES, type OwnerProfile } from '../../model/owner-rules.ts'
 import type { ReachOptions } from '../../network/transport.ts'
 import { type Beside, networkKeyFile, type OwnCluster, readOwnCluster } from '../../node/own-cluster.ts'
@@ -193,10 +194,27 @@ interface RunningNode {
 /** Keeps a node running until it is told to stop, or fails. */
 export async function serveUntilStopped(command: NodeCommand, node: RunningNode): Promise<void> {
   const hurry = new AbortController()
+  outliveStrayErrors()
   const end = await Promise.race([stopSignal(hurry), node.failed])
   if (end === undefined) say(node.stopping)
   await node.close(hurry.signal)
   if (end !== undefined) throw end
+}
+
+/** Stray errors that are told of; a stranger who has found one could fill the log. */
+const MOST_STRAY = 100
+
+/**
+ * Libraries throw where nothing can catch it, and a stranger's message can be the cause. That must not end the node.
+ * Its state is safe: an error in a turn, or of the database, comes as `failed`.
+ */
+function outliveStrayErrors(): void {
+  let count = 0
+  process.on('uncaughtException', error => {
+    if (++count > MOST_STRAY) return
+    const stack = (error instanceof Error ? error.stack : undefined) ?? errorMessage(error)
+    say(`a defect, which the node outlives; please report it: ${stack.slice(0, 2000)}`)
+  })
 }
 
 /** After a second signal the node has this long to end its tasks and to close its files. */
