@@ -7,6 +7,7 @@ import { noFundsReason } from './payment/funds.ts'
 import { endAttempt, requeue } from './scheduling/attempts.ts'
 import { pendingChunks } from './scheduling/auction.ts'
 import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } from './scheduling/comparability.ts'
+import { waitsForCredit } from './scheduling/credit.ts'
 import { awardedWorkers, canBeTaken, mayRun, obstacles, whyClosed } from './scheduling/eligibility.ts'
 import { decisiveClasses } from './scheduling/leases.ts'
 import { canBeginFresh } from './scheduling/next-chunk.ts'
@@ -142,6 +143,12 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   const tooDear = awards.filter(award => !canAfford(turn, job, award))
   if (tooDear.length === awards.length) return noFundsReason(turn, job, cheapestOf(awards))
   const mayOpenFresh = canBeginFresh(turn, job)
+  if (!mayOpenFresh && waitsForCredit(state, job))
+    return reason(
+      'CREDIT_LIMIT',
+      'most workers wait for their pay, and the others are too few to check results: start more, ' +
+        'trust one with "coordinator --trust <peer>", or submit with smaller chunks'
+    )
   const stuck = mayOpenFresh ? undefined : firstStuck(state, job)
   if (stuck === undefined) {
     // own machines cost nothing, but may have had the chunk already

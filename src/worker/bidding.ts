@@ -95,10 +95,12 @@ function bidAsPriced(turn: WorkerTurn, { coordinator, announce }: AwaitedPrice, 
 function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint): void {
   const { state } = turn
   const { jobId, round, maxPrice } = announce
+  // as the lease will be judged: a coordinator must know who can check a result, and takes a bid for a yes
+  const usual = priceFor(price, announce.workMs, Math.ceil(state.queue.runMs(chargedFor(state, peer))))
   const why =
     price > maxPrice
       ? priceTooHigh(price, maxPrice)
-      : (unfairTo(state, peer, turn.now) ?? creditProblem(turn, peer, price))
+      : (unfairTo(state, peer, turn.now) ?? creditProblem(turn, peer, usual > price ? usual : price))
   if (why !== undefined) return declineToBid(turn, peer, announce, why)
   const slots = slotsFor(turn, peer)
   state.coordinators.get(peer)?.bids.set(jobId, { announce, price, slots, at: turn.now })

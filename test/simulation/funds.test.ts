@@ -150,15 +150,3 @@ describe('the budget', () => {
     expect(stateOf(net)).toMatchObject({ state: 'COMPLETED', verified: 10 })
   })
 })
-
-describe.runIf(SLOW)('the credit of new workers', () => {
-  it('lasts until a chunk has all its votes, where one chunk uses it up and the coordinator cannot run the app', () => {
-    const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
-    const app = { device_requirements: { min_cpu: 4 } }
-    for (let i = 0; i < 5; i++) net.addWorker(`w${i}`, { taskMs: 600_000, slots: 1 })
-    net.quiet(1000)
-    net.submit(simulatedJob(ID, { replicas: undefined, taskTimeout: 1200 }, 200n * UNITS_PER_BYC, app), 20)
-    net.run(6_000_000, ({ record }) => record.verified >= 2)
-    expect(stateOf(net)?.verified).toBe(2)
-  })
-})

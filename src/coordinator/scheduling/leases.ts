@@ -8,14 +8,15 @@ import { attemptKey } from '../../model/task.ts'
 import { refToWire } from '../../protocol/codec.ts'
 import { lotHash, lotOf } from '../../verification/audit-draw.ts'
 import { circuitOf } from '../../verification/worker-reputation.ts'
-import { type Attempt, attemptsIn, revealedAttempts } from '../attempt.ts'
+import { type Attempt, revealedAttempts } from '../attempt.ts'
 import { agreementFor, canAfford, findMoney } from '../payment/agreements.ts'
 import { takeFunds } from '../payment/funds.ts'
 import type { Award } from '../awards.ts'
-import { type Chunk, chunksAt, type CoordinatorState, type Job, type WorkerView } from '../state.ts'
+import type { Chunk, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { byNumericClass, comparesByClass, comparesBytes, workerClass } from './comparability.ts'
+import { waitingVoters } from './credit.ts'
 import { attemptsWanted, awardedWorkers, isOnTrial, participants } from './eligibility.ts'
 import { costTerms, ENOUGH_DURATIONS, estimateOf, paceOf, transferMs, valuePerMs, workMs } from './estimates.ts'
 import {
@@ -145,7 +146,7 @@ function hasRoom(turn: Turn, job: Job, award: Award): boolean {
  */
 export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
   const { state, now } = turn
-  const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job)])]
+  const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.wanting)])]
   const most = COALITION * independentAmong([...new Set([...participants(state, job), ...awarded])])
   const fixed = fixedReplicas(job)
   const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
@@ -158,12 +159,6 @@ export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
     return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
   }
   return new Set([...byNumericClass(job, awarded)].filter(isDecisive).map(([numericClass]) => numericClass))
-}
-
-/** Workers whose results wait for further ones. They may bid no more until these are paid. */
-function waitingVoters(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  const results = chunksAt(job, job.wanting).flatMap(chunk => attemptsIn(chunk, 'COMMITTED', 'REVEALED'))
-  return results.flatMap(({ worker }) => state.workers.get(worker) ?? [])
 }
 
 /** True for a worker that makes its numeric class decisive by itself. */

@@ -1,22 +1,12 @@
-import { BASE_CREDIT } from '../../ledger/payment-channel.ts'
-import { chunkPrice } from '../../market/pricing.ts'
-import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/worker-reputation.ts'
+import { STRANGER_SHARE } from '../../verification/worker-reputation.ts'
 import { attemptIsOpen } from '../../model/states.ts'
 import { openAttempts } from '../attempt.ts'
 import type { Chunk, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { chunkNumericClass } from './comparability.ts'
+import { fairDrawsOf, mostUndecidedOf, needsCreditForChecks, outOfCredit } from './credit.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
-import {
-  canRunReference,
-  COALITION,
-  drawByHost,
-  independentAmong,
-  isAdaptive,
-  isProven,
-  isTrusted,
-  passesFor
-} from './trust.ts'
+import { COALITION, drawByHost, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
 import { isFreeWithin } from './work-left.ts'
 
 /** Begun chunks looked at for one worker before it gets a fresh one. */
@@ -32,11 +22,8 @@ export function provenAwards({ state, now }: Turn, job: Job): readonly WorkerVie
   if (!isAdaptive(job)) return []
   const workers = participants(state, job)
   const proven = workers.filter(({ peer }) => isProven(state, job, peer, now))
-  // newcomers that wait for their pay do not bid, and are there all the same
-  const unpaid = [...job.explanations].flatMap(([peer, [why]]) =>
-    why?.code === 'CREDIT_LIMIT' ? (state.workers.get(peer) ?? []) : []
-  )
-  if (2 * independentAmong(proven) >= independentAmong([...new Set([...workers, ...unpaid])])) return proven
+  if (2 * independentAmong(proven) >= independentAmong([...new Set([...workers, ...outOfCredit(state, job)])]))
+    return proven
   return proven.filter(({ peer }) => isTrusted(state, peer, now, job.record.user))
 }
 
@@ -65,27 +52,38 @@ export function nextChunk(
     const chunk = job.chunks[index]
     const isOpen =
       chunk !== undefined && (begins || chunkNumericClass(chunk) !== undefined) && (mayBegin || job.active.has(index))
-    if (isOpen && mayRun(job, chunk, worker, turn.now)) {
+    if (isOpen && mayRun(job, chunk, worker, turn.now) && mayCheck(turn, job, chunk, worker)) {
       const byProven = wantsProven(turn, job, chunk, proven)
       if (!(isStranger && byProven) && isTurnOf(turn, job, chunk, worker, byProven ? proven : undefined)) return chunk
     }
     if (++looked >= LOOK_AHEAD) break
   }
   if (!begins || !mayBegin || (isStranger && strangersHaveTheirShare(turn, job, proven()))) return undefined
-  if (!hasFresh(job) || (isStranger && !mayBeginAnother(turn, job, worker))) return undefined
+  if (!hasFresh(turn, job) || (isStranger && !mayBeginAnother(turn, job, worker))) return undefined
   if (isStranger) countBegun(turn, job, worker)
   return job.chunks[job.freshFrom++]
 }
 
-function hasFresh({ freshFrom, chunks, wanting }: Job): boolean {
-  return freshFrom < chunks.length && wanting.size < MAX_WAITING
+function hasFresh(turn: Turn, job: Job): boolean {
+  const { freshFrom, chunks, wanting, active } = job
+  if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING) return false
+  if (!needsCreditForChecks(turn.state, job)) return true
+  const { mostUndecided, isFairDraw } = factsOf(turn, job)
+  return mostUndecided === Infinity || (active.size < mostUndecided && isFairDraw(chunks[freshFrom] as Chunk))
+}
+
+/** False while a stranger must not get a chunk that others have begun, see `fairDrawsOf`. */
+export function mayCheck(turn: Turn, job: Job, chunk: Chunk, { peer }: WorkerView): boolean {
+  const { state, now } = turn
+  if (!isAdaptive(job) || isTrusted(state, peer, now, job.record.user)) return true
+  return factsOf(turn, job).isFairDraw(chunk)
 }
 
 /** True when there are chunks that no worker has begun, and one that may begin one. */
 export function canBeginFresh(turn: Turn, job: Job): boolean {
   const mayBegin = (worker: WorkerView): boolean =>
     !isAdaptive(job) || isProven(turn.state, job, worker.peer, turn.now) || mayBeginAnother(turn, job, worker)
-  return hasFresh(job) && awardedWorkers(turn.state, job).some(mayBegin)
+  return hasFresh(turn, job) && awardedWorkers(turn.state, job).some(mayBegin)
 }
 
 /** What a turn finds out once of a job. */
@@ -96,6 +94,8 @@ interface Facts {
   readonly passes: ReadonlyMap<string, number>
   /** see `mostUndecidedOf` */
   readonly mostUndecided: number
+  /** see `fairDrawsOf` */
+  readonly isFairDraw: (chunk: Chunk) => boolean
   /** how long a chunk waits for the worker drawn, which may be at work, milliseconds */
   readonly patienceMs: number
   /** see `areEnoughFree` */
@@ -117,6 +117,7 @@ function newFacts(turn: Turn, job: Job): Facts {
     begun: begunByHost(job),
     passes: passesByHost(turn, job),
     mostUndecided: mostUndecidedOf(turn, job),
+    isFairDraw: fairDrawsOf(turn.state, job),
     patienceMs: isFree ? patienceOf(turn, job) : longestPatienceOf(job),
     areEnoughFree: isFree
   }
@@ -127,27 +128,8 @@ const MOST_BEGUN = 3
 
 /** Those that make their results up are always free, and would begin nearly all chunks. */
 function mayBeginAnother(turn: Turn, job: Job, { peer, network = peer }: WorkerView): boolean {
-  const { begun, passes, mostUndecided } = factsOf(turn, job)
-  return job.active.size < mostUndecided && (begun.get(network) ?? 0) < MOST_BEGUN + (passes.get(network) ?? 0)
-}
-
-/**
- * Where only the votes of newcomers decide, no more chunks are begun than their credit lasts for. Else each would have
- * done as much as it does without pay before any chunk has all its votes, and none would ever be paid.
- */
-function mostUndecidedOf({ state, now }: Turn, job: Job): number {
-  if (canRunReference(state, job)) return Infinity
-  const workers = participants(state, job)
-  if (workers.some(({ peer }) => isProven(state, job, peer, now))) return Infinity
-  // until a chunk was measured, it may use up the credit by itself
-  const price = job.durations.count > 0 ? chunkPrice(job.needs, job.durations.value, 1000) : BASE_CREDIT
-  const each = Math.max(1, Number(BASE_CREDIT / price))
-  return Math.max(1, Math.floor((independentAmong(workers) * each) / votesOfNewcomers(job.policy.epsilon)))
-}
-
-/** How many newcomers have to agree on a result that may be wrong with this chance. */
-function votesOfNewcomers(epsilon: number): number {
-  return Math.min(MOST_REPLICAS, Math.max(3, Math.ceil(Math.log(epsilon) / Math.log(BAD_SHARE / (1 - BAD_SHARE)))))
+  const { begun, passes } = factsOf(turn, job)
+  return (begun.get(network) ?? 0) < MOST_BEGUN + (passes.get(network) ?? 0)
 }
 
 function countBegun(turn: Turn, job: Job, { peer, network = peer }: WorkerView): void {

@@ -9,7 +9,7 @@ import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { lease } from './leases.ts'
-import { isFull, longestPatienceOf, provenAwards, usualMsOf } from './next-chunk.ts'
+import { isFull, longestPatienceOf, mayCheck, provenAwards, usualMsOf } from './next-chunk.ts'
 import { canRunReference, drawByHost, independentAmong } from './trust.ts'
 
 /**
@@ -100,7 +100,8 @@ function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): Aw
   const able = idle.flatMap(award => {
     const worker = turn.state.workers.get(award.worker)
     // it may have got a copy just now
-    return hasFreeSlot(worker) && mayRun(job, chunk, worker, turn.now) && canAfford(turn, job, award) ? [worker] : []
+    if (!hasFreeSlot(worker) || !mayRun(job, chunk, worker, turn.now)) return []
+    return mayCheck(turn, job, chunk, worker) && canAfford(turn, job, award) ? [worker] : []
   })
   const checkers = new Set(able.length > 1 ? provenAwards(turn, job) : [])
   const proven = able.filter(worker => checkers.has(worker))

@@ -23,6 +23,7 @@ import {
   revealedAttempts
 } from '../attempt.ts'
 import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
+import { isLeftToFew } from '../scheduling/credit.ts'
 import { attemptsWanted, canBeTaken } from '../scheduling/eligibility.ts'
 import {
   canRunReference,
@@ -274,7 +275,7 @@ function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value: string
 function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
   const { heardSince } = state
   const wasBreak = now < heardSince + RETURN_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < heardSince)
-  return job.round !== undefined || wasBreak || canBeTaken(state, job, chunk)
+  return job.round !== undefined || wasBreak || canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk)
 }
 
 /** How many workers run a chunk that a worker on probation has, when there are only these. */

@@ -1,10 +1,11 @@
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { signAttestation } from '../../verification/commitment.ts'
-import { type Attempt, openAttempts, revealAttempt } from '../attempt.ts'
+import { type Attempt, attemptsIn, openAttempts, revealAttempt } from '../attempt.ts'
 import type { ReferenceOutcome } from '../events.ts'
 import { endAttempt, findAttempt, requeue } from '../scheduling/attempts.ts'
 import { comparesByClass, isComparable, coordinatorClass } from '../scheduling/comparability.ts'
 import { awardedWorkers, mayRun } from '../scheduling/eligibility.ts'
+import { mayCheck } from '../scheduling/next-chunk.ts'
 import { attestationOf } from '../scheduling/task.ts'
 import { canRunReference, isAdaptive, mayRunReference, runsHere } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../state.ts'
@@ -43,7 +44,7 @@ const LOOK_AHEAD = 16
 
 /** Where no other worker is left to check a result, the coordinator runs the chunk itself. */
 function standIn(turn: Turn, job: Job): void {
-  if (job.round !== undefined || job.awards.size === 0) return
+  if (job.round !== undefined) return
   const workers = awardedWorkers(turn.state, job)
   let looked = 0
   for (const index of job.wanting) {
@@ -52,9 +53,10 @@ function standIn(turn: Turn, job: Job): void {
     // a worker that runs the chunk now is to be checked, not overtaken: it would not be paid
     if (
       chunk === undefined ||
-      chunk.attempts.length === 0 ||
+      // without awards all workers may wait for their pay, which none gets before a result is checked
+      (workers.length === 0 ? attemptsIn(chunk, 'COMMITTED', 'REVEALED') : chunk.attempts).length === 0 ||
       chunk.attempts.some(({ state }) => state === 'LEASED' || state === 'RUNNING') ||
-      workers.some(worker => mayRun(job, chunk, worker, Infinity))
+      workers.some(worker => mayRun(job, chunk, worker, Infinity) && mayCheck(turn, job, chunk, worker))
     )
       continue
     startReferenceRun(turn, job, chunk)

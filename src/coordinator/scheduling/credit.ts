@@ -1,0 +1,103 @@
+import { peerAccount } from '../../ledger/accounts.ts'
+import { BASE_CREDIT, creditLimit } from '../../ledger/payment-channel.ts'
+import { chunkPrice } from '../../market/pricing.ts'
+import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
+import { attemptsIn, openAttempts } from '../attempt.ts'
+import { type Chunk, chunksAt, type CoordinatorState, type Job, type WorkerView } from '../state.ts'
+import type { Turn } from '../turn.ts'
+import { mayRun, participants } from './eligibility.ts'
+import { canRunReference, independentAmong, isAdaptive, isProven, isTrusted } from './trust.ts'
+
+// A worker does only so much without pay, and is paid only for results that were checked. With long chunks all could
+// use up their credit before any result is checked. The job would stop, or be left to those who cheat together.
+
+/** True where nothing but the runs of other workers can check a result. */
+export function needsCreditForChecks(state: CoordinatorState, job: Job): boolean {
+  return isAdaptive(job) && !canRunReference(state, job)
+}
+
+/** How many chunks may be under way, so that the workers have credit left for their checks. */
+export function mostUndecidedOf({ state, now }: Turn, job: Job): number {
+  const workers = participants(state, job)
+  if (workers.some(({ peer }) => isTrusted(state, peer, now, job.record.user))) return Infinity
+  const all = [...new Set([...workers, ...outOfCredit(state, job)])]
+  const areNew = !all.some(({ peer }) => isProven(state, job, peer, now))
+  const { durations, needs, record } = job
+  // an estimate may be wrong
+  const price = chunkPrice(needs, durations.count > 0 ? durations.value : record.spec.config.taskTimeout * 1000, 1000)
+  const credits = all.map(({ peer }) => creditAt(state, peer)).sort((a, b) => Number(a - b))
+  const each = Math.max(1, Number((credits[Math.floor((credits.length - 1) / 2)] ?? 0n) / price))
+  // all but the last result of a chunk wait, and half of the credit is to stay free
+  const waiting = areNew ? votesOfNewcomers(job) - 1 : 1
+  return Math.max(1, Math.floor((independentAmong(all) * each) / (2 * waiting)))
+}
+
+/** What a worker with the usual settings lets this coordinator owe, units. It grows once the first has been paid. */
+function creditAt({ ledger }: CoordinatorState, worker: string): bigint {
+  const paid = ledger.account(peerAccount(worker)).creditsPosted
+  return paid < BASE_CREDIT ? BASE_CREDIT : creditLimit(BASE_CREDIT, paid, 0n)
+}
+
+/** How many newcomers have to agree on a result. */
+function votesOfNewcomers({ policy: { epsilon } }: Job): number {
+  return Math.min(MOST_REPLICAS, Math.max(3, Math.ceil(Math.log(epsilon) / Math.log(BAD_SHARE / (1 - BAD_SHARE)))))
+}
+
+/** Workers that do not bid until they are paid. They are there all the same. */
+export function outOfCredit(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return [...job.explanations].flatMap(([peer, [why]]) =>
+    why?.code === 'CREDIT_LIMIT' ? (state.workers.get(peer) ?? []) : []
+  )
+}
+
+/** Workers whose results of these chunks are not decided. They may bid no more until these are paid. */
+export function waitingVoters(state: CoordinatorState, job: Job, chunks: Iterable<number>): readonly WorkerView[] {
+  const results = chunksAt(job, chunks).flatMap(chunk => attemptsIn(chunk, 'COMMITTED', 'REVEALED'))
+  return results.flatMap(({ worker }) => state.workers.get(worker) ?? [])
+}
+
+const hostOf = ({ peer, network = peer }: WorkerView): string => network
+
+/** Connected workers that wait for their pay, and have no award. */
+function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  const waiting = new Set([...outOfCredit(state, job), ...waitingVoters(state, job, job.active)])
+  return [...waiting].filter(({ peer, connected }) => connected && !job.awards.has(peer))
+}
+
+/** Results of a worker that are checked by any that is there, so that it is paid and bids again. */
+const FEW_RESULTS = 2
+
+/**
+ * Tells whether a chunk can get another run now. It cannot while no more than half of the hosts bid or have it: those
+ * that cheat together never wait for their pay, and would be drawn.
+ */
+export function fairDrawsOf(state: CoordinatorState, job: Job): (chunk: Chunk) => boolean {
+  const waiting = new Set(isAdaptive(job) ? heldBack(state, job) : [])
+  if (waiting.size === 0) return () => true
+  const bidding = new Set(participants(state, job).flatMap(worker => (waiting.has(worker) ? [] : hostOf(worker))))
+  const half = new Set([...bidding, ...[...waiting].map(hostOf)]).size / 2
+  if (bidding.size > half) return () => true
+  const results = new Map<string, number>()
+  for (const worker of waitingVoters(state, job, job.active))
+    results.set(hostOf(worker), (results.get(hostOf(worker)) ?? 0) + 1)
+  return chunk => {
+    const voters = openAttempts(chunk).map(({ worker, network = worker }) => network)
+    // else they could have one chunk after the other checked as one of few
+    if (voters.length === 0) return canRunReference(state, job)
+    const isOfFew = (host: string): boolean => !bidding.has(host) && (results.get(host) ?? 0) <= FEW_RESULTS
+    return new Set([...bidding, ...voters]).size > half || voters.some(isOfFew)
+  }
+}
+
+/** True while as many hosts as have run this chunk could do so too, once they are paid. */
+export function isLeftToFew(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  if (!isAdaptive(job)) return false
+  const others = heldBack(state, job).filter(worker => mayRun(job, chunk, worker, Infinity))
+  return others.length > 0 && independentAmong(others) >= openAttempts(chunk).length
+}
+
+/** True when no chunk can have its next run before workers are paid. */
+export function waitsForCredit(state: CoordinatorState, job: Job): boolean {
+  const isFairDraw = fairDrawsOf(state, job)
+  return job.wanting.size > 0 && !chunksAt(job, job.wanting).some(isFairDraw)
+}

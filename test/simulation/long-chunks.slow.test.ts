@@ -1,0 +1,58 @@
+import { describe, expect, it } from 'vitest'
+import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+import type { WorkerBehaviour } from './simulated-worker.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+/** With four cores, that is more than half of what a worker lends to a new coordinator. */
+const HONEST = { taskMs: 600_000, slots: 1 }
+
+function network(platforms: readonly string[]) {
+  const net = new SimulatedNetwork(1, { platforms, unchecked: true })
+  const needs = { device_requirements: { min_cpu: 4 } }
+  const record = simulatedJob(ID, { replicas: undefined, taskTimeout: 1200 }, 200n * UNITS_PER_BYC, needs)
+  const add = (name: string, passes: number, behaviour: WorkerBehaviour = HONEST): void => {
+    const apps = { [appClass(record.spec.app)]: { passes, at: net.now } }
+    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes, apps })
+    net.addWorker(name, { ...behaviour, network: name })
+  }
+  return { net, record, add }
+}
+
+describe('a job of which one chunk uses up the credit of a worker', () => {
+  it.each([
+    ['newcomers', 0, []],
+    ['proven workers', 20, []],
+    ['proven workers and the coordinator', 20, ['wasm']]
+  ])('gets on where %s check it', (_, passes, platforms) => {
+    const { net, record, add } = network(platforms)
+    for (let i = 0; i < 5; i++) add(`w${i}`, passes)
+    net.quiet(1000)
+    net.submit(record, 20)
+    net.run(6_000_000, () => record.verified >= 2)
+    expect(record.verified).toBeGreaterThanOrEqual(2)
+  })
+
+  it('is not left to a coalition while all others wait for their pay', () => {
+    const { net, record, add } = network([])
+    for (let i = 0; i < 7; i++) {
+      add(`w${i}`, 20, { taskMs: 20_000, slots: 1 })
+      // its owner lends less than the coordinator expects
+      Object.assign(net.worker(`w${i}`).config, { creditLimit: UNITS_PER_BYC / 50n })
+    }
+    net.quiet(1000)
+    net.submit(record, 40)
+    net.run(200_000, ({ freshFrom }) => freshFrom >= 7)
+    net.run(90_000)
+    const isAlone = ({ chunk }: { readonly chunk: number }): boolean =>
+      net.coordinator.jobs.get(ID)?.chunks[chunk]?.attempts.every(({ worker }) => worker.startsWith('x')) === true
+    for (let i = 0; i < 3; i++) {
+      add(`x${i}`, 20, { taskMs: 100, slots: 30, lies: isAlone, coalition: 'x' })
+      Object.assign(net.worker(`x${i}`).config, { creditLimit: 1000n * UNITS_PER_BYC })
+    }
+    net.run(200_000)
+    expect(net.wrong(ID)).toEqual([])
+  })
+})
