@@ -235,6 +235,20 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect((await rig.run(makeImage([await busyboxLayer(), layer]), script)).log).toBe('0\ndirectory\n')
   })
 
+  // a node that is not root could never remove what an engine makes there, and would run no containers any more
+  it.each([
+    ['a volume', [], '/results/a/b'],
+    ['a link to a volume', ['v'], '/v/c'],
+    ['links where Podman mounts', ['run', 'var', 'etc/hosts', 'etc/hostname', 'extra/INDEX'], '/data'],
+    ['links in those folders', ['run/.containerenv', 'run/podman-init', 'var/tmp'], '/data'],
+    ['a volume that hides a folder', ['run'], '/.wh.run']
+  ])('has nothing of its engine among its results by %s', async (_, links, volume) => {
+    const layer = await tar(links.map((name, i) => ({ name, type: 'symlink', linkname: `/results/${i}/a/b` })))
+    const sly = makeImage([await busyboxLayer(), layer], { config: { Volumes: { [volume]: {} } } })
+    const task = { extraInputs: { INDEX: [] } }
+    expect((await rig.run(sly, 'find /results', { task })).log).toBe('/results\n')
+  })
+
   it('has the variables of its image, and none of its engine', async () => {
     const asking = makeImage([await busyboxLayer()], { config: { Env: ['PATH=/bin', 'MINE=a=b', '*'] } })
     const names = async (of: TestImage): Promise<readonly string[]> =>

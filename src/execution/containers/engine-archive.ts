@@ -5,7 +5,7 @@ import { manifestFile, type PackedFile, wholeFile } from '../../images/archive.t
 import { withoutDevices } from '../../images/layers.ts'
 import { parseConfig } from '../../images/manifests.ts'
 import type { Image } from '../../model/machine.ts'
-import { MOUNT_POINTS, settingsOf, USER_FILES } from './image-setup.ts'
+import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
 import type { ImageContent } from './task-images.ts'
 
 /**
@@ -39,7 +39,7 @@ export async function* engineArchive(
     files.push(`${i}.plain.tar`)
     layers.push(`sha256:${hash.digest('hex')}`)
   }
-  const top = await topLayer()
+  const top = await topLayer(settingsOf(content.config).volumes)
   yield wholeFile('top.tar', top)
   layers.push(`sha256:${createHash('sha256').update(top).digest('hex')}`)
   yield wholeFile('config.json', configOf(image, content.config, layers))
@@ -66,17 +66,32 @@ async function* hashed(data: AsyncIterable<Uint8Array>, hash: Hash): AsyncGenera
 }
 
 /** A folder in memory gets the rights of the one that it covers. */
-const WRITABLE: readonly string[] = ['tmp', 'cache/user']
+const WRITABLE: readonly string[] = ['tmp', 'cache/user', 'var/tmp']
+/** What is mounted in these has names that depend on the task or the engine, so nothing of an image stays there. */
+const EMPTIED = ['extra', 'run']
 
-/** Covers what an engine reads or mounts on: a link there could bring a pipe of the app into its way. */
-async function topLayer(): Promise<Buffer> {
+/**
+ * Covers what an engine reads or mounts on. A link there could bring a pipe of the app into its way, or have it make
+ * folders among the results, which only root can remove.
+ */
+async function topLayer(volumes: readonly string[]): Promise<Buffer> {
   const tar = pack()
   const mtime = new Date(0)
-  for (const path of ['cache', 'etc', ...MOUNT_POINTS])
-    tar.entry({ name: `${path}/`, type: 'directory', mode: WRITABLE.includes(path) ? 0o1777 : 0o755, mtime })
-  for (const [name, text] of Object.entries(USER_FILES)) tar.entry({ name, mode: 0o644, mtime }, text)
+  const writable = [...WRITABLE, ...volumes].map(path => path.split('/').filter(Boolean).join('/'))
+  const folders = ['etc', ...EMPTIED, ...MOUNT_POINTS, ...writable].flatMap(withParents)
+  for (const path of new Set(folders)) {
+    tar.entry({ name: `${path}/`, type: 'directory', mode: writable.includes(path) ? 0o1777 : 0o755, mtime })
+    if (EMPTIED.includes(path)) tar.entry({ name: `${path}/.wh..wh..opq`, mtime }, '')
+  }
+  for (const [name, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES }))
+    tar.entry({ name, mode: 0o644, mtime }, text)
   tar.finalize()
   return await buffer(tar)
+}
+
+function withParents(path: string): readonly string[] {
+  const names = path.split('/').filter(Boolean)
+  return names.map((_, i) => names.slice(0, i + 1).join('/'))
 }
 
 /** The same each time, or an image that comes twice at once would stay in the engine without a name. */

@@ -11,11 +11,8 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { removeTree } from '../../util/files/remove-tree.ts'
 import { passableFolder } from '../task-folders.ts'
-import { MOUNT_POINTS, settingsOf, USER_FILES } from './image-setup.ts'
+import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
 import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './task-images.ts'
-
-/** Files that say how to find other machines. An image has none of its own, whatever engine starts it. */
-const NETWORK_FILES = { 'etc/hosts': '127.0.0.1 localhost nightshift\n::1 localhost\n', 'etc/resolv.conf': '' }
 
 const HASH = /^[0-9a-f]{64}$/
 

@@ -24,10 +24,15 @@ export const USER_FILES = {
   'etc/group': 'root:x:0:\nnogroup:x:65534:\n'
 }
 
-/** On the way to a volume below these, links of the kernel lead out of the container. */
-const KERNEL_FOLDERS: readonly string[] = ['dev', 'proc', 'sys']
+/** Files that say how to find other machines. An image has none of its own, whatever engine starts it. */
+export const NETWORK_FILES = {
+  'etc/hostname': 'nightshift\n',
+  'etc/hosts': '127.0.0.1 localhost nightshift\n::1 localhost\n',
+  'etc/resolv.conf': ''
+}
 
 const MAX_VOLUMES = 16
+const VOLUME_CHARS = 255
 
 /** Variables and volumes that an image's config names. Whatever is no such thing is left out. */
 export function settingsOf(config: Uint8Array): { env: Record<string, string>; volumes: readonly string[] } {
@@ -44,11 +49,17 @@ export function settingsOf(config: Uint8Array): { env: Record<string, string>; v
   return { env: Object.fromEntries(pairs), volumes: volumes.filter(isVolume).slice(0, MAX_VOLUMES) }
 }
 
+/**
+ * None is where something else is mounted. Links of the kernel lead out of the container there, and among the results
+ * an engine would make folders that only root can remove.
+ */
 function isVolume(path: string): boolean {
   const names = path.split('/').filter(Boolean)
   return (
     /^\/[^\0]+$/s.test(path) &&
-    !names.some(name => name === '.' || name === '..') &&
-    !KERNEL_FOLDERS.includes(names[0] ?? '')
+    path.length <= VOLUME_CHARS &&
+    // in a layer, a name with this start removes a file
+    !names.some(name => name === '.' || name === '..' || name.startsWith('.wh.')) &&
+    !MOUNT_POINTS.some(point => `${names.join('/')}/`.startsWith(`${point}/`))
   )
 }
