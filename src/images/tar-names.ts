@@ -12,6 +12,9 @@ const LINKS = ['1', '2']
 const DEVICES = ['3', '4', '6']
 /** An engine fills the holes of a sparse file, so one header can take a whole disk. */
 const SPARSE = { kind: 'S', key: ' GNU.sparse.' }
+/** Of each link into this folder an engine may make a whole copy. */
+const COPIED_LINKS = '.wh..wh.plnk'
+const TAIL_CHARS = Math.max(SPARSE.key.length, COPIED_LINKS.length)
 /** After a link the same name can lead to new folders. So many count as known still, or honest links would be dear. */
 const KNOWN_AFTER_LINK = 8
 
@@ -40,7 +43,7 @@ export class TarNames {
 
   /**
    * @returns the blocks that are whole now, with empty files in the place of devices and pipes
-   * @throws NS_E_IMAGE for what is no tar, or has a sparse file
+   * @throws NS_E_IMAGE for what is no tar, or has a sparse file or a link of AUFS
    */
   add(bytes: Uint8Array): Uint8Array {
     const all = Buffer.concat([this.#rest, bytes])
@@ -69,6 +72,7 @@ export class TarNames {
     if (!isEntry) return
     const kind = textAt(block, 156, 157)
     if (kind === SPARSE.kind) throw sparse()
+    if (textAt(block, 157, 257).includes(COPIED_LINKS)) throw copiedLinks()
     if (DEVICES.includes(kind)) {
       this.hasDevices = true
       makeFile(block)
@@ -90,8 +94,9 @@ export class TarNames {
 
   #readLong(text: string): void {
     const joined = this.#tail + text
-    this.#tail = text.slice(-SPARSE.key.length)
+    this.#tail = text.slice(-TAIL_CHARS)
     if (joined.includes(SPARSE.key)) throw sparse()
+    if (joined.includes(COPIED_LINKS)) throw copiedLinks()
     if (joined.includes(' size=')) this.#isPlain = false
     const isStart = this.#last !== ''
     const isPath = this.#last === PAX
@@ -145,6 +150,12 @@ function textAt(block: Buffer, from: number, to: number): string {
 function sparse(): NightshiftError {
   return new NightshiftError('NS_E_IMAGE', 'a layer of the image has a sparse file', {
     remedy: 'pack the layer without "--sparse"'
+  })
+}
+
+function copiedLinks(): NightshiftError {
+  return new NightshiftError('NS_E_IMAGE', 'a layer of the image has hard links of AUFS', {
+    remedy: 'build the image again with an engine of today'
   })
 }
 

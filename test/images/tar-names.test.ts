@@ -80,6 +80,16 @@ describe('what an engine makes of a layer', () => {
     }
   })
 
+  it('is nothing where a link could become a copy', async () => {
+    const link = { name: 'a', type: 'link' as const }
+    await expect(read(await tar([{ ...link, linkname: './.wh..wh.plnk/1' }]))).rejects.toThrow(/AUFS/)
+    for (let length = 240; length < 260; length++) {
+      const layer = await tar([{ ...link, linkname: `${'./'.repeat(length)}.wh..wh.plnk/1` }])
+      expect(() => count(layer)).toThrow(/AUFS/)
+    }
+    await read(await tar([{ name: '.wh..wh.plnk/', type: 'directory' }]))
+  })
+
   it('has a tar among its files as one file, unless an engine could read on inside it', async () => {
     const inner = { name: 'inner.tar', content: await tar([sparseFile(2 ** 40)]) }
     expect(count(await tar([inner, file('a')]))).toBe(2)
