@@ -163,6 +163,6 @@ function goesOn(): NightshiftError {
   return new NightshiftError('NS_E_IMAGE', 'a layer of the image goes on after its end')
 }
 
-function tooLarge(): NightshiftError {
+export function tooLarge(): NightshiftError {
   return new NightshiftError('NS_E_TOO_LARGE', 'the image unpacks to more than is allowed here')
 }

@@ -23,6 +23,7 @@ const ENGINE: EngineInfo = {
   rootless: false,
   remapped: false,
   filters: true,
+  copiesLayers: false,
   runtimes: ['runc', 'runsc'],
   architecture: 'amd64',
   dataDir: ''
@@ -325,4 +326,27 @@ describe('entry scripts and sockets', () => {
     expect(socketCandidates({ DOCKER_HOST: 'tcp://elsewhere:2375' }, 1000)).toEqual([])
     expect(socketCandidates({ XDG_RUNTIME_DIR: '/run/user/7' }, 7)).toContain('/run/user/7/podman/podman.sock')
   })
+})
+
+it('an image counts with all copies that an engine makes of its layers', async () => {
+  const layers = await Promise.all(['a', 'b', 'c', 'd'].map(async name => await tar([{ name, content: '' }])))
+  const { image, imagePart } = makeImage([await tar([{ name: 'big', content: Buffer.alloc(200_000) }]), ...layers])
+  const acquire = async (copiesLayers: boolean): Promise<unknown> => {
+    let isHere = false
+    const store: ImageStore = {
+      copiesLayers,
+      find: () => Promise.resolve(isHere ? { id: 'whole', volumes: [] } : undefined),
+      load: async (_, { layer }) => {
+        for (const [i, part] of image.layers.entries()) for await (const _ of layer(part, i));
+        isHere = true
+      },
+      list: () => Promise.resolve([]),
+      remove: () => Promise.resolve(true)
+    }
+    const rules = { ...DEFAULT_IMAGE_RULES, maxBytes: 1_000_000 }
+    const images = await TaskImages.open({ store, rules, names: undefined, dir: '/', log: () => undefined })
+    return await images.acquire(image, imagePart, new AbortController().signal)
+  }
+  await acquire(false)
+  await expect(acquire(true)).rejects.toThrow(/unpacks to more/)
 })

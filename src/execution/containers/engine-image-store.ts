@@ -15,6 +15,7 @@ const REPOSITORY = 'localhost/nightshift/image'
 
 /** Images in a container engine. */
 export class EngineImageStore implements ImageStore {
+  readonly copiesLayers: boolean
   readonly #engine: ContainerEngine
   /** tell what the images take that it unpacks at the moment, or is about to, bytes */
   readonly #coming = new Set<() => number>()
@@ -23,6 +24,7 @@ export class EngineImageStore implements ImageStore {
 
   constructor(engine: ContainerEngine) {
     this.#engine = engine
+    this.copiesLayers = engine.info.copiesLayers
   }
 
   async find(key: string): Promise<ReadyImage | undefined> {

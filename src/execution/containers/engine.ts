@@ -21,6 +21,8 @@ export interface EngineInfo {
   readonly remapped: boolean
   /** whether it can filter the system calls of containers */
   readonly filters: boolean
+  /** whether each layer that it keeps has a copy of all below it */
+  readonly copiesLayers: boolean
   readonly runtimes: readonly string[]
   readonly architecture: string
   /** where it keeps images; on this machine, unless it runs in a virtual one */
@@ -40,6 +42,7 @@ const ANSWER_MS = 10_000
 interface InfoAnswer {
   readonly SecurityOptions?: readonly string[] | null
   readonly CgroupVersion?: string
+  readonly Driver?: string
   readonly MemoryLimit?: boolean
   readonly Runtimes?: object
   readonly DockerRootDir?: string
@@ -67,6 +70,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         rootless: options.some(option => option.includes('rootless')),
         remapped: options.some(option => option.includes('userns')),
         filters: podman || options.some(option => option.includes('seccomp')),
+        copiesLayers: info.Driver === 'vfs',
         // Podman also lists runtimes that are not installed.
         runtimes: podman ? [] : Object.keys(info.Runtimes ?? {}),
         architecture: String(version.Arch),

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { verifiedLayer } from '../../images/layers.ts'
+import { tooLarge, verifiedLayer } from '../../images/layers.ts'
 import { parseConfig } from '../../images/manifests.ts'
 import { parseReference } from '../../images/references.ts'
 import { readAll, RegistryClient } from '../../images/registry.ts'
@@ -48,6 +48,8 @@ export interface ImageContent {
 
 /** Where images are kept: a container engine, or folders. */
 export interface ImageStore {
+  /** whether each layer that it keeps has a copy of all below it */
+  readonly copiesLayers?: boolean
   find: (key: string) => Promise<ReadyImage | undefined>
   load: (image: Image, content: ImageContent, signal: AbortSignal) => Promise<void>
   list: () => Promise<readonly KeptImage[]>
@@ -231,10 +233,18 @@ export class TaskImages {
     const progress = new Progress(imageBytes(image), percent =>
       this.#log(`${percent} % of the image ${image.reference} are here`)
     )
+    const unpackedBytes = (): number => this.#rules.maxBytes - allowance.bytes
+    const { copiesLayers = false } = this.#store
+    let copied = 0
     const layer: ImageContent['layer'] = async function* (part, index, onDevices) {
       yield* verifiedLayer(part, diffIds[index] ?? '', progress.count(await fetch(part, signal)), allowance, onDevices)
+      if (!copiesLayers) return
+      // the next layer begins with all that came so far, however small it is
+      const copy = unpackedBytes() - copied
+      copied += copy
+      allowance.bytes -= copy
+      if (allowance.bytes < 0) throw tooLarge()
     }
-    const unpackedBytes = (): number => this.#rules.maxBytes - allowance.bytes
     await this.#whileRoom(
       signal,
       async signal => await this.#store.load(image, { from, config: bytes, diffIds, layer, unpackedBytes }, signal)
