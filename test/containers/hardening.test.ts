@@ -249,6 +249,15 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect((await rig.run(sly, 'find /results', { task })).log).toBe('/results\n')
   })
 
+  it.skipIf(!HAS_ENGINE)('knows no names and addresses of the machine', async () => {
+    expect((await rig.run(image, 'grep -v localhost /etc/hosts; true')).log).toBe('')
+  })
+
+  it('gets no control groups to write by the name of its program', async () => {
+    const bundle = { systemd: '#!/bin/sh\ngrep "cgroup2* rw" /proc/mounts\n' }
+    expect((await rig.run(image, '', { entrypoint: 'systemd', bundle })).log).toBe('')
+  })
+
   it('has the variables of its image, and none of its engine', async () => {
     const asking = makeImage([await busyboxLayer()], { config: { Env: ['PATH=/bin', 'MINE=a=b', '*'] } })
     const names = async (of: TestImage): Promise<readonly string[]> =>

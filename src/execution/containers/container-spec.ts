@@ -5,7 +5,7 @@ import { processorShares } from '../processes.ts'
 import type { Mount } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
 import type { EngineInfo } from './engine.ts'
-import { TaskFailure } from '../failures.ts'
+import { sandboxFailure, TaskFailure } from '../failures.ts'
 
 const MIB = 1024 * 1024
 const MAX_PIDS = 256
@@ -62,6 +62,9 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
   const memory = task.limits.memoryMiB * MIB
   const tmpMiB = Math.max(16, Math.min(MAX_TMP_MIB, Math.floor(task.limits.memoryMiB / 2)))
   const [program = '', ...args] = plan.command
+  // it takes such a first process for the system's own, and lets it write control groups
+  if (engine.name === 'podman' && !plan.init && posix.basename(program) === 'systemd')
+    throw new TaskFailure(sandboxFailure('Podman runs no program with the name systemd here'))
   return {
     Image: plan.imageId,
     Entrypoint: [program],

@@ -150,6 +150,7 @@ class ContainerRun {
     const { workspace, labels, init } = host
     const isFenced = container.network !== 'none' && container.isOwn !== true
     if (isFenced) await raiseFence()
+    const hosts = container.network === 'none' ? [{ host: workspace.hosts, target: '/etc/hosts', writable: false }] : []
     try {
       return await workspace.engine.api.createContainer(
         containerSpec(
@@ -161,7 +162,7 @@ class ContainerRun {
             imageLabels: image.labels ?? [],
             command,
             env: folders.env,
-            mounts: folders.mounts,
+            mounts: [...folders.mounts, ...hosts],
             user: workspace.user,
             cores: this.#cores(),
             labels: { ...labels, [LABEL.task]: task.id },

@@ -1,4 +1,4 @@
-import { readdir, writeFile } from 'node:fs/promises'
+import { chmod, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
@@ -9,6 +9,7 @@ import { AppFolders, passableFolder } from '../task-folders.ts'
 import { EngineImageStore } from './engine-image-store.ts'
 import { connectEngine, type ContainerEngine, guardContainers, removeLeftovers } from './engine.ts'
 import { closeEgress, openEgress } from './egress-network.ts'
+import { NETWORK_FILES } from './image-setup.ts'
 import { TaskImages } from './task-images.ts'
 import { UsageReader } from './usage.ts'
 import { removeLeftSelfTests } from './self-test.ts'
@@ -36,6 +37,8 @@ export interface Workspace {
   readonly egressNetwork: string | undefined
   /** a filter of system calls, or the file with it; undefined where the engine can have none */
   readonly systemCalls: string | undefined
+  /** the file that containers without a network have as `/etc/hosts` */
+  readonly hosts: string
   /** ends what would remove its containers if this process were killed */
   readonly unguard: () => void
 }
@@ -73,6 +76,10 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
   // Docker takes the filter itself
   const isInFile = profile !== undefined && engine.info.name === 'podman'
   if (isInFile) await writeFile(file, profile)
+  // Podman would give them a copy of this machine's
+  const hosts = join(scratchDir, 'hosts')
+  await writeFile(hosts, NETWORK_FILES['etc/hosts'])
+  await chmod(hosts, 0o644)
   return {
     engine,
     images: await TaskImages.open({
@@ -89,6 +96,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
     user,
     egressNetwork: options.egress ? await openEgress(engine, log) : undefined,
     systemCalls: isInFile ? file : profile,
+    hosts,
     unguard: guardContainers(options.socket, options.mark)
   }
 }
