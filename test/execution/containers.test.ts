@@ -1,11 +1,13 @@
 import { once } from 'node:events'
+import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { Demux } from '../../src/execution/containers/container.ts'
 import { ContainerExecutor, NO_ENGINE } from '../../src/execution/containers/container-executor.ts'
-import { type EngineInfo, socketCandidates } from '../../src/execution/containers/engine.ts'
+import { connectEngine, type EngineInfo, socketCandidates } from '../../src/execution/containers/engine.ts'
 import { type ContainerPlan, containerSpec } from '../../src/execution/containers/container-spec.ts'
 import { GpuPool } from '../../src/execution/containers/gpu-pool.ts'
 import { type ImageStore, TaskImages } from '../../src/execution/containers/task-images.ts'
@@ -349,4 +351,20 @@ it('an image counts with all copies that an engine makes of its layers', async (
   }
   await acquire(false)
   await expect(acquire(true)).rejects.toThrow(/unpacks to more/)
+})
+
+it.each([
+  ['1', ['name=rootless'], false],
+  ['2', ['name=rootless'], true],
+  ['1', [], true]
+])('an engine with control groups of version %s and %j limits memory: %s', async (version, options, limits) => {
+  const answer = JSON.stringify({ MemoryLimit: true, CgroupVersion: version, SecurityOptions: options })
+  const socket = join(tmpdir(), `nightshift-engine-${process.pid}.sock`)
+  const server = createServer((_, response) => response.setHeader('connection', 'close').end(answer)).listen(socket)
+  await once(server, 'listening')
+  try {
+    expect((await connectEngine(socket, new AbortController().signal)).info.limitsMemory).toBe(limits)
+  } finally {
+    await once(server.close(), 'close')
+  }
 })

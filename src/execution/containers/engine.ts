@@ -58,6 +58,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
       abortable(api.version(), within)
     ])
     const options = info.SecurityOptions ?? []
+    const rootless = options.some(option => option.includes('rootless'))
     const podman = (version.Components ?? []).some((part: { Name: string }) => /podman/i.test(part.Name))
     return {
       socket,
@@ -66,8 +67,9 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         name: podman ? 'podman' : 'docker',
         version: String(version.Version),
         cgroupVersion: info.CgroupVersion === '2' ? 2 : 1,
-        limitsMemory: info.MemoryLimit === true,
-        rootless: options.some(option => option.includes('rootless')),
+        // without root, Podman says so of version 1 as well, and then sets no limits at all
+        limitsMemory: info.MemoryLimit === true && (!rootless || info.CgroupVersion === '2'),
+        rootless,
         remapped: options.some(option => option.includes('userns')),
         filters: podman || options.some(option => option.includes('seccomp')),
         copiesLayers: info.Driver === 'vfs',
