@@ -17,7 +17,9 @@ const LIMITS: ProcessLimits = {
   silentMs: 60_000,
   enter: () => {
     running++
-    return Promise.resolve(() => void running--)
+    return Promise.resolve(() => {
+      running--
+    })
   }
 }
 

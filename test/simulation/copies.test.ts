@@ -106,7 +106,10 @@ it('a result whose batch passed while the checker waited for the files of a copy
   net.run(41_000)
   const handle = net.onCoordinator.bind(net)
   const held: CoordinatorEvent[] = []
-  net.onCoordinator = event => void (event.kind === 'results-checked' ? held.push(event) : handle(event))
+  net.onCoordinator = event => {
+    if (event.kind === 'results-checked') held.push(event)
+    else handle(event)
+  }
   const job = net.coordinator.jobs.get(ID)
   const [key = '', copy] = [...net.worker('x').attempts].find(([, { id }]) => !job?.chunks[id.chunk]?.audit) ?? []
   for (const [other, { id }] of [...net.worker('x').attempts]) {

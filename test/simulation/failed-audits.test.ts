@@ -71,8 +71,10 @@ it('the files of a revoked result do not stand for those of the next one', () =>
   }
   const handle = net.onCoordinator.bind(net)
   const fetches: CoordinatorEvent[] = []
-  net.onCoordinator = event =>
-    void (event.kind === 'results-stored' && event.chunk === 0 ? fetches.push(event) : handle(event))
+  net.onCoordinator = event => {
+    if (event.kind === 'results-stored' && event.chunk === 0) fetches.push(event)
+    else handle(event)
+  }
   let isCaught = false
   add('liar', { taskMs: 100, slots: 8, lies: ({ chunk }) => chunk === 0 || isCaught })
   net.quiet(500)

@@ -247,9 +247,7 @@ function checkPlatforms(io: CoordinatorIo, spec: JobSpec, user: string): void {
     throw new NightshiftError(
       'NS_E_FORBIDDEN',
       `this coordinator runs containers only for its owner: ${exposure.text}`,
-      {
-        remedy: `ask its operator to ${exposure.remedy}; or to start it with --no-containers, which leaves them to workers`
-      }
+      { remedy: `ask its operator to ${exposure.remedy}; or to start it with --no-containers` }
     )
   const block = blockFor('host')
   if (block === undefined) return
