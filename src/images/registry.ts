@@ -1,8 +1,10 @@
 import { createHash } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
+import { Agent } from 'undici'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { isInnerAddress } from '../sources/network-guard.ts'
 import { gather } from '../util/byte-queue.ts'
+import { packedOnce } from '../util/packed-once.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
 
@@ -32,6 +34,7 @@ export class RegistryClient {
   readonly #host: string
   readonly #credentials: Credentials | undefined
   readonly #authorization = new Map<string, string>()
+  readonly #dispatcher = new Agent().compose(packedOnce)
 
   constructor(registry: string, credentials?: Credentials) {
     this.#host = registry
@@ -169,6 +172,8 @@ export class RegistryClient {
       const response = await fetch(url, {
         headers: { accept: ACCEPT, ...(authorization === undefined || !isFirstHost ? {} : { authorization }) },
         redirect: 'manual',
+        // Node has types of its own for it
+        dispatcher: this.#dispatcher as never,
         signal
       })
       const location = response.headers.get('location')

@@ -5,6 +5,7 @@ import { BlockList, isIP, isIPv6, type LookupFunction, Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { Agent, buildConnector, type Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
+import { packedOnce } from '../util/packed-once.ts'
 
 const INNER = new BlockList()
 for (const [address, bits] of [
@@ -147,7 +148,7 @@ export function openConnections(allowInner: boolean): Connections {
   if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent)
   return {
     allowInner,
-    dispatcher,
+    dispatcher: dispatcher.compose(packedOnce),
     httpAgent,
     httpsAgent,
     close: async () => {

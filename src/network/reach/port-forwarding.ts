@@ -2,9 +2,11 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { isIPv4 } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
+import { Agent } from 'undici'
 import { errorMessage } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
+import { packedOnce } from '../../util/packed-once.ts'
 import { endpointOf, scopeOf } from '../addresses.ts'
 import type { OwnAddresses } from './own-addresses.ts'
 
@@ -209,7 +211,9 @@ async function call(
 }
 
 function bounded(signal: AbortSignal): RequestInit {
-  return { signal: deadline(ANSWER_MS, signal), redirect: 'error' }
+  // Node has types of its own for a dispatcher
+  const dispatcher = new Agent({ pipelining: 0 }).compose(packedOnce) as never
+  return { signal: deadline(ANSWER_MS, signal), redirect: 'error', dispatcher }
 }
 
 async function textOf({ body }: Response): Promise<string> {
