@@ -7,7 +7,7 @@ import { packArchive, readArchive } from './archive.ts'
 import { verifiedLayer } from './layers.ts'
 import { parseConfig } from './manifests.ts'
 import { formatReference, type ImageReference, parseReference } from './references.ts'
-import { type Credentials, isInnerRegistry, isLoopback, readAll, RegistryClient } from './registry.ts'
+import { type Credentials, isLoopback, readAll, RegistryClient } from './registry.ts'
 
 const PREFIX = 'image/'
 const AFTER = 'image0'
@@ -79,7 +79,8 @@ export class ImageLibrary {
     if (kept?.origin === 'import') return await this.#used(kept)
     const local = await this.#options.local?.(full)
     if (local?.pulled === false) return await this.#fromEngine(full, local, kept, options)
-    if (options.isForGuest === true && (await this.#isNear(reference.registry))) {
+    const client = new RegistryClient(reference.registry, options.credentials)
+    if (options.isForGuest === true && (await this.#isNear(reference.registry, client))) {
       if (kept !== undefined) return await this.#used(kept)
       throw new NightshiftError(
         'NS_E_IMAGE',
@@ -88,7 +89,7 @@ export class ImageLibrary {
       )
     }
     try {
-      return await this.#fromRegistry(reference, full, kept, options)
+      return await this.#fromRegistry(client, reference, full, kept, options)
     } catch (error) {
       options.signal.throwIfAborted()
       const why = error instanceof NightshiftError && (error.code === 'NS_E_UNREACHABLE' || error.code === 'NS_E_IMAGE')
@@ -141,8 +142,8 @@ export class ImageLibrary {
     return this.#options.blobs.open(part.sha256)
   }
 
-  async #isNear(registry: string): Promise<boolean> {
-    return isLoopback(registry) || (this.#options.allowsInner !== true && (await isInnerRegistry(registry)))
+  async #isNear(registry: string, client: RegistryClient): Promise<boolean> {
+    return isLoopback(registry) || (this.#options.allowsInner !== true && (await client.isInner()))
   }
 
   async #find(name: string): Promise<StoredImage> {
@@ -173,13 +174,13 @@ export class ImageLibrary {
   }
 
   async #fromRegistry(
+    client: RegistryClient,
     reference: ImageReference,
     full: string,
     kept: StoredImage | undefined,
     options: EnsureOptions
   ): Promise<Image> {
     const { blobs, maxBytes } = this.#options
-    const client = new RegistryClient(reference.registry, options.credentials)
     const manifest = await client.imageManifest(reference, this.#options.architecture, options.signal)
     const config = partOf(manifest.config)
     const layers = manifest.layers.map(partOf)

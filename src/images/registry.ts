@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto'
+import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
 import { Agent } from 'undici'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { isInnerAddress } from '../sources/network-guard.ts'
+import { IDLE_MS, isInnerAddress } from '../sources/network-guard.ts'
 import { gather } from '../util/byte-queue.ts'
 import { packedOnce } from '../util/packed-once.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
@@ -34,13 +35,31 @@ export class RegistryClient {
   readonly #host: string
   readonly #credentials: Credentials | undefined
   readonly #authorization = new Map<string, string>()
-  readonly #dispatcher = new Agent().compose(packedOnce)
+  readonly #addresses = new Map<string, Promise<LookupAddress[]>>()
+  readonly #dispatcher = new Agent({
+    keepAliveMaxTimeout: IDLE_MS,
+    autoSelectFamily: true,
+    connect: {
+      lookup: (host, _options, done) => {
+        this.#addressesOf(host).then(
+          found => done(null, found),
+          (error: NodeJS.ErrnoException) => done(error, '')
+        )
+      }
+    }
+  }).compose(packedOnce)
 
   constructor(registry: string, credentials?: Credentials) {
     this.#host = registry
     const host = registry === 'docker.io' ? 'registry-1.docker.io' : registry
     this.#base = `${isLoopback(host) ? 'http' : 'https'}://${host}/v2/`
     this.#credentials = credentials
+  }
+
+  /** Whether the registry is in this machine's own network. */
+  async isInner(): Promise<boolean> {
+    // an unknown name leads nowhere, which is said when it is asked
+    return (await this.#ownAddresses().catch(() => [])).some(isInnerOne)
   }
 
   /** Fetches a manifest by tag or digest. A digest is checked. Throws NS_E_IMAGE, NS_E_UNREACHABLE. */
@@ -167,7 +186,7 @@ export class RegistryClient {
   async #follow(start: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
     let url = new URL(start)
     for (let left = MOST_REDIRECTS; left > 0; left--) {
-      if (url.origin !== new URL(this.#base).origin) await checkAddress(url, this.#host)
+      if (url.origin !== new URL(this.#base).origin) await this.#checkAddress(url)
       const isFirstHost = url.origin === new URL(start).origin
       const response = await fetch(url, {
         headers: { accept: ACCEPT, ...(authorization === undefined || !isFirstHost ? {} : { authorization }) },
@@ -183,34 +202,36 @@ export class RegistryClient {
     }
     throw new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} redirects without end`)
   }
+
+  /**
+   * Checks an address that a registry names: it must have TLS, or be on this machine as the registry is, and no
+   * registry may make this machine ask its own network but one that is part of it.
+   */
+  async #checkAddress(url: URL): Promise<void> {
+    if (isLoopback(this.#host) && isLoopback(url.host)) return
+    const isInner =
+      (await this.#addressesOf(url.hostname)).some(isInnerOne) && !(await this.#ownAddresses()).every(isInnerOne)
+    if (url.protocol === 'https:' && !isInner) return
+    throw new NightshiftError(
+      'NS_E_IMAGE',
+      `the registry ${this.#host} leads to ${url.origin}, which is not a public address with TLS`,
+      { remedy: 'get the image from another registry, or bring it with "nightshift image import"' }
+    )
+  }
+
+  async #ownAddresses(): Promise<LookupAddress[]> {
+    return await this.#addressesOf(new URL(this.#base).hostname)
+  }
+
+  /** Each name is looked up once: its server could give one address to a check, and another one to a connection. */
+  async #addressesOf(host: string): Promise<LookupAddress[]> {
+    const found = this.#addresses.get(host) ?? lookup(host.replace(/^\[|\]$/g, ''), { all: true })
+    this.#addresses.set(host, found)
+    return await found
+  }
 }
 
-/**
- * Checks an address that a registry names: it must have TLS, or be on this machine as the registry is, and no registry
- * may make this machine ask its own network but one that is part of it.
- */
-async function checkAddress(url: URL, registry: string): Promise<void> {
-  if (isLoopback(registry) && isLoopback(url.host)) return
-  const isInner =
-    (await addressesOf(url.hostname)).some(isInnerAddress) &&
-    !(await addressesOf(new URL(`https://${registry}`).hostname)).every(isInnerAddress)
-  if (url.protocol === 'https:' && !isInner) return
-  throw new NightshiftError(
-    'NS_E_IMAGE',
-    `the registry ${registry} leads to ${url.origin}, which is not a public address with TLS`,
-    { remedy: 'get the image from another registry, or bring it with "nightshift image import"' }
-  )
-}
-
-/** Whether a registry is in this machine's own network. */
-export async function isInnerRegistry(registry: string): Promise<boolean> {
-  // an unknown name leads nowhere, which is said when it is asked
-  return (await addressesOf(registry.replace(/:\d+$/, '')).catch(() => [])).some(isInnerAddress)
-}
-
-async function addressesOf(host: string): Promise<readonly string[]> {
-  return (await lookup(host.replace(/^\[|\]$/g, ''), { all: true })).map(({ address }) => address)
-}
+const isInnerOne = ({ address }: LookupAddress): boolean => isInnerAddress(address)
 
 /** The token from a login service; undefined when a header cannot carry it. */
 function tokenOf(answer: string): string | undefined {

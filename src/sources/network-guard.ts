@@ -115,7 +115,7 @@ export const SILENCE_MS = 60_000
 /** Sockets open to one place at a time. */
 const MAX_SOCKETS = 32
 /** How long a connection is kept that is not in use, milliseconds: its server could leave thousands open for good. */
-const IDLE_MS = 4_000
+export const IDLE_MS = 4_000
 
 /**
  * Opens connections for users' data.

@@ -1,5 +1,7 @@
+import dns from 'node:dns/promises'
 import { once } from 'node:events'
 import { createServer, type RequestListener, type Server } from 'node:http'
+import { syncBuiltinESMExports } from 'node:module'
 import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { readAll, RegistryClient } from '../../src/images/registry.ts'
@@ -12,6 +14,8 @@ describe('a hostile registry', () => {
   let server: Server | undefined
   afterEach(() => {
     vi.unstubAllGlobals()
+    vi.restoreAllMocks()
+    syncBuiltinESMExports()
     server?.closeAllConnections()
     server?.close()
   })
@@ -49,6 +53,42 @@ describe('a hostile registry', () => {
     const manifest = new RegistryClient(IMAGE.registry).manifest(IMAGE, '1', deadline(5000))
     await expect(manifest).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(asked).toEqual(['https://192.0.2.1/v2/app/manifests/1'])
+  })
+
+  /** Lets a name server give each name these addresses, one after the other. */
+  function answerNames(names: Readonly<Record<string, string[]>>): void {
+    const lookup = async (name: string) => [{ address: names[name]?.shift(), family: 4 }]
+    vi.spyOn(dns, 'lookup').mockImplementation(lookup as never)
+    syncBuiltinESMExports()
+  }
+
+  it('cannot lead into the network of this machine by moving its own name there', async () => {
+    answerNames({ 'evil.example': ['192.0.2.1', '10.0.0.1'], 'inner.example': ['10.0.0.2'] })
+    const asked: string[] = []
+    vi.stubGlobal('fetch', (url: URL) => {
+      asked.push(url.host)
+      return Promise.resolve(new Response(null, { status: 307, headers: { location: 'https://inner.example/' } }))
+    })
+    const client = new RegistryClient('evil.example')
+    expect(await client.isInner()).toBe(false)
+    await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+    expect(asked).toEqual(['evil.example'])
+  })
+
+  it('is asked at the address that was checked', async () => {
+    const [, port] = (await serve(() => undefined)).split(':')
+    let connections = 0
+    server?.on('connection', () => connections++)
+    answerNames({ 'evil.example': ['127.0.0.1', '127.0.0.2'] })
+    const client = new RegistryClient(`evil.example:${port}`)
+    await client.isInner()
+    // it speaks no TLS
+    await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
+    expect(connections).toBe(1)
+  })
+
+  it('is known to be in the network of this machine in every spelling of its address', async () => {
+    expect(await new RegistryClient('10.0x.0x.1:5000').isInner()).toBe(true)
   })
 
   it('cannot fill the memory with a config that never ends', async () => {
