@@ -194,6 +194,7 @@ export class ImageLibrary {
         { remedy: 'raise --max-image-size of the coordinator' }
       )
     const bytes = await readAll(await client.blob(reference, `sha256:${config.sha256}`, options.signal))
+    requireSize(config, bytes.byteLength)
     const parsed = parseConfig(bytes, full)
     await blobs.put(bytes, { expect: config.sha256 })
     const allowance = { bytes: maxBytes }
@@ -202,7 +203,10 @@ export class ImageLibrary {
       const before = done
       const tell = (bytes: number): void => options.onProgress?.(before + bytes, packed)
       done += layer.size
-      if (await blobs.has(layer.sha256)) continue
+      if (await blobs.has(layer.sha256)) {
+        requireSize(layer, await blobs.size(layer.sha256))
+        continue
+      }
       const data = await client.blob(reference, `sha256:${layer.sha256}`, options.signal)
       await blobs.put(verifiedLayer(layer, parsed.rootfs.diff_ids[i] ?? '', counted(data, tell), allowance), {
         expect: layer.sha256,
@@ -286,6 +290,15 @@ async function* counted(
 
 function partOf({ digest, size }: { readonly digest: string; readonly size: number }): ImagePart {
   return { sha256: digest.slice('sha256:'.length), size }
+}
+
+/** Images go by these sizes when room is needed: a false one would push all others out, or count as nothing. */
+function requireSize({ sha256, size }: ImagePart, found: number | undefined): void {
+  if (found !== size)
+    throw new NightshiftError(
+      'NS_E_IMAGE',
+      `its part sha256:${sha256.slice(0, 12)}… has not the ${size} bytes announced`
+    )
 }
 
 function fetchError(full: string, error: unknown): unknown {

@@ -63,3 +63,36 @@ it('an image that was imported does not go to make room for those that users nam
   const names = (await library.list()).map(({ image }) => image.reference.replace(/^.*\//, ''))
   expect(names.sort()).toEqual(['app:3', 'own:1'])
 })
+
+it.each([
+  ['its config', { config: 2 ** 50, layer: LAYER.length }],
+  ['a layer that is here already', { config: configOf('registry').length, layer: 0 }]
+])('a registry is not believed about the size of %s, by which other images would go or stay', async (_, sizes) => {
+  const bench = await Bench.open()
+  const bytes = configOf('registry')
+  const manifest = {
+    config: { digest: digestOf(bytes), size: sizes.config },
+    layers: [{ digest: digestOf(LAYER), size: sizes.layer }]
+  }
+  const registry = createServer(({ url = '' }, response) => {
+    response.end(url.includes('/manifests/') ? JSON.stringify(manifest) : bytes)
+  }).listen(0, '127.0.0.1')
+  await once(registry, 'listening')
+  onTestFinished(async () => {
+    registry.close()
+    await bench.close()
+  })
+  await bench.io.blobs.put(LAYER)
+  const library = new ImageLibrary({
+    blobs: contentOfImages(bench.io.blobs, bench.io),
+    store: bench.io.store,
+    architecture: 'amd64',
+    maxBytes: 10_000,
+    quotaBytes: 3000,
+    needed: () => new Set(),
+    now: () => 0,
+    log: () => undefined
+  })
+  const pulled = library.ensure(`127.0.0.1:${(registry.address() as AddressInfo).port}/app`, new AbortController())
+  await expect(pulled).rejects.toThrow(/has not the \d+ bytes/)
+})
