@@ -65,6 +65,18 @@ export function whereIs(dataSource: DataLocation | null | undefined): Pick<Draft
   return { address: address ?? '', secret: typeof secret === 'string' ? secret : '' }
 }
 
+/**
+ * The template that the coordinator means by each id: one's own, else the owner's, else the oldest. Any member can
+ * publish one more with an id, and a list with the same choice twice cannot be shown.
+ */
+export function oneOfEachId<T extends Readonly<Record<'id' | 'owner' | 'createdAt', string>>>(
+  templates: readonly T[],
+  userId: string | undefined
+): readonly T[] {
+  const rank = ({ owner, createdAt }: T): string => (owner === userId ? '0' : owner === 'local' ? '1' : `2${createdAt}`)
+  return templates.filter(one => one === templates.reduce((a, b) => (b.id === a.id && rank(b) <= rank(a) ? b : a), one))
+}
+
 /** Pieces that a text is cut into for a command, when no size is named: enough for some machines to share. */
 const PIECES = 24
 const LEAST_BYTES = 10_000

@@ -17,6 +17,7 @@ import {
   EMPTY,
   isAddress,
   JOB_LIMITS_FORM,
+  oneOfEachId,
   usualCut,
   whereIs
 } from './draft.ts'
@@ -27,6 +28,8 @@ import { useSentFiles } from './sent-files.ts'
 
 interface Template {
   readonly id: string
+  readonly owner: string
+  readonly createdAt: string
   readonly description: string
   readonly app: string
   readonly partitioner: string
@@ -59,7 +62,7 @@ export function NewJobPage() {
               <Form
                 apps={known}
                 engines={all}
-                templates={templates.data?.templates ?? []}
+                templates={oneOfEachId(templates.data?.templates ?? [], user?.id)}
                 first={
                   earlier.data === undefined
                     ? { ...EMPTY, app: wanted, kind: known.length === 0 && isOwner ? 'command' : 'app' }
