@@ -191,8 +191,8 @@ export class RegistryClient {
       const response = await fetch(url, {
         headers: { accept: ACCEPT, ...(authorization === undefined || !isFirstHost ? {} : { authorization }) },
         redirect: 'manual',
-        // Node has types of its own for it
-        dispatcher: this.#dispatcher as never,
+        // the types of browsers do not know it
+        ...({ dispatcher: this.#dispatcher } as object),
         signal
       })
       const location = response.headers.get('location')

@@ -17,14 +17,16 @@ async function serve(levels: number, header: string | string[]): Promise<string>
   for (let level = 0; level < levels; level++) body = gzipSync(body, { level: 0 })
   const server = createServer((_, response) => response.setHeader('content-encoding', header).end(body))
   await once(server.listen(0, '127.0.0.1'), 'listening')
-  onTestFinished(() => void server.close().closeAllConnections())
+  onTestFinished(() => server.close().closeAllConnections())
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
 async function asUserNamed(host: string): Promise<string> {
   const { dispatcher, close } = openConnections(true)
   onTestFinished(close)
-  const answer = await fetch(`http://${host}/`, { dispatcher }).catch((error: Error) => Promise.reject(error.cause))
+  const answer = await fetch(`http://${host}/`, { dispatcher }).catch((error: Error) => {
+    throw error.cause as Error
+  })
   return await answer.text()
 }
 

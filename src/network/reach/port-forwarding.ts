@@ -211,9 +211,9 @@ async function call(
 }
 
 function bounded(signal: AbortSignal): RequestInit {
-  // Node has types of its own for a dispatcher
-  const dispatcher = new Agent({ pipelining: 0 }).compose(packedOnce) as never
-  return { signal: deadline(ANSWER_MS, signal), redirect: 'error', dispatcher }
+  const dispatcher = new Agent({ pipelining: 0 }).compose(packedOnce)
+  // the types of browsers do not know a dispatcher
+  return { signal: deadline(ANSWER_MS, signal), redirect: 'error', ...({ dispatcher } as object) }
 }
 
 async function textOf({ body }: Response): Promise<string> {
