@@ -96,7 +96,7 @@ it('tells of a failure in a few lines, however long the address is that it names
   const base = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}`
   const { webhook } = await api.call('POST', '/v1/computing/webhooks', { url: `${base}/jobs` })
   const app = await pushPython(api, 'app', 'pass\n')
-  const dataSource = { dataSourceDescriptor: 'url', params: { url: `${base}/${'a'.repeat(20_000)}` } }
+  const dataSource = { dataSourceDescriptor: 'url', params: { url: `${base}/${'ä'.repeat(4000)}aaa` } }
   const { job } = await api.call('POST', '/v1/computing/jobs', { app, dataSource, run: true })
   const told = (): string => messages.find(({ body }) => body.includes(job.id as string))?.body ?? ''
   await vi.waitFor(() => expect(told()).toContain('aaa: its server answered 431'), 20_000)
