@@ -50,7 +50,8 @@ interface InfoAnswer {
 
 /** Connects to the engine behind a socket. Throws NS_E_PLATFORM when none answers. */
 export async function connectEngine(socket: string, signal: AbortSignal): Promise<ContainerEngine> {
-  const api = new Docker({ socketPath: socket })
+  // the library would prefer a host that DOCKER_HOST names
+  const api = new Docker({ socketPath: socket, host: undefined, protocol: 'http' })
   const within = deadline(ANSWER_MS, signal)
   try {
     const [info, version] = await Promise.all([
