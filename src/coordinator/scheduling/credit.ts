@@ -16,6 +16,12 @@ export function needsCreditForChecks(state: CoordinatorState, job: Job): boolean
   return isAdaptive(job) && !canRunReference(state, job)
 }
 
+/** True while the chunks under way are so little work that no worker can be short of credit for them. */
+export function isLittleWork({ active, durations, needs }: Job): boolean {
+  const runs = 2 * MOST_REPLICAS * (active.size + 1)
+  return durations.count > 0 && chunkPrice(needs, runs * durations.value, 1000) < BASE_CREDIT
+}
+
 /** How many chunks may be under way, so that the workers have credit left for their checks. */
 export function mostUndecidedOf({ state, now }: Turn, job: Job): number {
   const workers = participants(state, job)
@@ -60,8 +66,7 @@ const hostOf = ({ peer, network = peer }: WorkerView): string => network
 
 /** Connected workers that wait for their pay, and have no award. */
 function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  const waiting = new Set([...outOfCredit(state, job), ...waitingVoters(state, job, job.active)])
-  return [...waiting].filter(({ peer, connected }) => connected && !job.awards.has(peer))
+  return outOfCredit(state, job).filter(({ peer, connected }) => connected && !job.awards.has(peer))
 }
 
 /** Results of a worker that are checked by any that is there, so that it is paid and bids again. */

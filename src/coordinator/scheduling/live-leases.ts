@@ -49,6 +49,8 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
   if (NOT_NOW.includes(why.code)) {
     if (!turn.state.ownMachines.has(worker)) noteReturn(turn, job, worker)
     job.awards.delete(worker)
+    // it counts among those that could check a result, see credit.ts
+    if (why.code === 'CREDIT_LIMIT') job.explanations.set(worker, [why])
     // not without end: the bids of all others run out meanwhile, and a coalition would have the job to itself
     job.nextRoundAt = Math.max(job.nextRoundAt, Math.min(turn.now, job.askedAt + REOPEN_MS) + REOPEN_MS)
   } else exclude(chunk, worker)

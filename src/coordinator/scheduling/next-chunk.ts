@@ -4,7 +4,7 @@ import { openAttempts } from '../attempt.ts'
 import type { Chunk, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { chunkNumericClass } from './comparability.ts'
-import { fairDrawsOf, mostUndecidedOf, needsCreditForChecks, outOfCredit } from './credit.ts'
+import { fairDrawsOf, isLittleWork, mostUndecidedOf, needsCreditForChecks, outOfCredit } from './credit.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { COALITION, drawByHost, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
 import { isFreeWithin } from './work-left.ts'
@@ -67,7 +67,7 @@ export function nextChunk(
 function hasFresh(turn: Turn, job: Job): boolean {
   const { freshFrom, chunks, wanting, active } = job
   if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING) return false
-  if (!needsCreditForChecks(turn.state, job)) return true
+  if (!needsCreditForChecks(turn.state, job) || isLittleWork(job)) return true
   const { mostUndecided, isFairDraw } = factsOf(turn, job)
   return mostUndecided === Infinity || (active.size < mostUndecided && isFairDraw(chunks[freshFrom] as Chunk))
 }

@@ -4,6 +4,7 @@ import { type Attempt, attemptsIn, openAttempts, revealAttempt } from '../attemp
 import type { ReferenceOutcome } from '../events.ts'
 import { endAttempt, findAttempt, requeue } from '../scheduling/attempts.ts'
 import { comparesByClass, isComparable, coordinatorClass } from '../scheduling/comparability.ts'
+import { outOfCredit } from '../scheduling/credit.ts'
 import { awardedWorkers, mayRun } from '../scheduling/eligibility.ts'
 import { mayCheck } from '../scheduling/next-chunk.ts'
 import { attestationOf } from '../scheduling/task.ts'
@@ -44,7 +45,7 @@ const LOOK_AHEAD = 16
 
 /** Where no other worker is left to check a result, the coordinator runs the chunk itself. */
 function standIn(turn: Turn, job: Job): void {
-  if (job.round !== undefined) return
+  if (job.round !== undefined || (job.awards.size === 0 && outOfCredit(turn.state, job).length === 0)) return
   const workers = awardedWorkers(turn.state, job)
   let looked = 0
   for (const index of job.wanting) {
@@ -53,7 +54,7 @@ function standIn(turn: Turn, job: Job): void {
     // a worker that runs the chunk now is to be checked, not overtaken: it would not be paid
     if (
       chunk === undefined ||
-      // without awards all workers may wait for their pay, which none gets before a result is checked
+      // without awards the workers wait for their pay, which none gets before a result is checked
       (workers.length === 0 ? attemptsIn(chunk, 'COMMITTED', 'REVEALED') : chunk.attempts).length === 0 ||
       chunk.attempts.some(({ state }) => state === 'LEASED' || state === 'RUNNING') ||
       workers.some(worker => mayRun(job, chunk, worker, Infinity) && mayCheck(turn, job, chunk, worker))
