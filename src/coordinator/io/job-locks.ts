@@ -9,6 +9,8 @@ import { ContentLocks } from '../../storage/content-locks.ts'
 const LOCK_MS = 600_000
 /** Timed locks kept per job, and for uploads. */
 const MAX_LOCKS = 100_000
+/** Old locks go when so many new ones have come: each look for the oldest passes all that were removed lately. */
+const LOCKS_PER_LOOK = 1000
 const UPLOADS = ''
 
 /** Keeps content that no stored record names yet from being removed. */
@@ -72,8 +74,9 @@ export class JobContentLocks {
     const now = this.#clock.now()
     const ends = this.#until.get(jobId) ?? new Map<string, number>()
     this.#until.set(jobId, ends)
-    ends.delete(sha256)
+    const isKnown = ends.delete(sha256)
     ends.set(sha256, now + LOCK_MS)
+    if (isKnown || ends.size % LOCKS_PER_LOOK !== 0) return
     for (const [oldest, until] of ends) {
       if (until > now && ends.size <= MAX_LOCKS) break
       ends.delete(oldest)

@@ -1,0 +1,13 @@
+import { expect, it, vi } from 'vitest'
+import { JobContentLocks } from '../../src/coordinator/io/job-locks.ts'
+
+it('looks for old locks only now and then, as each look passes all that were removed before', () => {
+  let now = 0
+  const locks = new JobContentLocks({ now: () => now })
+  const looks = vi.spyOn(Map.prototype, Symbol.iterator)
+  for (; now < 3_000_000; now += 1000) void locks.lock(String(now), 'j-a')
+  const count = looks.mock.calls.length
+  looks.mockRestore()
+  expect(count).toBeLessThan(20)
+  expect(['0', '2000000', '2999000'].map(name => locks.isLocked(name))).toEqual([false, false, true])
+})
