@@ -1,6 +1,9 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmdirSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { validateParams } from '../../src/blocks/params.ts'
 import { partitionerApart, type ProcessLimits } from '../../src/engines/process/engine-process.ts'
@@ -44,6 +47,15 @@ describe('an engine in a process of its own', () => {
     const text = async (limits?: ProcessLimits): Promise<unknown> =>
       Object.entries(await assemble(name, chunks, {}, limits)).map(([path, bytes]) => [path, bytes.toString('latin1')])
     expect(await text(LIMITS)).toEqual(await text())
+  })
+
+  it.runIf(process.platform === 'linux')('runs when the folder is gone in which its node was started', async () => {
+    const [before, gone] = [process.cwd(), mkdtempSync(join(tmpdir(), 'nightshift-test-'))]
+    process.chdir(gone)
+    onTestFinished(() => process.chdir(before))
+    rmdirSync(gone)
+    const slow = fileOf(async () => await delay(200, Buffer.from('a,b\n'.repeat(65_536))))
+    expect(await partition('rows', [slow], { count: 65_536 }, 2, LIMITS)).toHaveLength(2)
   })
 
   it('fails with its own reason, or with that of its input', async () => {

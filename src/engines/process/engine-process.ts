@@ -2,7 +2,7 @@ import { fork } from 'node:child_process'
 import type { Assembler, ByteRange, ChunkData, Partitioner, ResultSet } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import { builtProgram } from '../../util/program-files.ts'
+import { builtProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
 import { Link, type LinkMessage, type Methods } from './link.ts'
 
 // An engine that looks into data runs in a process of its own. Whatever a stranger's file makes of it, the job fails
@@ -98,6 +98,8 @@ async function start(
     signal.throwIfAborted()
     const words = [process.pid, limits.memoryMiB * 1024 ** 2, limits.silentMs].map(String)
     const child = fork(builtProgram('engines/process/main.js'), words, {
+      // the folder in which the node was started may be gone, and then no thread starts
+      cwd: PROGRAM_FOLDER,
       // Ctrl-C is for the node
       detached: true,
       env: {},
