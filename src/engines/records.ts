@@ -124,8 +124,9 @@ async function* blocks(
   for await (const bytes of textOf(data, file)) {
     fresh.push(bytes)
     freshBytes += bytes.length
-    // Searching only after the text has doubled keeps the time linear for a very long record.
-    if (freshBytes < rest.length) continue
+    // Searching only after the text has doubled keeps the time linear for a very long record. A line does not wait for
+    // that: millions of short ones could follow it, and the ends of a block are all in memory.
+    if (freshBytes < rest.length && !(findEnds === lineEnds && bytes.includes(NEWLINE))) continue
     const next = fresh.length === 1 ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) : Buffer.concat(fresh)
     fresh = []
     freshBytes = 0

@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { countChunks, partitionJob } from '../../src/coordinator/io/partition.ts'
 import { deadline } from '../../src/util/deadline.ts'
@@ -37,4 +38,20 @@ it('a chunk that cannot be stored while the next one is read fails the job, and 
   vi.spyOn(bench.io.blobs, 'put').mockRejectedValue(noSpace('the coordinator'))
   await expect(partitionJob(bench.io, job, 0, deadline(10_000))).rejects.toMatchObject({ code: 'NS_E_DISK' })
   expect(unheard).not.toHaveBeenCalled()
+})
+
+it('reads the input of few plans of one user at a time, and lets no other user wait for them', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const { spec } = simulatedJob('j-1')
+  const planned = { ...spec, partitioner: { builtin: 'passthrough' }, source: [await bench.put('a line')] }
+  let [reading, most] = [0, 0]
+  vi.spyOn(bench.io.blobs, 'open').mockImplementation(async function* () {
+    most = Math.max(most, ++reading)
+    yield await delay(10, Buffer.from('a line'))
+    reading--
+  })
+  const users = ['eve', 'eve', 'eve', 'eve', 'eve', 'bob']
+  await Promise.all(users.map(async user => await countChunks(bench.io, { user, spec: planned }, 1, deadline(10_000))))
+  expect(most).toBe(3)
 })

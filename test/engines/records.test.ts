@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import Papa from 'papaparse'
 import { describe, expect, it } from 'vitest'
-import { tableBlocks } from '../../src/engines/records.ts'
+import { lineBlocks, tableBlocks } from '../../src/engines/records.ts'
 
 /** Where a parser of every field ends the records of a text whose characters are bytes. */
 function parsedEnds(text: string, delimiter: string): number[] {
@@ -48,4 +48,15 @@ describe('the ends of records in a table', () => {
       { numRuns: 3000 }
     )
   })
+})
+
+it.each([1000, 100_000])('does not gather the %i empty lines behind a long one, as each takes memory', async count => {
+  const bytes = Buffer.from('a'.repeat(65_536) + '\n'.repeat(count))
+  const pieces = async function* () {
+    for (let at = 0; at < bytes.length; at += 256) yield bytes.subarray(at, at + 256)
+  }
+  const counts: number[] = []
+  for await (const { ends } of lineBlocks(pieces(), 'text')) counts.push(ends.length)
+  expect(Math.max(...counts)).toBeLessThanOrEqual(256)
+  expect(counts.reduce((sum, one) => sum + one)).toBe(count)
 })

@@ -17,7 +17,7 @@ import { CUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { requireRoom } from './job-room.ts'
 import type { StepContent } from './job-locks.ts'
-import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
+import { type EngineRun, processLimits, runEngine, takeTurn } from './run-engine.ts'
 
 /** Chunks in one event. */
 const EVENT_CHUNKS = 256
@@ -73,6 +73,9 @@ export interface ChunkCount {
   readonly tookMs?: number
 }
 
+/** Plans of one user whose input is cut at a time: hundreds may be asked for, and each has a long line in memory. */
+const PLANS_OF_USER = 2
+
 /**
  * Counts the chunks of a job that is only planned. A built-in partitioner runs for that, and its chunks are dropped; a
  * block is not run before it is paid for.
@@ -107,9 +110,14 @@ export async function countChunks(
     )
     return { count, inputBytes: Math.ceil(size / count), exact: true }
   }
-  for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, signal)) {
-    for await (const part of chunk) size += part.length
-    checkCount(++count)
+  const leave = await takeTurn(io, `plan ${user}`, PLANS_OF_USER, signal)
+  try {
+    for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, signal)) {
+      for await (const part of chunk) size += part.length
+      checkCount(++count)
+    }
+  } finally {
+    leave()
   }
   if (count === 0) throw noChunks('the partitioner made no chunk')
   return { count, inputBytes: Math.ceil(size / count), exact: true }

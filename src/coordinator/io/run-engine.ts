@@ -185,20 +185,28 @@ const PROCESSES_OF_USER = 3
 const PROCESS_MEMORY_MIB = 2048
 const PROCESS_SILENT_MS = 120_000
 
-const processes = new WeakMap<CoordinatorIo['state'], Map<string, Slots>>()
-
 /** What a built-in engine that needs no sandbox may take for a job of this user. */
-export function processLimits({ state, memoryMiB }: CoordinatorIo, user: string): ProcessLimits {
-  const users = processes.get(state) ?? new Map<string, Slots>()
-  processes.set(state, users)
-  const slots = users.get(user) ?? new Slots(PROCESSES_OF_USER)
-  users.set(user, slots)
+export function processLimits(io: CoordinatorIo, user: string): ProcessLimits {
   return {
-    memoryMiB: Math.min(PROCESS_MEMORY_MIB, memoryMiB),
+    memoryMiB: Math.min(PROCESS_MEMORY_MIB, io.memoryMiB),
     silentMs: PROCESS_SILENT_MS,
-    async enter(signal) {
-      if (!(await slots.acquire(signal))) signal.throwIfAborted()
-      return () => slots.release()
-    }
+    enter: async signal => await takeTurn(io, `process ${user}`, PROCESSES_OF_USER, signal)
   }
+}
+
+const turns = new WeakMap<CoordinatorIo['state'], Map<string, Slots>>()
+
+/** Waits until fewer than `most` have a turn of this name. Resolves with what ends the turn. */
+export async function takeTurn(
+  { state }: CoordinatorIo,
+  name: string,
+  most: number,
+  signal: AbortSignal
+): Promise<() => void> {
+  const all = turns.get(state) ?? new Map<string, Slots>()
+  turns.set(state, all)
+  const slots = all.get(name) ?? new Slots(most)
+  all.set(name, slots)
+  if (!(await slots.acquire(signal))) signal.throwIfAborted()
+  return () => slots.release()
 }
