@@ -78,7 +78,7 @@ interface PlacedFile {
 /** Most memory that a list of a job's result files may take, or one of their folders, bytes. */
 const MOST_LIST_BYTES = 128 * 1024 * 1024
 /** What a file takes there beside its path. */
-const FILE_BYTES = 64
+export const FILE_BYTES = 64
 
 /**
  * Returns what counts each path that a list in memory gets: the results of a job may have any number.
@@ -88,7 +88,7 @@ export function listGuard(): (path: string) => void {
   let bytes = 0
   return path => {
     bytes += Buffer.byteLength(path) + FILE_BYTES
-    if (bytes > MOST_LIST_BYTES) throw tooMany()
+    if (bytes > MOST_LIST_BYTES) throw tooManyResults()
   }
 }
 
@@ -141,7 +141,7 @@ async function countNames(chunks: AsyncIterable<ChunkResult>): Promise<Names> {
   return { writers, folders }
 }
 
-function tooMany(): NightshiftError {
+export function tooManyResults(): NightshiftError {
   return new NightshiftError('NS_E_TOO_LARGE', 'the results have more files or folders than can be listed', {
     remedy: 'let the app write fewer files, or join them with an assembler such as "concat" or "sum"'
   })

@@ -1,5 +1,6 @@
-import { afterEach, beforeEach, expect, it } from 'vitest'
-import { OutputCollector } from '../../src/coordinator/io/assemble.ts'
+import { setTimeout as delay } from 'node:timers/promises'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { assembleJob, OutputCollector } from '../../src/coordinator/io/assemble.ts'
 import { Bench } from './support.ts'
 
 let bench: Bench
@@ -19,4 +20,27 @@ it('an output with more names than one record of the database can hold ends its 
   await expect(write(3)).rejects.toThrow(expect.objectContaining({ code: 'NS_E_TOO_LARGE' }))
   expect(outputs.files()).toHaveLength(3)
   outputs.end()
+})
+
+it('has the long lists of results of one user in memory one by one, while short ones go on', async () => {
+  const file = await bench.put('')
+  let reading = 0
+  vi.spyOn(bench.io.blobs, 'open').mockImplementation(async function* () {
+    reading++
+    await vi.waitUntil(() => stop.signal.aborted, { timeout: 20_000, interval: 5 })
+    yield new Uint8Array()
+  })
+  const stop = new AbortController()
+  const steps: Promise<unknown>[] = []
+  for (const [id, count] of Object.entries({ 'j-a': 1200, 'j-b': 1200, 'j-c': 1200, 'j-d': 1 })) {
+    const files = Array.from({ length: count }, (_, i) => ({ ...file, path: `${'long/'.repeat(200)}${i}` }))
+    const job = await bench.job(id, 'ASSEMBLING', file, files)
+    job.record.spec = { ...job.record.spec, assembler: { builtin: 'passthrough' } }
+    steps.push(assembleJob(bench.io, job, stop.signal).catch(() => undefined))
+  }
+  await vi.waitUntil(() => reading >= 2, 20_000)
+  await delay(200)
+  stop.abort()
+  await Promise.all(steps)
+  expect(reading).toBe(2)
 })

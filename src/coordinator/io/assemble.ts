@@ -1,4 +1,4 @@
-import { blobInputs, layoutResults, resultsIndex } from '../../blocks/task-files.ts'
+import { blobInputs, FILE_BYTES, layoutResults, resultsIndex, tooManyResults } from '../../blocks/task-files.ts'
 import { builtinEngines } from '../../engines/engines.ts'
 import { assemblerApart } from '../../engines/process/engine-process.ts'
 import type { Assembler, Block, ChunkResult, OutputSink, ProgramEngine, ResultSet } from '../../model/block.ts'
@@ -6,40 +6,59 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { InputFile, Task } from '../../model/task.ts'
+import { gather } from '../../util/byte-queue.ts'
 import type { Job } from '../state.ts'
 import { CUTS, RESULTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './job-locks.ts'
-import { processLimits, runEngine } from './run-engine.ts'
+import { processLimits, runEngine, takeTurn } from './run-engine.ts'
 
 /**
  * Fans the decided results in: the job's output files, in the blob store. Failed chunks of a partial job have no files.
  */
 export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<readonly FileRef[]> {
-  const { spec } = job.record
-  const outputs = new OutputCollector(io, job.record.id, signal)
+  const { id, user, spec } = job.record
   const results = resultSet(io, job)
+  const engine = 'block' in spec.assembler ? spec.assembler.block : engineOf(spec.assembler.builtin)
+  const { bytes, listBytes } = await sizeOf(results, signal)
+  // the others list no results, or do so in a process of their own
+  const listsHere = !('assemble' in engine) || engine.name === 'passthrough'
+  const leave = listsHere && listBytes > SHORT_LIST_BYTES ? await takeTurn(io, `list ${user}`, 1, signal) : undefined
+  const outputs = new OutputCollector(io, id, signal)
   try {
-    const engine = 'block' in spec.assembler ? spec.assembler.block : engineOf(spec.assembler.builtin)
-    if ('assemble' in engine) await assembleHere(io, job, engine, results, outputs, signal)
+    if ('assemble' in engine) await assembleHere(io, job, engine, { ...results, bytes }, outputs, signal)
     else await assembleInSandbox(io, job, engine, results, outputs, signal)
     return outputs.files()
   } finally {
+    leave?.()
     outputs.end()
   }
+}
+
+/** Jobs of one user with a longer list of result files take turns: each may need half a GiB for the names. */
+const SHORT_LIST_BYTES = 1024 * 1024
+
+async function sizeOf(results: ResultSet, signal: AbortSignal): Promise<{ bytes: number; listBytes: number }> {
+  let [bytes, listBytes] = [0, 0]
+  for await (const { files } of results.chunks()) {
+    signal.throwIfAborted()
+    for (const { path, size } of files) {
+      bytes += size
+      listBytes += path.length + FILE_BYTES
+    }
+  }
+  return { bytes, listBytes }
 }
 
 async function assembleHere(
   io: CoordinatorIo,
   job: Job,
   engine: Assembler,
-  results: ResultSet,
+  results: ResultSet & { readonly bytes: number },
   outputs: OutputCollector,
   signal: AbortSignal
 ): Promise<void> {
-  let total = 0
-  for await (const { files } of results.chunks()) for (const { size } of files) total += size
-  const step = io.steps.start(job.record.id, total)
+  const step = io.steps.start(job.record.id, results.bytes)
   try {
     const counted = { ...results, open: (file: FileRef) => step.count(results.open(file)) }
     const assemble = assemblerApart(engine, processLimits(io, job.record.user))
@@ -95,6 +114,9 @@ async function assembleInSandbox(
   })
 }
 
+/** The file that lists the results has each name three times, and is in memory. */
+const MOST_INDEX_BYTES = 256 * 1024 * 1024
+
 /** The results as an engine in a sandbox sees them, and the file that lists them. */
 async function resultFolder(
   io: CoordinatorIo,
@@ -103,9 +125,7 @@ async function resultFolder(
   const placed: FileRef[] = []
   const layout = layoutResults(() => results.chunks(), results.chunkCount)
   for await (const { file, placedPath } of layout) placed.push({ ...file, path: placedPath })
-  const parts: Uint8Array[] = []
-  for await (const part of resultsIndex(layout)) parts.push(part)
-  const index = Buffer.concat(parts)
+  const index = await gather(resultsIndex(layout), MOST_INDEX_BYTES, tooManyResults)
   return {
     input: { directory: 'TASK_RESULTS_DIR', files: await blobInputs(placed, io.blobs) },
     index: { path: 'results-index.json', size: index.length, content: index }
