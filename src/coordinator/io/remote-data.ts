@@ -1,4 +1,5 @@
 import pLimit from 'p-limit'
+import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -7,6 +8,7 @@ import type { Job } from '../state.ts'
 import { OUTPUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { partsIn, requireRoom } from './job-room.ts'
+import { takeTurn } from './run-engine.ts'
 
 /** Files copied at a time: many small ones wait for answers most of the time. */
 const FILES_AT_ONCE = 8
@@ -39,13 +41,21 @@ export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSigna
 
 /** Files from this size on are sent one after the other: each is cut into parts that are held in memory, bytes. */
 const LARGE_BYTES = 8 * 1024 * 1024
+/** Jobs of one user with more output files take turns: the list is in memory for as long as the server likes. */
+const FEW_FILES = 10_000
 
 /** Copies the output of a job to its destination. After a restart it begins again, and writes the same files. */
 export async function deliverOutputs(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<void> {
-  const { id, spec } = job.record
+  const { user, spec, outputs: count } = job.record
   if (spec.dataDestination === undefined) return
+  const leave = count > FEW_FILES ? await takeTurn(io, `deliver ${user}`, 1, signal) : undefined
+  await deliver(io, job, spec.dataDestination, signal).finally(leave)
+}
+
+async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, signal: AbortSignal): Promise<void> {
+  const { id } = job.record
   const outputs = (await OUTPUTS.get(io.store, id)) ?? []
-  const { store, name } = await io.openPlace(job.record, spec.dataDestination)
+  const { store, name } = await io.openPlace(job.record, destination)
   const step = io.steps.start(id, sumOf(outputs))
   const oneLarge = pLimit(1)
   await inParallel(outputs, signal, async ({ path, size, sha256 }, stop) => {
@@ -70,16 +80,18 @@ async function inParallel<T, R>(
 ): Promise<readonly R[]> {
   const failed = new AbortController()
   const stop = AbortSignal.any([signal, failed.signal])
-  const limit = pLimit(FILES_AT_ONCE)
-  const runs = items.map(
-    async item =>
-      await limit(async () => {
-        stop.throwIfAborted()
-        return await work(item, stop)
-      })
-  )
+  const results: R[] = []
+  // they share it: a promise for each item that waits would take ten times the memory of the list
+  const left = items.entries()
+  const runs = Array.from({ length: FILES_AT_ONCE }, async () => {
+    for (const [i, item] of left) {
+      stop.throwIfAborted()
+      results[i] = await work(item, stop)
+    }
+  })
   try {
-    return await Promise.all(runs)
+    await Promise.all(runs)
+    return results
   } catch (error) {
     failed.abort(error)
     await Promise.allSettled(runs)
