@@ -195,6 +195,27 @@ describe.runIf(process.platform === 'linux')('a program of the machine in namesp
     return outcome.logs.stdout
   }
 
+  // the node would close a socket that is sent to it, and stand still for as long as that lingers
+  test('can neither send open files with its output, nor ask that for the addresses of the machine', async () => {
+    const script = `
+import ctypes, fcntl
+for fd in 1, 2:
+    print(ctypes.CDLL(None).getsockname(fd, bytes(128), ctypes.byref(ctypes.c_int(128))))
+    try:
+        fcntl.ioctl(fd, 0x8912, bytes(16))
+        print('addresses')
+    except OSError:
+        pass`
+    const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
+    expect(outcome).toMatchObject({ ok: true, logs: { stdout: '-1\n-1\n' } })
+  })
+
+  test('has all its last words read, and ends though it has stopped what reads them', async () => {
+    expect(await shell('head -c 60000 /dev/zero')).toHaveLength(60_000)
+    const { outcome } = await run(executor, hostTask('kill -STOP 0', { limits: { wallMs: 300 } }))
+    expect(outcome).toMatchObject({ code: 'TIMEOUT' })
+  })
+
   test("sees none of the owner's files, processes, variables or networks, and cannot write to the system", async () => {
     const secret = join(homedir(), `.nightshift-test-${process.pid}`)
     writeFileSync(secret, 'secret')

@@ -1,4 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process'
+import { rm } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Limits, LogStream, RunGate, Variables } from '../../model/task.ts'
@@ -58,6 +59,20 @@ ${GIVE_WAY}; ulimit -n 4096 2>/dev/null; ulimit -f "$1"; shift
 exec "$@"`
 
 /**
+ * Puts two pipes and `cat` between a sandbox and the node. What Node gives a process for its output are sockets of this
+ * machine's network. They tell its addresses, and carry open files: their reader closes those, for as long as the app
+ * likes. Nor does the node read a pipe itself, as an app can keep that locked.
+ */
+const RELAY = `
+tools=$PATH:/usr/bin:/bin
+PATH=$tools mkfifo -m 600 "$1" "$2" || exit 125
+PATH=$tools cat < "$1" 3>&- 4>&- 5>&- &
+PATH=$tools cat < "$2" >&2 3>&- 4>&- 5>&- &
+exec > "$1" 2> "$2"; shift 2`
+/** Longest wait for the rest of the output after bubblewrap has ended, milliseconds. */
+const LAST_OUTPUT_MS = 5000
+
+/**
  * Runs a program to its end, reads its output, and holds it to its limits. All its processes are gone afterwards.
  * @param command gets the control group that the program will be in, if there is one
  * @throws when the sandbox could not be made; the program has not run then
@@ -85,9 +100,11 @@ async function runIn(
   const largest = Math.max(MIB, limits.outputBytes, Math.floor((limits.memoryMiB * MIB) / 2))
   const blocks = Math.ceil(largest / 512)
   const inside = settingArgs(command.inside ?? {})
+  const pipes = command.inNamespaces ? ['stdout', 'stderr'].map(name => `${bounds.areas[0].path}.${name}`) : []
+  const script = command.inNamespaces ? RELAY + ENTER : ENTER
   const child = spawn(
     '/bin/sh',
-    ['-c', ENTER, 'sh', ...(group?.joins ?? []), '--', String(blocks), command.file, ...command.args],
+    ['-c', script, 'sh', ...pipes, ...(group?.joins ?? []), '--', String(blocks), command.file, ...command.args],
     {
       stdio: ['ignore', 'pipe', 'pipe', 'pipe', ...(command.inNamespaces ? (['pipe', 'pipe'] as const) : [])],
       env: { ...command.env },
@@ -104,7 +121,12 @@ async function runIn(
   const program = new RunningProgram(child.pid, group, bounds)
   const watch = new RunWatch(bounds, program)
   // what it left running would keep its output open
-  child.once('exit', () => endSandbox(child.pid))
+  child.once('exit', code => {
+    if (!command.inNamespaces || code === null) return endSandbox(child.pid)
+    // a sandbox that was made ends with bubblewrap, and its last words are still on their way
+    const drained = Promise.race([ended, delay(LAST_OUTPUT_MS, undefined, { ref: false })])
+    void drained.then(() => endSandbox(child.pid))
+  })
   try {
     const { code, signal, status, first, failure } = await ended
     if (failure !== undefined) throw failure
@@ -121,6 +143,7 @@ async function runIn(
     return { exitCode, oomKilled, usage, stopped: watch.stopped }
   } finally {
     watch.end()
+    for (const pipe of pipes) await rm(pipe, { force: true })
   }
 }
 

@@ -9,7 +9,8 @@ const FIRST_PROCESS = 1
 
 /**
  * System calls of the network, for the memory of a program's other processes, by which those of MPI talk, and for
- * memory that belongs to no process. Numbers are for x64 and arm64. Runners need none of them.
+ * memory that belongs to no process. Numbers are for x64 and arm64. Runners need none of them, and must not send open
+ * files to their node, which would wait until those are closed.
  */
 const PROGRAMS_ONLY: readonly SystemCall[] = [
   ['accept', 43, 202],
@@ -22,6 +23,8 @@ const PROGRAMS_ONLY: readonly SystemCall[] = [
   ['process_vm_readv', 310, 270],
   WRITE_MEMORY,
   ['semget', 64, 190],
+  ['sendmmsg', 307, 269],
+  ['sendmsg', 46, 211],
   ['shmget', 29, 194],
   ['socket', 41, 198]
 ]
