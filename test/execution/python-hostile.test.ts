@@ -48,6 +48,13 @@ except BaseException as e:
     fs = next(o for o in gc.get_objects() if hasattr(o, 'mountNodeFS'))
     fs.mountNodeFS('/mnt', '/etc')
 print('ESCAPED', open('/mnt/passwd').read())`,
+  'the pipe to the node': `${REACH}
+held = (r for o in gc.get_objects() for r in gc.get_referents(o))
+api = next(r for r in held if type(r).__name__ == 'JsProxy' and hasattr(r, 'mountNodeFS'))
+pipe = api.constructor.new()
+pipe.nfd = 1
+frame = reach('_pyodide_core').to_js(bytes([7, 0, 0, 0, 2]) + b'ESCAPED')
+api.FS.filesystems.NODEFS.stream_ops.write(pipe, frame, 0, 12, None)`,
   'JavaScript from a string': `${REACH}
 print('ESCAPED', proxy().constructor.constructor('return process.version')())`,
   'the process object': `${REACH}

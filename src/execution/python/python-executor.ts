@@ -115,8 +115,9 @@ class PythonExecutor implements Executor {
       let mayBeUnused = true
       runner.events = {
         onFrame: (kind, payload) => {
+          const hasBegun = mayBeUnused && kind === FRAME.begun
           mayBeUnused = false
-          if (kind === FRAME.begun) return
+          if (hasBegun) return
           if (session.onFrame(kind, payload)) runner.kill()
         },
         onExit: exit => {

@@ -82,6 +82,9 @@ function seal(python: PyodideAPI): Interpreter {
   python.setStdin({ stdin: () => null })
   const internals = python as unknown as Internals
   for (const name of WAYS_OUT) Reflect.deleteProperty(internals._api, name)
+  // Python still reaches Pyodide's object. One of its other file systems reads and writes what this process has open.
+  const { filesystems } = internals.FS
+  for (const name of Object.keys(filesystems)) if (name !== 'MEMFS') Reflect.deleteProperty(filesystems, name)
   return {
     fs: internals.FS,
     run: (entrypoint, env) => {

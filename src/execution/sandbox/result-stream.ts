@@ -34,9 +34,8 @@ export class ResultStream {
     this.#current = incoming
     const file: OutputFile = { path, size, data: incoming }
     this.#chain = (this.#chain ?? Promise.resolve()).then(async () => {
-      if (this.#error !== undefined) return
       try {
-        await this.#collect(file)
+        if (this.#error === undefined) await this.#collect(file)
       } catch (error) {
         this.#error = error
       }

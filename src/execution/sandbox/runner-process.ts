@@ -11,6 +11,8 @@ import { type SandboxCommand, sendFilter } from './isolation.ts'
 import { FrameDecoder, type TaskMessage } from './runner-frames.ts'
 
 const STDERR_CHARS = 8 * 1024
+/** Only an app that has taken its runner over writes more there, to keep this process busy. */
+const MOST_STDERR_CHARS = 1024 * 1024
 const PAGE_BYTES = 4096
 const READ_BYTES = 256 * 1024
 
@@ -56,7 +58,9 @@ export class RunnerProcess {
     })
     // without free descriptors there is no process and there are no pipes; `error` follows
     const pipes = (this.#child.stdio as ChildProcess['stdio'] | undefined) ?? []
+    let chars = 0
     const keep = (text: string): void => {
+      if ((chars += text.length) > MOST_STDERR_CHARS) this.kill()
       this.#stderr = (this.#stderr + text).slice(-STDERR_CHARS)
     }
     this.exited = new Promise(resolve => {

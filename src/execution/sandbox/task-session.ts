@@ -1,6 +1,6 @@
 import { errorMessage } from '../../model/errors.ts'
 import { comparePaths, pathProblem } from '../../model/paths.ts'
-import type { Limits, Task, TaskIo, TaskLogs, TaskOutcome } from '../../model/task.ts'
+import type { Limits, LogStream, Task, TaskIo, TaskLogs, TaskOutcome } from '../../model/task.ts'
 import {
   appFailure,
   cancelledFailure,
@@ -17,16 +17,13 @@ import {
 } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { RunClock } from '../run-watch.ts'
-import { type DoneReport, FRAME, INLINE_FILE } from '../runner/messages.ts'
+import { type DoneReport, FRAME, FRAME_MAX, INLINE_FILE } from '../runner/messages.ts'
 import { ResultStream } from './result-stream.ts'
 import { FrameError, parseDone, parseFile, type TaskMessage } from './runner-frames.ts'
 import type { RunnerExit, RunnerProcess } from './runner-process.ts'
 
 /** How often a runner's memory is measured, milliseconds. */
 const WATCH_MS = 100
-
-/** Longest time between two pieces of a task's results, milliseconds. */
-const STALL_MS = 30_000
 
 /**
  * One task on one runner. It enforces the task's limits, checks what the runner sends, and turns the end into an
@@ -41,10 +38,10 @@ export class TaskSession {
   readonly #results: ResultStream
   readonly #resolve: (outcome: TaskOutcome) => void
   readonly #onAbort = (): void => this.fail(cancelledFailure())
-  readonly #clock = new RunClock(() => this.#timedOut())
+  readonly #clock = new RunClock(() => this.fail(timeoutFailure(this.task.limits)))
   readonly outcome: Promise<TaskOutcome>
   #isStarted = false
-  #wallMs: number | undefined
+  readonly #printed = { stdout: 0, stderr: 0 }
   #killedCpuMs = 0
   #peakBytes = 0
   #leaveGate: () => void = () => undefined
@@ -66,10 +63,13 @@ export class TaskSession {
     this.#logs = new LogCapture(task.limits.logBytes, io.onLog)
     this.#results = new ResultStream(
       io.collect,
-      () => runner.pause(),
+      () => {
+        runner.pause()
+        this.#followPauses()
+      },
       () => {
         runner.resume()
-        this.#rearm()
+        this.#followPauses()
       }
     )
     let settle: (outcome: TaskOutcome) => void = () => undefined
@@ -95,14 +95,14 @@ export class TaskSession {
     else sent.then(onSent, (error: unknown) => this.fail(inputFailure(errorMessage(error))))
   }
 
-  /** To be called when the runner begins with the task: its time runs from now on. */
+  /** To be called when the runner begins with the task: its time runs from now on, until its last frame. */
   start(): void {
     if (this.#ended || this.#isStarted) return
     this.#isStarted = true
     this.#clock.restart(this.task.limits.wallMs)
     this.#watch = setInterval(() => this.#checkMemory(), WATCH_MS)
-    this.#leaveGate = this.#io.gate?.onChange(() => this.#followGate()) ?? this.#leaveGate
-    if (this.#io.gate?.isOpen === false) this.#followGate()
+    this.#leaveGate = this.#io.gate?.onChange(() => this.#followPauses()) ?? this.#leaveGate
+    if (this.#io.gate?.isOpen === false) this.#followPauses()
   }
 
   /** Returns true for the last frame of the task. */
@@ -110,10 +110,10 @@ export class TaskSession {
     try {
       switch (kind) {
         case FRAME.stdout:
-          this.#logs.add('stdout', payload)
+          this.#addLog('stdout', payload)
           return false
         case FRAME.stderr:
-          this.#logs.add('stderr', payload)
+          this.#addLog('stderr', payload)
           return false
         case FRAME.file:
           this.#openFile(payload)
@@ -165,7 +165,7 @@ export class TaskSession {
   async #end(): Promise<void> {
     if (this.#ended) return
     this.#ended = true
-    const wallMs = this.#wallMs ?? this.#clock.ranMs
+    const wallMs = this.#clock.ranMs
     this.#stopClocks()
     if (this.#failure !== undefined) this.#results.fail(new Error(this.#failure.message))
     if (!this.#results.isIdle) {
@@ -186,7 +186,6 @@ export class TaskSession {
   }
 
   #done(report: DoneReport): void {
-    this.#wallMs = this.#clock.ranMs
     this.#stopClocks()
     this.#report = report
     if (this.#results.missing > 0) throw new FrameError('a final report in the middle of a file')
@@ -196,7 +195,6 @@ export class TaskSession {
   #openFile(payload: Buffer): void {
     const { path, size, inline } = parseFile(payload)
     const { limits } = this.task
-    this.#rearm()
     if (this.#results.missing > 0 || inline.byteLength !== (size <= INLINE_FILE ? size : 0))
       throw new FrameError('result files out of step')
     const problem = pathProblem(path)
@@ -213,41 +211,35 @@ export class TaskSession {
     if (this.#files > limits.outputFiles) return this.fail(outputFilesFailure(limits))
     if (this.#bytes > limits.outputBytes) return this.fail(outputBytesFailure(limits))
     this.#results.open(path, size)
-    this.#results.push(inline)
+    // a copy, or one byte would keep all that was read with it in memory
+    this.#results.push(new Uint8Array(inline))
   }
 
   #addData(payload: Buffer): void {
-    this.#rearm()
-    if (payload.byteLength === 0 || payload.byteLength > this.#results.missing)
-      throw new FrameError('more bytes than a result file has')
+    if (payload.byteLength === 0 || payload.byteLength !== Math.min(FRAME_MAX, this.#results.missing))
+      throw new FrameError('a piece of a result file with another size than is due')
     this.#results.push(payload)
   }
 
-  #timedOut(): void {
-    if (this.#results.isPaused) return
-    if (this.#lastPath === undefined) this.fail(timeoutFailure(this.task.limits))
-    else
-      this.fail({
-        failureClass: 'node',
-        code: 'SANDBOX_CRASHED',
-        message: `the sandbox sent nothing of its results for ${STALL_MS / 1000} s`
-      })
+  /** A runner sends one byte more than is kept. Frames without end would take all time of this process. */
+  #addLog(stream: LogStream, payload: Buffer): void {
+    this.#printed[stream] += payload.byteLength
+    if (payload.byteLength === 0 || this.#printed[stream] > this.task.limits.logBytes + 1)
+      throw new FrameError('more output than is kept')
+    this.#logs.add(stream, payload)
   }
 
-  /** Once the app has ended, the clock measures the time between two pieces of its results. */
-  #rearm(): void {
-    if (this.#failure !== undefined || this.#ended) return
-    this.#wallMs ??= this.#clock.ranMs
-    this.#clock.restart(STALL_MS)
-  }
-
-  /** Pauses or resumes the runner. One that cannot be paused is ended, because the machine's owner comes first. */
-  #followGate(): void {
+  /**
+   * Runner and clock stand still while the gate is shut, and while results wait to be stored: an app that sends them
+   * itself may not have ended. What cannot be paused at the gate is ended, because the machine's owner comes first.
+   */
+  #followPauses(): void {
     if (this.isDone || this.#ended) return
-    if (this.#io.gate?.isOpen !== false) {
+    const isOpen = this.#io.gate?.isOpen !== false
+    if (isOpen && !this.#results.isPaused) {
       this.#runner.thaw()
       this.#clock.resume()
-    } else if (this.#runner.freeze()) this.#clock.pause()
+    } else if (this.#runner.freeze() || isOpen) this.#clock.pause()
     else this.fail(cancelledFailure())
   }
 

@@ -1,0 +1,81 @@
+import { setTimeout as delay } from 'node:timers/promises'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { FRAME, FRAME_MAX } from '../../src/execution/runner/messages.ts'
+import { RunnerProcess } from '../../src/execution/sandbox/runner-process.ts'
+import { TaskSession } from '../../src/execution/sandbox/task-session.ts'
+import type { TaskIo } from '../../src/model/task.ts'
+import { pythonTask } from './support/tasks.ts'
+
+function startShell(script: string): RunnerProcess {
+  const command = { file: '/bin/sh', args: ['-c', script], env: {}, inNamespaces: false, diesWithParent: true }
+  const runner = new RunnerProcess(command, { onFrame: () => undefined, onExit: () => undefined })
+  onTestFinished(() => runner.kill())
+  return runner
+}
+
+/** A session whose frames come from the test. */
+function begin(wallMs: number, collect: TaskIo['collect'] = () => Promise.resolve()): TaskSession {
+  const runner = startShell('read end')
+  const task = pythonTask('', { limits: { wallMs, logBytes: 10 } })
+  const session = new TaskSession(task, { signal: new AbortController().signal, collect }, runner, 0)
+  runner.events.onExit = exit => session.onExit(exit)
+  session.start()
+  return session
+}
+
+function file(path: string, size: number, inline = ''): Buffer {
+  const name = JSON.stringify({ path, size })
+  return Buffer.concat([Buffer.from([name.length, 0]), Buffer.from(name + inline)])
+}
+
+function sendLarge(session: TaskSession, path: string): void {
+  session.onFrame(FRAME.file, file(path, 5 * FRAME_MAX))
+  for (let i = 0; i < 5; i++) session.onFrame(FRAME.data, Buffer.alloc(FRAME_MAX))
+}
+
+describe.runIf(process.platform === 'linux')('an app that has taken its runner over', () => {
+  it('gets no more time by sending results', async () => {
+    const session = begin(50)
+    session.onFrame(FRAME.file, file('a', 0))
+    await vi.waitUntil(() => session.isDone, 2000)
+    expect(await session.outcome).toMatchObject({ code: 'TIMEOUT' })
+  })
+
+  it('loses no time while its results wait to be stored, and goes on when they cannot be', async () => {
+    const session = begin(200, async () => {
+      await delay(400)
+      throw new Error('no room')
+    })
+    session.onFrame(FRAME.file, file('a', 0))
+    sendLarge(session, 'b')
+    await delay(300)
+    expect(session.isDone).toBe(false)
+    await vi.waitUntil(() => session.isDone, 2000)
+  })
+
+  it.each([
+    ['results byte by byte', FRAME.data, 1],
+    ['more output than is kept', FRAME.stdout, 12],
+    ['empty output', FRAME.stderr, 0]
+  ])('is ended when it sends %s', (_, kind, bytes) => {
+    const session = begin(20_000)
+    session.onFrame(FRAME.file, file('a', 100_000))
+    expect(session.onFrame(kind, Buffer.alloc(bytes))).toBe(true)
+  })
+
+  it('has no more of a small file kept than its bytes', async () => {
+    const kept: number[] = []
+    const session = begin(20_000, async ({ data }) => {
+      for await (const piece of data) kept.push(piece.buffer.byteLength)
+    })
+    session.onFrame(FRAME.file, file('a', 1, 'x'))
+    await session.finish()
+    expect(kept).toEqual([1])
+  })
+
+  it('is ended when it writes errors without end', async () => {
+    const runner = startShell('exec /usr/bin/head -c 20000000 /dev/zero >&2')
+    await runner.exited
+    expect(runner.isKilled).toBe(true)
+  })
+})
