@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { MachinePrograms } from '../../src/execution/host/machine-programs.ts'
 import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
+import { seccompProfile } from '../../src/execution/sandbox/seccomp.ts'
 import { missingTools } from '../../src/model/machine-tools.ts'
 import type { Executor, HostTask } from '../../src/model/task.ts'
 import { deadline } from '../../src/util/deadline.ts'
@@ -208,6 +209,22 @@ for fd in 1, 2:
         pass`
     const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
     expect(outcome).toMatchObject({ ok: true, logs: { stdout: '-1\n-1\n' } })
+  })
+
+  test('cannot keep the pipe of its output locked, nor can one in a container, and still copies files', async () => {
+    const script = `
+import os, shutil
+source = os.open('/task/data.bin', os.O_RDONLY)
+for send in lambda: os.splice(source, 1, 1), lambda: os.sendfile(1, source, None, 1):
+    try:
+        send()
+    except OSError as error:
+        print(error.errno)
+shutil.copyfile('/task/data.bin', '/results/copy')`
+    const { outcome, files } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
+    expect(outcome.logs.stdout).toBe('22\n22\n')
+    expect(String(files.get('copy'))).toBe('hello')
+    expect(seccompProfile()).toMatch(/"sendfile".*"splice"/)
   })
 
   test('has all its last words read, and ends though it has stopped what reads them', async () => {

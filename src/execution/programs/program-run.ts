@@ -61,7 +61,7 @@ exec "$@"`
 /**
  * Puts two pipes and `cat` between a sandbox and the node. What Node gives a process for its output are sockets of this
  * machine's network. They tell its addresses, and carry open files: their reader closes those, for as long as the app
- * likes. Nor does the node read a pipe itself, as an app can keep that locked.
+ * likes.
  */
 const RELAY = `
 tools=$PATH:/usr/bin:/bin

@@ -95,6 +95,15 @@ const FORBIDDEN_X64 = { ioperm: 173, iopl: 172 } as const
 const FALLOCATE: SystemCall = ['fallocate', 285, 47]
 
 /**
+ * While they wait for data they keep a pipe locked, and all who use its other end wait too. With its output an app
+ * could so keep Docker from telling that it has started, and run without any watch. Programs read and write instead.
+ */
+const LOCKING: readonly SystemCall[] = [
+  ['sendfile', 40, 71],
+  ['splice', 275, 76]
+]
+
+/**
  * Kinds of `ioctl` that file systems answer. Some take room as `fallocate` does, and with those of Btrfs an app could
  * copy everything into its folder that is on the same disk.
  */
@@ -116,6 +125,7 @@ interface Architecture {
   readonly ioctl: number
   readonly socket: number
   readonly writeMemory: number
+  readonly locking: readonly number[]
   readonly programsOnly: readonly number[]
   readonly forbidden: readonly number[]
 }
@@ -129,6 +139,7 @@ const ARCHITECTURES: Readonly<Partial<Record<NodeJS.Architecture, Architecture>>
     ioctl: 16,
     socket: 41,
     writeMemory: WRITE_MEMORY[1],
+    locking: LOCKING.map(([, x64]) => x64),
     programsOnly: [...PROGRAMS_ONLY.map(([, x64]) => x64), ...Object.values(FORKS_X64)],
     forbidden: [...FORBIDDEN.map(([, x64]) => x64), ...Object.values(FORBIDDEN_X64)]
   },
@@ -140,6 +151,7 @@ const ARCHITECTURES: Readonly<Partial<Record<NodeJS.Architecture, Architecture>>
     ioctl: 29,
     socket: 198,
     writeMemory: WRITE_MEMORY[2],
+    locking: LOCKING.map(([, , arm64]) => arm64),
     programsOnly: PROGRAMS_ONLY.map(([, , arm64]) => arm64),
     forbidden: FORBIDDEN.map(([, , arm64]) => arm64)
   }
@@ -168,6 +180,7 @@ const ALLOW = 0x7fff0000
 const KILL = 0x80000000
 const ERROR = 0x00050000
 const EPERM = 1
+const EINVAL = 22
 const ENOSYS = 38
 const EOPNOTSUPP = 95
 
@@ -211,6 +224,7 @@ export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architectu
     ...(use === 'runner' ? known.programsOnly : []).flatMap(number => refuse(IF_EQUAL, number, ERROR | EPERM)),
     ...known.forbidden.flatMap(number => refuse(IF_EQUAL, number, ERROR | EPERM)),
     ...refuse(IF_EQUAL, known.fallocate, ERROR | EOPNOTSUPP),
+    ...known.locking.flatMap(number => refuse(IF_EQUAL, number, ERROR | EINVAL)),
     ...refuseSome(known.fcntl, [[LOAD, 0, 0, SECOND_ARGUMENT], ...refuse(IF_EQUAL, SET_LEASE, ERROR | EPERM)]),
     ...refuseSome(known.ioctl, [
       [LOAD, 0, 0, SECOND_ARGUMENT],
@@ -256,6 +270,7 @@ export function seccompProfile(): string {
       refuse(['clone3'], ENOSYS),
       refuse([...FORBIDDEN.map(([name]) => name), ...Object.keys(FORBIDDEN_X64)], EPERM),
       refuse([FALLOCATE[0]], EOPNOTSUPP),
+      ...LOCKING.map(([name]) => refuse([name], EINVAL)),
       ...Object.values(FILE_SYSTEM_REQUESTS).map(kind =>
         refuse(['ioctl'], EOPNOTSUPP, [{ index: 1, value: REQUEST_KIND, valueTwo: kind, op: 'SCMP_CMP_MASKED_EQ' }])
       ),
