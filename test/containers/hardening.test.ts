@@ -241,6 +241,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     ['a link to a volume', ['v'], '/v/c'],
     ['links where Podman mounts', ['run', 'var', 'etc/hosts', 'etc/hostname', 'extra/INDEX'], '/data'],
     ['links in those folders', ['run/.containerenv', 'run/podman-init', 'var/tmp'], '/data'],
+    ['a volume that is the root', [], '//'],
     ['a volume that hides a folder', ['run'], '/.wh.run']
   ])('has nothing of its engine among its results by %s', async (_, links, volume) => {
     const layer = await tar(links.map((name, i) => ({ name, type: 'symlink', linkname: `/results/${i}/a/b` })))

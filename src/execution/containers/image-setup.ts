@@ -57,6 +57,7 @@ function isVolume(path: string): boolean {
   const names = path.split('/').filter(Boolean)
   return (
     /^\/[^\0]+$/s.test(path) &&
+    names.length > 0 &&
     path.length <= VOLUME_CHARS &&
     // in a layer, a name with this start removes a file
     !names.some(name => name === '.' || name === '..' || name.startsWith('.wh.')) &&
