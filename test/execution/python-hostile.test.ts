@@ -54,7 +54,7 @@ api = next(r for r in held if type(r).__name__ == 'JsProxy' and hasattr(r, 'moun
 pipe = api.constructor.new()
 pipe.nfd = 1
 frame = reach('_pyodide_core').to_js(bytes([7, 0, 0, 0, 2]) + b'ESCAPED')
-api.FS.filesystems.NODEFS.stream_ops.write(pipe, frame, 0, 12, None)`,
+api._module.NODEFS.stream_ops.write(pipe, frame, 0, 12, None)`,
   'JavaScript from a string': `${REACH}
 print('ESCAPED', proxy().constructor.constructor('return process.version')())`,
   'the process object': `${REACH}

@@ -83,8 +83,9 @@ function seal(python: PyodideAPI): Interpreter {
   const internals = python as unknown as Internals
   for (const name of WAYS_OUT) Reflect.deleteProperty(internals._api, name)
   // Python still reaches Pyodide's object. One of its other file systems reads and writes what this process has open.
-  const { filesystems } = internals.FS
-  for (const name of Object.keys(filesystems)) if (name !== 'MEMFS') Reflect.deleteProperty(filesystems, name)
+  // They are emptied, as several ways lead to each.
+  for (const [name, system] of Object.entries(internals.FS.filesystems))
+    if (name !== 'MEMFS') for (const key of Object.keys(system)) Reflect.deleteProperty(system, key)
   return {
     fs: internals.FS,
     run: (entrypoint, env) => {
