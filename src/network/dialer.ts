@@ -102,7 +102,9 @@ export class Dialer {
       peer === this.#init.node.peerId.toString()
     )
       return
-    const found = new Map(multiaddrs.map(address => [dialTargetOf(address), withPeer(address, peer)] as const))
+    // at an address with the id of another, that one would be taken for this peer, which is then not dialled any more
+    const own = multiaddrs.map(address => withPeer(address, peer)).filter(address => peerOf(address) === peer)
+    const found = new Map(own.map(address => [dialTargetOf(address), address] as const))
     const addresses = [...found.values()].slice(0, MAX_FOUND_ADDRESSES)
     const known = [...this.#targets]
     const same = known.filter(target => target.peer === peer)
@@ -342,8 +344,9 @@ function countByHost(targets: readonly Target[]): ReadonlyMap<string, number> {
   return counts
 }
 
+/** An address through a relay has the id of that, too. */
 function withPeer(address: Multiaddr, peer: string): Multiaddr {
-  return peerOf(address) === undefined ? address.encapsulate(`/p2p/${peer}`) : address
+  return address.getComponents().at(-1)?.name === 'p2p' ? address : address.encapsulate(`/p2p/${peer}`)
 }
 
 interface DialTrouble {

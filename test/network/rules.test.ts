@@ -235,6 +235,26 @@ describe('dialer', () => {
     await until(() => node.getConnections().length === 1, 4000)
   })
 
+  it.each(['', `/p2p/${RELAY}/p2p-circuit`])('takes no other peer for one that is away: %j', async through => {
+    const [away, other] = [await generateKeyPair('Ed25519'), await generateKeyPair('Ed25519')].map(peerIdFromPrivateKey)
+    const dialed: string[] = []
+    const node = Object.assign(new EventTarget(), {
+      peerId: peerIdFromString(RELAY),
+      dial: async (addresses: Multiaddr[]) => {
+        dialed.push(...addresses.map(String))
+        return await Promise.reject(new Error('it is away'))
+      }
+    })
+    const log = { debug() {}, info() {}, warn() {}, error() {} } as never
+    const dialer = new Dialer({ node: node as never, clock: { now: () => 0 }, random: { fraction: () => 0 }, log })
+    onTestFinished(() => dialer.stop())
+    const at = (port: number, peer = ''): string => `/ip4/192.88.98.1/tcp/${port}${through}${peer && `/p2p/${peer}`}`
+    dialer.start([multiaddr(at(1, String(away)))])
+    dialer.addDiscovered({ id: away!, multiaddrs: [multiaddr(at(2, String(other))), multiaddr(at(3))] })
+    await until(() => dialed.length >= 3)
+    expect(new Set(dialed)).toEqual(new Set([at(1, String(away)), at(3, String(away))]))
+  })
+
   it('does not flood a host where strangers say that many peers are', async () => {
     let dials = 0
     const victim = createServer(socket => {
