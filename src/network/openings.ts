@@ -15,9 +15,13 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
   const protect = protector?.()
   return {
     connectionProtector: () => ({
-      // no stranger has the key of a private network
-      protect: async (connection, options) =>
-        protect === undefined ? opened(connection) : await protect.protect(connection, options)
+      protect: async (connection, options) => {
+        // one through a relay has this property, its type does not
+        const { stream } = connection as { readonly stream?: Stream }
+        if (stream !== undefined) carriesConnection(stream)
+        // no stranger has the key of a private network
+        return protect === undefined ? opened(connection) : await protect.protect(connection, options)
+      }
     }),
     connectionEncrypters: [
       components => {
@@ -76,16 +80,48 @@ const MESSAGES: Readonly<Record<string, number>> = {
   '/libp2p/circuit/relay/0.2.0/stop': 1
 }
 
+/** All that may come on a stream of these protocols. An answer of the DHT can name many peers. */
+const STREAM_BYTES = { dht: 512 * 1024, other: 2 * MOST_BYTES } as const
+/** libp2p waits no longer for an answer. */
+const STREAM_MS = 60_000
+const CARRIERS = new WeakSet<Stream>()
+
+/** From now on a stream of a relay is read as a connection, and may last. */
+export function carriesConnection(stream: Stream): void {
+  CARRIERS.add(stream)
+}
+
+/**
+ * Bounds the size and time of a stream of libp2p itself. That leaves one open when it is done with it, and keeps
+ * megabytes of what still comes there for as long as the peer likes.
+ */
+function endInTime(stream: Stream & Receiver): void {
+  const isBounded = (): boolean => Object.hasOwn(MESSAGES, stream.protocol) && !CARRIERS.has(stream)
+  const take = stream.onData.bind(stream)
+  let bytes = 0
+  stream.onData = data => {
+    bytes += data.byteLength
+    const most = stream.protocol === DHT ? STREAM_BYTES.dht : STREAM_BYTES.other
+    if (bytes <= most || !isBounded()) take(data)
+    else stream.abort(new PeerFault('FRAME_TOO_LARGE', `a stream is over the limit of ${most} bytes`))
+  }
+  const timer = setTimeout(() => {
+    if (isBounded()) stream.abort(new PeerFault('DEADLINE_PASSED', 'the peer does not close a stream'))
+  }, STREAM_MS).unref()
+  stream.addEventListener('close', () => clearTimeout(timer), { once: true })
+}
+
 /** The first two lines of a peer that was asked for a protocol; what follows is in that. */
 const ANSWER_LINES = 2
 
 /**
- * Ends a stream that would keep libp2p busy with lengths and names.
+ * Ends a stream that would keep libp2p busy with lengths and names, or fill its memory.
  * @param onBytes told how much there is for libp2p to read, before it does
  * @param asked the protocol that this node opens the stream for
  */
 export function checkMessages(stream: Stream, onBytes: (count: number) => void, asked = ''): void {
   const receiver = stream as Stream & Receiver
+  endInTime(receiver)
   const take = receiver.onData.bind(receiver)
   const lengths = new Lengths()
   let [names, messages, protocol] = [0, 0, '']

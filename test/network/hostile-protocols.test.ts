@@ -291,4 +291,69 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     stream.send(varint.encode(4_000_000))
     await until(() => stream.status === 'reset', 3000)
   })
+
+  describe('with what libp2p keeps and never reads', () => {
+    const [HOP, STOP] = ['/libp2p/circuit/relay/0.2.0/hop', '/libp2p/circuit/relay/0.2.0/stop']
+    const RESERVE = framed(Uint8Array.of(0x08, 0))
+    const REFUSED = framed(Uint8Array.of(0x08, 1, 0x20, 0xca, 0x01))
+    const connect = ({ node }: RawPeer) =>
+      framed(
+        Buffer.concat([Uint8Array.of(0x08, 1), ...field(2, Buffer.concat(field(1, node.peerId.toMultihash().bytes)))])
+      )
+
+    async function open(peer: RawPeer, to: RawPeer, protocol: string): Promise<Stream> {
+      const connection = await peer.node.dial(to.node.getMultiaddrs())
+      // a node takes one question of who it is at a time, and each connection begins with one
+      await peer.node.services.ping.ping(to.node.peerId)
+      await until(() => to.node.getConnections(peer.node.peerId)[0]?.streams.length === 0)
+      return await connection.newStream(protocol)
+    }
+
+    /** A stream that the relay opens to a peer with a reservation. */
+    async function stopStream(relay: RawPeer, peer: RawPeer): Promise<Stream> {
+      const stop = Promise.withResolvers<Stream>()
+      await peer.node.unhandle(STOP)
+      await peer.node.handle(STOP, stream => stop.resolve(stream))
+      const hop = await open(peer, relay, HOP)
+      hop.send(RESERVE)
+      await until(() => hop.remoteWriteStatus === 'closed')
+      ;(await open(await rawPeer(), relay, HOP)).send(connect(peer))
+      return await stop.promise
+    }
+
+    it.each([
+      [
+        'a question of who the node is',
+        async (relay: RawPeer, peer: RawPeer) => await open(peer, relay, '/ipfs/id/1.0.0')
+      ],
+      [
+        'a question that a relay refuses',
+        async (relay: RawPeer, peer: RawPeer) => {
+          const stream = await open(peer, relay, HOP)
+          stream.send(connect(peer))
+          return stream
+        }
+      ],
+      [
+        'a refusal to a relay',
+        async (relay: RawPeer, peer: RawPeer) => {
+          const stream = await stopStream(relay, peer)
+          stream.send(REFUSED)
+          return stream
+        }
+      ]
+    ])('behind %s', async (_, begin) => {
+      const stream = await begin(await rawPeer({ serveRelay: true }), await rawPeer())
+      stream.send(Buffer.concat(Array.from({ length: 12 }, () => framed(new Uint8Array(8000)).subarray())))
+      await until(() => stream.status === 'reset', 2000)
+    })
+
+    it('on a stream that they never close', async () => {
+      const timers = vi.spyOn(globalThis, 'setTimeout')
+      const stream = await open(await rawPeer(), await rawPeer(), '/ipfs/id/1.0.0')
+      await until(() => stream.remoteWriteStatus === 'closed')
+      for (const [run, ms] of timers.mock.calls) if (ms === 60_000) run()
+      await until(() => stream.status !== 'open', 2000)
+    })
+  })
 })

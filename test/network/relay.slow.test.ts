@@ -5,6 +5,7 @@ import type { PeerId, Stream } from '@libp2p/interface'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, vi } from 'vitest'
+import { carriesConnection } from '../../src/network/openings.ts'
 import { answerQuestions } from '../../src/network/questions.ts'
 import { DIAL_BACK } from '../../src/network/reach/dial-back.ts'
 import { RelayKeeper } from '../../src/network/reach/relay.ts'
@@ -177,6 +178,7 @@ describe('a relay', () => {
     await reader.node.handle(
       '/libp2p/circuit/relay/0.2.0/stop',
       stream => {
+        carriesConnection(stream)
         stream.pause()
         stream.send(framed(accepted))
       },

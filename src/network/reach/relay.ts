@@ -26,6 +26,7 @@ import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, publicNetwork, relayOf, scopeOf } from '../addresses.ts'
 import { HostRates } from '../host-rates.ts'
 import { isOfKey } from '../library-bounds.ts'
+import { carriesConnection } from '../openings.ts'
 import { pace, toError } from '../stream-io.ts'
 import type { OwnAddresses } from './own-addresses.ts'
 
@@ -313,6 +314,7 @@ function holdBack(from: Stream, to: Stream): void {
     if (args[0] !== 'message') return
     from.addEventListener = listen
     listen('message', count)
+    carriesConnection(from)
   }
   const send = to.send.bind(to)
   to.send = data => {
