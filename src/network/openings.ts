@@ -3,6 +3,7 @@ import type { MessageStream, Stream } from '@libp2p/interface'
 import type { Libp2pOptions } from 'libp2p'
 import type { Protector } from './network-key.ts'
 import { PeerFault } from './peer-faults.ts'
+import { drainTruly } from './stream-io.ts'
 
 // libp2p reads the length of a message byte by byte, and takes names of protocols without end. Each byte costs it ten
 // microseconds in which nothing else runs: without these checks, one stranger on a slow line could stop a node.
@@ -89,6 +90,7 @@ const CARRIERS = new WeakSet<Stream>()
 /** From now on a stream of a relay is read as a connection, and may last. */
 export function carriesConnection(stream: Stream): void {
   CARRIERS.add(stream)
+  drainTruly(stream)
 }
 
 /**

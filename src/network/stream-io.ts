@@ -241,6 +241,28 @@ export async function drained(stream: Stream, signal?: AbortSignal): Promise<voi
   })
 }
 
+/**
+ * For a stream that libp2p writes to itself: it says that it takes data again only when all before has left. Else each
+ * few bytes of room that a peer grants would let another large piece pile up.
+ */
+export function drainTruly(stream: Stream): void {
+  // libp2p's class has this method, its type does not
+  const sender = stream as Stream & { readonly processSendQueue: () => boolean }
+  const dispatch = stream.dispatchEvent.bind(stream)
+  stream.dispatchEvent = event => {
+    if (event.type !== 'drain' || stream.writeBufferLength === 0) return dispatch(event)
+    queueMicrotask(() => {
+      try {
+        stream.writableNeedsDrain = false
+        if (sender.processSendQueue()) dispatch(event)
+      } catch (error) {
+        stream.abort(toError(error))
+      }
+    })
+    return true
+  }
+}
+
 /** libp2p rejects some waiters with a close event instead of an error. */
 export function toError(value: unknown): Error {
   if (value instanceof Error) return value

@@ -1,0 +1,83 @@
+import { setTimeout as delay } from 'node:timers/promises'
+import type { Stream } from '@libp2p/interface'
+import { multiaddr } from '@multiformats/multiaddr'
+import { describe, expect, it } from 'vitest'
+import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
+import { framed } from '../../src/network/stream-io.ts'
+import { BlobRequest } from '../../src/protocol/blob.ts'
+import { FRAME } from './support/carrier.ts'
+import { startNode, until } from './support/nodes.ts'
+import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+
+const MIB = 1024 * 1024
+const LITTLE_BYTES = 1000
+
+/** libp2p's class has these properties, its type does not. */
+interface Muxed extends Stream {
+  readonly streamId: number
+  recvWindowCapacity: number
+  sendWindowUpdate: () => void
+  readonly sendFrame: (header: { type: number; flag: number; streamID: number; length: number }) => void
+}
+
+function grant(stream: Stream, length: number): void {
+  const muxed = stream as Muxed
+  muxed.recvWindowCapacity += length
+  muxed.sendFrame({ type: FRAME.window, flag: 0, streamID: muxed.streamId, length })
+}
+
+/** The stream on which a peer has a relayed connection. It gets no more room than it is granted by hand. */
+function stifled({ node }: RawPeer): Muxed {
+  const streams = node.getConnections().flatMap(connection => connection.streams)
+  const stream = streams.find(({ protocol, direction, writeStatus }) => {
+    return protocol.includes('/relay/') && direction === 'inbound' && writeStatus === 'writable'
+  })
+  return Object.assign(stream as Muxed, { sendWindowUpdate: () => undefined })
+}
+
+async function behindRelay(): Promise<{ relay: RawPeer; far: RawPeer; address: string }> {
+  const [relay, far] = [await rawPeer({ serveRelay: true }), await rawPeer()]
+  const circuit = `${String(relay.node.getMultiaddrs()[0])}/p2p-circuit`
+  await far.node.services.own.listen(circuit)
+  return { relay, far, address: `${circuit}/p2p/${far.peerId}` }
+}
+
+describe('a stranger that takes a few bytes at a time piles nothing up', () => {
+  it('as the relay of a node that sends content', async () => {
+    const { relay, far, address } = await behindRelay()
+    let pieces = 0
+    const a = await startNode({ peers: [address], authorize: () => ++pieces > 0 })
+    const { sha256 } = await a.blobs.put(new Uint8Array(MIB))
+    await until(() => far.node.getConnections().length === 2)
+    const stream = await far.node.getConnections()[1]!.newStream(BLOB_PROTOCOL, { runOnLimitedConnection: true })
+    stream.addEventListener('message', () => undefined)
+    const carrying = stifled(relay)
+    grant(stream, 1024 * MIB)
+    const request = BlobRequest.encode({ sha256: new Uint8Array(Buffer.from(sha256, 'hex')), offset: 0, length: MIB })
+    for (let i = 0; i < 100; i++) stream.send(framed(request))
+    for (let i = 0; i < 150; i++) {
+      grant(carrying, LITTLE_BYTES)
+      await delay(1)
+    }
+    expect([carrying.status, pieces > 0]).toEqual(['open', true])
+    expect(pieces).toBeLessThan(5)
+  })
+
+  it('at a relay', async () => {
+    const { relay, far, address } = await behindRelay()
+    const near = await rawPeer()
+    await near.node.dial(multiaddr(address))
+    await until(() => far.node.getConnections().length === 2)
+    const [from, to] = [near.node.getConnections()[0]!.streams.find(it => it.protocol.endsWith('/hop'))!, stifled(far)]
+    // what comes is no connection any more
+    Object.assign(to, { onData: () => undefined })
+    for (let i = 0; i < 150; i++) {
+      if (!from.writableNeedsDrain) from.send(new Uint8Array(64 * 1024))
+      grant(to, LITTLE_BYTES)
+      await delay(1)
+    }
+    const streams = relay.node.getConnections().flatMap(connection => connection.streams)
+    expect(to.status).toBe('open')
+    expect(Math.max(...streams.map(({ writeBufferLength }) => writeBufferLength))).toBeLessThan(2 * MIB)
+  })
+})
