@@ -1,11 +1,15 @@
 import { networkInterfaces } from 'node:os'
+import type { MultiaddrResolver } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
+import { dnsaddrResolver } from 'libp2p'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { endpointOf, hostNetwork, isRelayed, dialTargetOf, scopeOf } from './addresses.ts'
 import { hostAt, HostRates } from './host-rates.ts'
 
 /** addresses of the local network */
 const REMEMBERED = 1024
+/** Addresses of one peer. For each the system is asked for those of this machine. */
+const LOOKED_AT = 32
 /** Dials of one host. A single answer of the DHT can name thousands of its ports. */
 const DIALS = { perSecond: 2, atOnce: 64 } as const
 
@@ -20,6 +24,8 @@ export class DialPolicy {
   readonly #owners = new Set<string>()
   /** names whose DNS records list addresses; those are at the name or below it */
   readonly #domains: string[] = []
+  /** the addresses that stand for such lists: the owner's, and those that their records name */
+  readonly #lists = new Set<string>()
   readonly #announced = new BoundedMap<string, true>(REMEMBERED)
   readonly #dials = new HostRates(DIALS)
 
@@ -37,6 +43,17 @@ export class DialPolicy {
     const [first] = address.getComponents()
     if (first?.name === 'dnsaddr') this.#domains.push((first.value ?? '').toLowerCase())
     else this.#owners.add(keyOf(address) ?? '')
+    this.#lists.add(String(address))
+  }
+
+  /** Looks up lists of addresses. libp2p does so before it asks what may be dialled, with a socket for each name. */
+  readonly resolver: MultiaddrResolver = {
+    canResolve: address => dnsaddrResolver.canResolve(address) && this.#lists.has(String(address)),
+    resolve: async (address, options) => {
+      const listed = await dnsaddrResolver.resolve(address, options)
+      for (const next of listed) this.#lists.add(String(next))
+      return listed
+    }
   }
 
   /** Allows an IP address that the local network announced. It has no say about ports of this machine. */
@@ -63,6 +80,7 @@ export class DialPolicy {
   /** Picks at most eight of a stranger's addresses: IP addresses that may be dialled, directly or through a relay. */
   worthTrying(addresses: readonly Multiaddr[]): Multiaddr[] {
     return addresses
+      .slice(0, LOOKED_AT)
       .filter(address => endpointOf(address) !== undefined && isPlain(address) && this.mayDial(address))
       .slice(0, 8)
   }

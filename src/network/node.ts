@@ -86,7 +86,8 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
       maxIncomingPendingConnections: 1000,
       inboundConnectionThreshold: Infinity,
       inboundUpgradeTimeout: local ? 10_000 : 3000,
-      dialTimeout: 10_000
+      dialTimeout: 10_000,
+      ...(init.policy === undefined ? {} : { resolvers: { dnsaddr: init.policy.resolver } })
     },
     // see connected-peers.ts
     connectionMonitor: { enabled: false },

@@ -1,11 +1,14 @@
+import { Resolver } from 'node:dns/promises'
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import type { PeerId, Stream } from '@libp2p/interface'
+import type { KadDHT } from '@libp2p/kad-dht'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { PeerRecord, RecordEnvelope } from '@libp2p/peer-record'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { CID } from 'multiformats/cid'
 import * as varint from 'uint8-varint'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { DialPolicy } from '../../src/network/dial-policy.ts'
 import { createNode, type NetworkNode } from '../../src/network/node.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { Traffic } from '../../src/network/traffic.ts'
@@ -144,6 +147,49 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     let last: string | undefined
     for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) last = name
     expect(last).toBe('QUERY_ERROR')
+  })
+
+  /** Has a node ask a stranger, which answers with one peer at these addresses. */
+  async function askStranger(policy: DialPolicy, addresses: readonly string[]): Promise<void> {
+    const [{ node }, peer] = [await rawPeer({ dht: true, policy }), await rawPeer()]
+    const id = peerIdFromPrivateKey(await generateKeyPair('Ed25519')).toMultihash().bytes
+    const named = Buffer.concat([...field(1, id), ...addresses.flatMap(address => field(2, multiaddr(address).bytes))])
+    await peer.node.handle('/nightshift/kad/1.0.0', stream => {
+      stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(8, named)])))
+    })
+    await peer.node.dial(node.getMultiaddrs())
+    await until(() => node.getConnections().length === 1)
+    const dht = node.services.dht as KadDHT & { routingTable: { add: (peer: PeerId) => Promise<void> } }
+    await dht.routingTable.add(peer.node.peerId)
+    const events: string[] = []
+    for await (const { name } of dht.getClosestPeers(id, { signal: deadline(20_000) })) events.push(name)
+    expect(events).toContain('PEER_RESPONSE')
+  }
+
+  it('by an answer of the DHT with thousands of addresses, each of which would be looked at', async () => {
+    const policy = new DialPolicy(false)
+    const mayDial = vi.spyOn(policy, 'mayDial')
+    const addresses = Array.from({ length: 2000 }, (_, i) => `/ip4/127.0.0.1/tcp/${i + 1}`)
+    await askStranger(policy, addresses)
+    expect(policy.worthTrying(addresses.map(address => multiaddr(address)))).toEqual([])
+    expect(mayDial.mock.calls.length).toBeLessThan(200)
+  })
+
+  it('by names in an answer of the DHT, for each of which it would open a socket and ask the DNS', async () => {
+    const a = await rawPeer()
+    const records: Record<string, string> = {
+      '_dnsaddr.boot.test': '/dnsaddr/one.boot.test',
+      '_dnsaddr.one.boot.test': String(a.node.getMultiaddrs()[0])
+    }
+    const lookUp = vi
+      .spyOn(Resolver.prototype, 'resolveTxt')
+      .mockImplementation(async name => await Promise.resolve([[`dnsaddr=${records[name]}`]]))
+    const policy = new DialPolicy(false)
+    const told = multiaddr('/dnsaddr/boot.test')
+    for (const address of [told, ...a.node.getMultiaddrs()]) policy.allow(address)
+    await askStranger(policy, ['/dnsaddr/other.test', '/dnsaddr/any.boot.test'])
+    expect(lookUp).not.toHaveBeenCalled()
+    expect(String((await (await rawPeer({ policy })).node.dial(told)).remotePeer)).toBe(a.peerId)
   })
 
   it('by an id that is a URL with a very long host, which takes seconds to read', async () => {

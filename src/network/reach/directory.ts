@@ -184,6 +184,8 @@ const QUESTION_BYTES = 32 * 1024
 const ANSWER_BYTES = 256 * 1024
 /** peers of each kind in an answer: each is stored, and may be dialled */
 const ANSWERED = { closer: 64, providers: 64 } as const
+/** Of an answer. libp2p asks of each address whether it can be dialled, which takes seconds for thousands. */
+const FOLLOWED = { peers: 16, addresses: 8, ofProvider: 32 } as const
 /** Honest ones are hashes. */
 const KEY_BYTES = 64
 /** peers in one answer that can do something */
@@ -201,13 +203,22 @@ interface Question {
   readonly record?: Uint8Array
   readonly providers?: readonly unknown[]
 }
+interface Named {
+  readonly multiaddrs: readonly unknown[]
+}
+
+interface Answered {
+  readonly closer: readonly Named[]
+  readonly providers: readonly Named[]
+}
+
 type Answer = (peer: PeerId, question: Question) => Promise<unknown>
 
 /** libp2p's class has these properties, its type does not. */
 interface Internals {
   readonly rpc: { onIncomingStream: StreamHandler; handleMessage: Answer }
   readonly network: {
-    _writeReadMessage: (stream: Stream, question: unknown, options: object) => Promise<unknown>
+    _writeReadMessage: (stream: Stream, question: unknown, options: object) => Promise<Answered>
     readonly safeDispatchEvent: (name: 'peer', event: { readonly detail: PeerInfo }) => boolean
   }
   readonly providers: {
@@ -251,12 +262,17 @@ function withBounds(dht: KadDHT, peerStore: PeerStore, questions: HostRates): Ka
   // each peer of an answer is told in this way, before anything else is done with it
   const tell: typeof network.safeDispatchEvent = (name, event) => {
     if (!isOfKey(event.detail.id)) throw new PeerFault('MESSAGE_INVALID', 'an answer of the DHT names no real peer')
-    return network.safeDispatchEvent(name, event)
+    return network.safeDispatchEvent(name, { detail: withFirst(event.detail, FOLLOWED.addresses) })
   }
   const ask = network._writeReadMessage.bind(Object.create(network, { safeDispatchEvent: { value: tell } }))
   network._writeReadMessage = async (stream, question, options) => {
     endAfter(stream, ANSWER_BYTES)
-    return await ask(stream, question, { ...options, limits: ANSWERED })
+    const answer = await ask(stream, question, { ...options, limits: ANSWERED })
+    return {
+      ...answer,
+      closer: answer.closer.slice(0, FOLLOWED.peers).map(peer => withFirst(peer, FOLLOWED.addresses)),
+      providers: answer.providers.map(peer => withFirst(peer, FOLLOWED.ofProvider))
+    }
   }
   const { datastore } = providers
   // libp2p would read all of them, which takes a tenth of a second when strangers have filled the records
@@ -276,6 +292,10 @@ function withBounds(dht: KadDHT, peerStore: PeerStore, questions: HostRates): Ka
     return known
   }
   return dht
+}
+
+function withFirst<T extends Named>(peer: T, addresses: number): T {
+  return { ...peer, multiaddrs: peer.multiaddrs.slice(0, addresses) }
 }
 
 /** Breaks a stream off when more comes on it. */
