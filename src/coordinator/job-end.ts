@@ -79,6 +79,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
     if (key.startsWith(`${job.record.id}/`)) turn.state.resultChecks.delete(key)
   job.awards.clear()
   job.secondWorkers.clear()
+  job.hostMs.clear()
   job.openBatches.clear()
   for (const batch of job.batches.values()) tellDraw(turn, job, batch)
   job.batches.clear()

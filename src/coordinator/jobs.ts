@@ -165,6 +165,8 @@ export function findJob(state: CoordinatorState, id: string): Job {
 
 /** Workers whose expired leases a job remembers, the latest ones: strangers come with new keys all the time. */
 const MOST_EXPIRIES = 1000
+/** Hosts of which a job remembers how long a chunk took: more than can be connected. */
+const MOST_HOSTS = 1000
 
 export function newJob(record: JobRecord): Job {
   return {
@@ -194,6 +196,7 @@ export function newJob(record: JobRecord): Job {
     explanations: new Map(),
     outcomes: new Map(),
     durations: new Median(31, record.runMs),
+    hostMs: new BoundedMap(MOST_HOSTS),
     recentDone: []
   }
 }

@@ -236,7 +236,9 @@ export interface Job {
   /** what came of the last bid */
   readonly outcomes: Map<string, BidOutcome>
   readonly durations: Median
-  /** the same of earlier jobs of its app */
+  /** the last of them at each host, milliseconds */
+  readonly hostMs: Map<string, number>
+  /** durations of earlier jobs of its app */
   earlier?: { readonly jobs: number; readonly durations: Median }
   /** times of the last stored chunks, for the rate */
   readonly recentDone: number[]

@@ -31,11 +31,6 @@ export class Median {
     return this.#sources.reduce((most, source) => (countOf(source) > countOf(most) ? source : most), this.#sources[0])
   }
 
-  /** The last value of each source. */
-  ofSources(): readonly number[] {
-    return [...new Map(this.#sources.map((source, place) => [source, this.#values[place] ?? 0])).values()]
-  }
-
   #drop(place: number): void {
     this.#values.splice(place, 1)
     this.#sources.splice(place, 1)

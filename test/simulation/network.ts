@@ -122,7 +122,7 @@ export class SimulatedNetwork {
 
   addWorker(name: string, behaviour: WorkerBehaviour): void {
     const hardware = {
-      cores: 4,
+      cores: behaviour.cores ?? 4,
       cpuModel: 'sim',
       arch: 'x64',
       platform: 'linux',
@@ -142,7 +142,7 @@ export class SimulatedNetwork {
           operator: behaviour.operator ?? '',
           hardware,
           memoryMiB: 8192,
-          cores: 4,
+          cores: hardware.cores,
           creditLimit: BASE_CREDIT,
           numericClass: behaviour.numericClass ?? ''
         },

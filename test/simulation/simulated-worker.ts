@@ -18,6 +18,8 @@ export interface WorkerBehaviour {
   readonly claimsMs?: number
   /** runs so many tasks at a time, the others wait; unset: one slot, in which all that are handed to it run at once */
   readonly slots?: number
+  /** default 4 */
+  readonly cores?: number
   /** always, or for the tasks it says */
   readonly lies?: boolean | ((task: SimulatedTask) => boolean)
   /** ends these tasks as a fault of its own node */

@@ -16,12 +16,6 @@ export function needsCreditForChecks(state: CoordinatorState, job: Job): boolean
   return isAdaptive(job) && !canRunReference(state, job)
 }
 
-/** True while the chunks under way are so little work that no worker can be short of credit for them. */
-export function isLittleWork({ active, durations, needs }: Job): boolean {
-  const runs = 2 * MOST_REPLICAS * (active.size + 1)
-  return durations.count > 0 && chunkPrice(needs, runs * durations.value, 1000) < BASE_CREDIT
-}
-
 /** How many chunks may be under way, so that the workers have credit left for their checks. */
 export function mostUndecidedOf({ state, now }: Turn, job: Job): number {
   const workers = participants(state, job)
@@ -67,6 +61,11 @@ const hostOf = ({ peer, network = peer }: WorkerView): string => network
 /** Connected workers that wait for their pay, and have no award. */
 function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return outOfCredit(state, job).filter(({ peer, connected }) => connected && !job.awards.has(peer))
+}
+
+/** Hosts that take part, or will once they are paid. A coalition is a share of these, and may be all that bid. */
+export function hostsThere(state: CoordinatorState, job: Job): number {
+  return independentAmong([...new Set([...participants(state, job), ...heldBack(state, job)])])
 }
 
 /** Results of a worker that are checked by any that is there, so that it is paid and bids again. */

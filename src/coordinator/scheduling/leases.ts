@@ -16,8 +16,8 @@ import type { Chunk, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { byNumericClass, comparesByClass, comparesBytes, workerClass } from './comparability.ts'
-import { waitingVoters } from './credit.ts'
-import { attemptsWanted, awardedWorkers, isOnTrial, participants } from './eligibility.ts'
+import { hostsThere, waitingVoters } from './credit.ts'
+import { attemptsWanted, awardedWorkers, isOnTrial } from './eligibility.ts'
 import { costTerms, ENOUGH_DURATIONS, estimateOf, paceOf, transferMs, valuePerMs, workMs } from './estimates.ts'
 import {
   canRunReference,
@@ -147,7 +147,7 @@ function hasRoom(turn: Turn, job: Job, award: Award): boolean {
 export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
   const { state, now } = turn
   const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.wanting)])]
-  const most = COALITION * independentAmong([...new Set([...participants(state, job), ...awarded])])
+  const most = COALITION * Math.max(independentAmong(awarded), hostsThere(state, job))
   const fixed = fixedReplicas(job)
   const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
     if (workers.some(({ peer }) => decidesAlone(state, job, peer, now))) return true

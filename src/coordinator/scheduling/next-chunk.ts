@@ -4,7 +4,7 @@ import { openAttempts } from '../attempt.ts'
 import type { Chunk, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { chunkNumericClass } from './comparability.ts'
-import { fairDrawsOf, isLittleWork, mostUndecidedOf, needsCreditForChecks, outOfCredit } from './credit.ts'
+import { fairDrawsOf, hostsThere, mostUndecidedOf, needsCreditForChecks, outOfCredit } from './credit.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { COALITION, drawByHost, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
 import { isFreeWithin } from './work-left.ts'
@@ -67,7 +67,7 @@ export function nextChunk(
 function hasFresh(turn: Turn, job: Job): boolean {
   const { freshFrom, chunks, wanting, active } = job
   if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING) return false
-  if (!needsCreditForChecks(turn.state, job) || isLittleWork(job)) return true
+  if (!needsCreditForChecks(turn.state, job)) return true
   const { mostUndecided, isFairDraw } = factsOf(turn, job)
   return mostUndecided === Infinity || (active.size < mostUndecided && isFairDraw(chunks[freshFrom] as Chunk))
 }
@@ -206,7 +206,7 @@ function worksElsewhere({ state, now }: Turn, { record }: Job, worker: WorkerVie
 function areEnoughFree(turn: Turn, job: Job): boolean {
   const workers = participants(turn.state, job)
   const free = workers.filter(worker => !worksElsewhere(turn, job, worker))
-  return independentAmong(free) > COALITION * independentAmong(workers)
+  return independentAmong(free) > COALITION * hostsThere(turn.state, job)
 }
 
 /** The worker drawn has so many chunk times before another is drawn. */
@@ -220,15 +220,15 @@ export function longestPatienceOf({ record }: Job): number {
 }
 
 /** How long a chunk takes, as far as that is not for a coalition among so many hosts to say. */
-export function usualMsOf({ durations }: Job, hosts: number): number | undefined {
-  const shown = durations.ofSources().toSorted((a, b) => a - b)
+export function usualMsOf({ hostMs }: Job, hosts: number): number | undefined {
+  const shown = [...hostMs.values()].sort((a, b) => a - b)
   // the quickest may all be of a coalition; the next one took no less than an honest host
-  return shown[Math.floor(Math.max(shown.length / 2, COALITION * Math.min(durations.size, hosts)))]
+  return shown[Math.floor(Math.max(shown.length / 2, COALITION * hosts))]
 }
 
 function patienceOf({ state }: Turn, job: Job): number {
   const { wanting } = job
-  const hosts = Math.max(1, independentAmong(awardedWorkers(state, job)))
+  const hosts = Math.max(1, hostsThere(state, job))
   const usualMs = usualMsOf(job, hosts)
   if (usualMs === undefined) return longestPatienceOf(job)
   // others wait for the same worker

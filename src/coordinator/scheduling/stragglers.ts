@@ -7,7 +7,8 @@ import { type Chunk, idOf, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
-import { awardedWorkers, mayRun, participants } from './eligibility.ts'
+import { hostsThere } from './credit.ts'
+import { mayRun, participants } from './eligibility.ts'
 import { lease } from './leases.ts'
 import { isFull, longestPatienceOf, mayCheck, provenAwards, usualMsOf } from './next-chunk.ts'
 import { canRunReference, drawByHost, independentAmong } from './trust.ts'
@@ -29,7 +30,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
   let budget = mostCopies(slots)
   if (late.size > 0) findMoney(turn, job)
   // liars are quick, and could make every honest check of their results look late
-  const checkMs = usualMsOf(job, independentAmong(awardedWorkers(turn.state, job))) ?? longestPatienceOf(job)
+  const checkMs = usualMsOf(job, hostsThere(turn.state, job)) ?? longestPatienceOf(job)
   for (const index of job.active) {
     const chunk = job.chunks[index]
     if (chunk === undefined || chunk.state !== 'ACTIVE') continue
@@ -68,7 +69,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
 function areMostIdle({ state }: Turn, job: Job): boolean {
   const workers = participants(state, job)
   const idle = workers.filter(({ peer, inFlight }) => inFlight.size === 0 && job.awards.has(peer))
-  return 2 * independentAmong(idle) > independentAmong(workers)
+  return 2 * independentAmong(idle) > hostsThere(state, job)
 }
 
 function hasFreeSlot(worker: WorkerView | undefined): worker is WorkerView {

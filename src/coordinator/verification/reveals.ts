@@ -83,6 +83,7 @@ function measure(turn: Turn, { job, attempt }: Found<CommittedAttempt>, reported
   const took = commitment.at - leasedAt
   const ranMs = Math.min(took, reportedMs)
   job.durations.add(ranMs, attempt.network ?? attempt.worker)
+  job.hostMs.set(attempt.network ?? attempt.worker, ranMs)
   calibrate(turn, job, attempt, took, ranMs)
   const worker = turn.state.workers.get(attempt.worker)
   if (worker === undefined) return
