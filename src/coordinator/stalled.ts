@@ -10,7 +10,7 @@ import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } 
 import { waitsForCredit } from './scheduling/credit.ts'
 import { awardedWorkers, canBeTaken, mayRun, obstacles, whyClosed } from './scheduling/eligibility.ts'
 import { decisiveClasses } from './scheduling/leases.ts'
-import { canBeginFresh } from './scheduling/next-chunk.ts'
+import { canBeginFresh, mayCheck } from './scheduling/next-chunk.ts'
 import {
   canRunReference,
   decidesAlone,
@@ -143,7 +143,7 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   const tooDear = awards.filter(award => !canAfford(turn, job, award))
   if (tooDear.length === awards.length) return noFundsReason(turn, job, cheapestOf(awards))
   const mayOpenFresh = canBeginFresh(turn, job)
-  if (!mayOpenFresh && waitsForCredit(state, job))
+  if (!mayOpenFresh && (waitsForCredit(state, job) || areTakersHeldBack(turn, job)))
     return reason(
       'CREDIT_LIMIT',
       'most workers wait for their pay, and the others are too few to check results: start more, ' +
@@ -165,6 +165,15 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
     )
   }
   return reason('TOO_FEW_WORKERS', `chunk ${stuck.index} needs another independent worker: those connected have had it`)
+}
+
+/** True when there are workers for the chunks that wait, and none may have one before others are paid. */
+function areTakersHeldBack(turn: Turn, job: Job): boolean {
+  const workers = awardedWorkers(turn.state, job)
+  const chunks = chunksAt(job, job.wanting)
+  const isTaken = (chunk: Chunk): boolean =>
+    workers.some(worker => mayRun(job, chunk, worker, Infinity) && mayCheck(turn, job, chunk, worker))
+  return !chunks.some(isTaken) && chunks.some(chunk => canBeTaken(turn.state, job, chunk))
 }
 
 function cheapestOf(awards: readonly Award[]): bigint {

@@ -26,4 +26,8 @@ describe('a coalition that lies at once has at most one chunk of a hundred', () 
   it('among more hosts than a job keeps durations', () => {
     expect(lies({ hosts: 50, cores: 1, ms: 20_000 })).toBeLessThanOrEqual(3)
   })
+
+  it('where one chunk uses up the credit of all others', () => {
+    expect(lies({ hosts: 20, cores: 48, ms: 300_000 })).toBeLessThanOrEqual(3)
+  })
 })

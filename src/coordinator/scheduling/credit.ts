@@ -5,8 +5,9 @@ import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.t
 import { attemptsIn, openAttempts } from '../attempt.ts'
 import { type Chunk, chunksAt, type CoordinatorState, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { mayRun, participants } from './eligibility.ts'
-import { canRunReference, independentAmong, isAdaptive, isProven, isTrusted } from './trust.ts'
+import { awardedWorkers, mayRun, participants } from './eligibility.ts'
+import { usualMsOf } from './estimates.ts'
+import { canRunReference, COALITION, independentAmong, isAdaptive, isProven, isTrusted } from './trust.ts'
 
 // A worker does only so much without pay, and is paid only for results that were checked. With long chunks all could
 // use up their credit before any result is checked. The job would stop, or be left to those who cheat together.
@@ -16,20 +17,53 @@ export function needsCreditForChecks(state: CoordinatorState, job: Job): boolean
   return isAdaptive(job) && !canRunReference(state, job)
 }
 
-/** How many chunks may be under way, so that the workers have credit left for their checks. */
-export function mostUndecidedOf({ state, now }: Turn, job: Job): number {
-  const workers = participants(state, job)
-  if (workers.some(({ peer }) => isTrusted(state, peer, now, job.record.user))) return Infinity
-  const all = [...new Set([...workers, ...outOfCredit(state, job)])]
-  const areNew = !all.some(({ peer }) => isProven(state, job, peer, now))
-  const { durations, needs, record } = job
-  // an estimate may be wrong
-  const price = chunkPrice(needs, durations.count > 0 ? durations.value : record.spec.config.taskTimeout * 1000, 1000)
+/** How many undecided chunks the credit of a usual worker lasts for; without end where none has to be spared. */
+export function runsOnCredit({ state, now }: Turn, job: Job): number {
+  if (!needsCreditForChecks(state, job)) return Infinity
+  const { needs, record } = job
+  if (participants(state, job).some(({ peer }) => isTrusted(state, peer, now, record.user))) return Infinity
+  const all = workersThere(state, job)
+  // an estimate may be wrong, and liars are quick
+  const price = chunkPrice(needs, usualMsOf(job, independentAmong(all)) ?? record.spec.config.taskTimeout * 1000, 1000)
   const credits = all.map(({ peer }) => creditAt(state, peer)).sort((a, b) => Number(a - b))
-  const each = Math.max(1, Number((credits[Math.floor((credits.length - 1) / 2)] ?? 0n) / price))
+  return Math.max(1, Number((credits[Math.floor((credits.length - 1) / 2)] ?? 0n) / price))
+}
+
+/**
+ * How many chunks may be under way, so that the workers have credit left for their checks.
+ * @param each see `runsOnCredit`
+ */
+export function mostUndecidedOf({ state, now }: Turn, job: Job, each: number): number {
+  if (each === Infinity) return Infinity
+  const all = workersThere(state, job)
+  const hosts = independentAmong(all)
+  const areNew = 2 * independentAmong(all.filter(({ peer }) => isProven(state, job, peer, now))) < hosts
   // all but the last result of a chunk wait, and half of the credit is to stay free
   const waiting = areNew ? votesOfNewcomers(job) - 1 : 1
-  return Math.max(1, Math.floor((independentAmong(all) * each) / (2 * waiting)))
+  return Math.max(1, Math.floor((hosts * each) / (2 * waiting)))
+}
+
+/**
+ * Runs that each host may still have, once some wait for their pay; undefined before. Those that cheat together give
+ * any credit, and would be left to be drawn again and again: so none has more than a usual worker.
+ * @param each see `runsOnCredit`
+ */
+export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map<string, number> | undefined {
+  const unpaid = new Set(each === Infinity ? [] : outOfCredit(state, job).map(hostOf))
+  if (unpaid.size === 0) return undefined
+  const open = chunksAt(job, job.active).flatMap(openAttempts)
+  const runs = new Map(workersThere(state, job).map(worker => [hostOf(worker), 0]))
+  // of one more than so many hosts, one is honest
+  const liars = Math.floor(COALITION * runs.size)
+  for (const { worker, network = worker } of open) runs.set(network, (runs.get(network) ?? 0) + 1)
+  const runsAt = (hosts: Iterable<string>): number[] =>
+    [...hosts].flatMap(host => runs.get(host) || []).sort((a, b) => a - b)
+  // owners may lend less than is usual
+  let most = Math.min(each, runsAt(unpaid)[liars] ?? each)
+  // or more: those that still bid must not wait for each other for good
+  if (open.every(attempt => attempt.state !== 'LEASED' && attempt.state !== 'RUNNING'))
+    most = Math.max(most, 1 + (runsAt(new Set(awardedWorkers(state, job).map(hostOf))).at(-1 - liars) ?? 0))
+  return new Map([...runs].map(([host, count]) => [host, most - count]))
 }
 
 /** What a worker with the usual settings lets this coordinator owe, units. It grows once the first has been paid. */
@@ -63,9 +97,14 @@ function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return outOfCredit(state, job).filter(({ peer, connected }) => connected && !job.awards.has(peer))
 }
 
-/** Hosts that take part, or will once they are paid. A coalition is a share of these, and may be all that bid. */
+/** Workers that take part, or will once they are paid. */
+function workersThere(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return [...new Set([...participants(state, job), ...heldBack(state, job)])]
+}
+
+/** How many hosts these are. A coalition is a share of them, and may be all that bid. */
 export function hostsThere(state: CoordinatorState, job: Job): number {
-  return independentAmong([...new Set([...participants(state, job), ...heldBack(state, job)])])
+  return independentAmong(workersThere(state, job))
 }
 
 /** Results of a worker that are checked by any that is there, so that it is paid and bids again. */

@@ -14,7 +14,15 @@ import { auditRate, failureChance } from '../../verification/worker-reputation.t
 import type { Attempt } from '../attempt.ts'
 import type { CoordinatorState, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { fixedReplicas, passesFor, plannedReplicas, reputationLevelOf, reputationOf, worksForFree } from './trust.ts'
+import {
+  COALITION,
+  fixedReplicas,
+  passesFor,
+  plannedReplicas,
+  reputationLevelOf,
+  reputationOf,
+  worksForFree
+} from './trust.ts'
 
 /** Measured durations are used from so many on; before, the submitter's estimate. */
 export const ENOUGH_DURATIONS = 5
@@ -33,6 +41,13 @@ export function workMs(job: Job): number {
 /** The time that nine of ten chunks of this job stay below, milliseconds. */
 export function p90Ms(job: Job): number {
   return job.durations.count >= ENOUGH_DURATIONS ? Math.max(1, Math.ceil(job.durations.quantile(0.9))) : workMs(job)
+}
+
+/** How long a chunk takes, as far as that is not for a coalition among so many hosts to say. */
+export function usualMsOf({ hostMs }: Job, hosts: number): number | undefined {
+  const shown = [...hostMs.values()].sort((a, b) => a - b)
+  // the quickest may all be of a coalition; the next one took no less than an honest host
+  return shown[Math.floor(Math.max(shown.length / 2, COALITION * hosts))]
 }
 
 export function calibrationOf(state: CoordinatorState, job: Job, worker: string): Calibration {

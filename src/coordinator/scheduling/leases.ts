@@ -33,7 +33,7 @@ import {
   reputationOf,
   worksForFree
 } from './trust.ts'
-import { isFull, nextChunk, provenAwards } from './next-chunk.ts'
+import { countRun, isFull, nextChunk, provenAwards } from './next-chunk.ts'
 import { isFreeWithin, lineOf } from './work-left.ts'
 
 /** A job that could lease chunks in this turn. */
@@ -224,6 +224,7 @@ function expectReplicas(turn: Turn, job: Job, chunk: Chunk, worker: string): voi
 export function lease(turn: Turn, job: Job, chunk: Chunk, award: Award, worker: WorkerView): void {
   expectReplicas(turn, job, chunk, worker.peer)
   job.secondWorkers.delete(chunk.index)
+  countRun(turn, job, worker)
   chunk.epoch++
   const id = { jobId: job.record.id, chunk: chunk.index, epoch: chunk.epoch }
   const trusted = decidesAlone(turn.state, job, worker.peer, turn.now)

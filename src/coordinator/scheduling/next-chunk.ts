@@ -4,8 +4,17 @@ import { openAttempts } from '../attempt.ts'
 import type { Chunk, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { chunkNumericClass } from './comparability.ts'
-import { fairDrawsOf, hostsThere, mostUndecidedOf, needsCreditForChecks, outOfCredit } from './credit.ts'
+import {
+  fairDrawsOf,
+  hostsThere,
+  mostUndecidedOf,
+  needsCreditForChecks,
+  outOfCredit,
+  runsLeftOf,
+  runsOnCredit
+} from './credit.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
+import { usualMsOf } from './estimates.ts'
 import { COALITION, drawByHost, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
 import { isFreeWithin } from './work-left.ts'
 
@@ -45,6 +54,7 @@ export function nextChunk(
   proven: () => readonly WorkerView[],
   begins: boolean
 ): Chunk | undefined {
+  if (!hasRunsLeft(turn, job, worker)) return undefined
   const isStranger = isAdaptive(job) && !isProven(turn.state, job, worker.peer, turn.now)
   const mayBegin = !isFull(job)
   let looked = 0
@@ -73,17 +83,31 @@ function hasFresh(turn: Turn, job: Job): boolean {
 }
 
 /** False while a stranger must not get a chunk that others have begun, see `fairDrawsOf`. */
-export function mayCheck(turn: Turn, job: Job, chunk: Chunk, { peer }: WorkerView): boolean {
+export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView): boolean {
   const { state, now } = turn
-  if (!isAdaptive(job) || isTrusted(state, peer, now, job.record.user)) return true
-  return factsOf(turn, job).isFairDraw(chunk)
+  if (!isAdaptive(job) || isTrusted(state, worker.peer, now, job.record.user)) return true
+  return hasRunsLeft(turn, job, worker) && factsOf(turn, job).isFairDraw(chunk)
+}
+
+/** False while a host has as many undecided runs as others give credit for, see `runsLeftOf`. */
+function hasRunsLeft(turn: Turn, job: Job, { peer, network = peer }: WorkerView): boolean {
+  return !needsCreditForChecks(turn.state, job) || (factsOf(turn, job).runsLeft?.get(network) ?? 1) > 0
+}
+
+/** A worker gets a lease in this turn. */
+export function countRun(turn: Turn, job: Job, { peer, network = peer }: WorkerView): void {
+  const left = factsOfTurns.get(turn)?.get(job)?.runsLeft
+  left?.set(network, (left.get(network) ?? 1) - 1)
 }
 
 /** True when there are chunks that no worker has begun, and one that may begin one. */
 export function canBeginFresh(turn: Turn, job: Job): boolean {
   const mayBegin = (worker: WorkerView): boolean =>
     !isAdaptive(job) || isProven(turn.state, job, worker.peer, turn.now) || mayBeginAnother(turn, job, worker)
-  return hasFresh(turn, job) && awardedWorkers(turn.state, job).some(mayBegin)
+  return (
+    hasFresh(turn, job) &&
+    awardedWorkers(turn.state, job).some(worker => mayBegin(worker) && hasRunsLeft(turn, job, worker))
+  )
 }
 
 /** What a turn finds out once of a job. */
@@ -94,6 +118,8 @@ interface Facts {
   readonly passes: ReadonlyMap<string, number>
   /** see `mostUndecidedOf` */
   readonly mostUndecided: number
+  /** see `runsLeftOf` */
+  readonly runsLeft: Map<string, number> | undefined
   /** see `fairDrawsOf` */
   readonly isFairDraw: (chunk: Chunk) => boolean
   /** how long a chunk waits for the worker drawn, which may be at work, milliseconds */
@@ -113,10 +139,12 @@ function factsOf(turn: Turn, job: Job): Facts {
 
 function newFacts(turn: Turn, job: Job): Facts {
   const isFree = areEnoughFree(turn, job)
+  const each = runsOnCredit(turn, job)
   return {
     begun: begunByHost(job),
     passes: passesByHost(turn, job),
-    mostUndecided: mostUndecidedOf(turn, job),
+    mostUndecided: mostUndecidedOf(turn, job, each),
+    runsLeft: runsLeftOf(turn.state, job, each),
     isFairDraw: fairDrawsOf(turn.state, job),
     patienceMs: isFree ? patienceOf(turn, job) : longestPatienceOf(job),
     areEnoughFree: isFree
@@ -187,11 +215,12 @@ function isTurnOf(
   return drawn.peer === worker.peer
 }
 
-/** True for a worker that has an award, or is asked for a new bid just now, and is not busy elsewhere for long. */
+/** True for a worker that has an award, or is asked for a new bid just now, and can have a chunk soon. */
 function takesPart(turn: Turn, job: Job, peer: string): boolean {
   const { awards, round } = job
   if (!awards.has(peer) && round?.waiting.has(peer) !== true && round?.bids.has(peer) !== true) return false
   const worker = turn.state.workers.get(peer)
+  if (worker !== undefined && !hasRunsLeft(turn, job, worker)) return false
   return worker === undefined || !factsOf(turn, job).areEnoughFree || !worksElsewhere(turn, job, worker)
 }
 
@@ -217,13 +246,6 @@ const UNKNOWN_MS = 3_600_000
 
 export function longestPatienceOf({ record }: Job): number {
   return Math.min(UNKNOWN_MS, record.spec.config.taskTimeout * 1000)
-}
-
-/** How long a chunk takes, as far as that is not for a coalition among so many hosts to say. */
-export function usualMsOf({ hostMs }: Job, hosts: number): number | undefined {
-  const shown = [...hostMs.values()].sort((a, b) => a - b)
-  // the quickest may all be of a coalition; the next one took no less than an honest host
-  return shown[Math.floor(Math.max(shown.length / 2, COALITION * hosts))]
 }
 
 function patienceOf({ state }: Turn, job: Job): number {

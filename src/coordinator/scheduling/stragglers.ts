@@ -7,10 +7,11 @@ import { type Chunk, idOf, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
-import { hostsThere } from './credit.ts'
+import { hostsThere, runsOnCredit } from './credit.ts'
 import { mayRun, participants } from './eligibility.ts'
+import { usualMsOf } from './estimates.ts'
 import { lease } from './leases.ts'
-import { isFull, longestPatienceOf, mayCheck, provenAwards, usualMsOf } from './next-chunk.ts'
+import { isFull, longestPatienceOf, mayCheck, provenAwards } from './next-chunk.ts'
 import { canRunReference, drawByHost, independentAmong } from './trust.ts'
 
 /**
@@ -30,7 +31,10 @@ export function copyStragglers(turn: Turn, job: Job): void {
   let budget = mostCopies(slots)
   if (late.size > 0) findMoney(turn, job)
   // liars are quick, and could make every honest check of their results look late
-  const checkMs = usualMsOf(job, hostsThere(turn.state, job)) ?? longestPatienceOf(job)
+  const usualMs = usualMsOf(job, hostsThere(turn.state, job))
+  const checkMs = usualMs ?? longestPatienceOf(job)
+  // and have the credit of the others used up by copies
+  const runMs = runsOnCredit(turn, job) === Infinity || usualMs === undefined ? job.durations.value : usualMs
   for (const index of job.active) {
     const chunk = job.chunks[index]
     if (chunk === undefined || chunk.state !== 'ACTIVE') continue
@@ -42,7 +46,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
     const copies = Math.max(0, openAttempts(chunk).length - chunk.quorum)
     const ageMs = copies === 0 ? Math.max(...ages) : Math.min(...ages)
     const patience = PATIENCE ** (copies + (comparesBytes(job) ? 0 : 2))
-    if (!isStraggler(ageMs / patience, checks.length > 0 ? checkMs : job.durations.value)) {
+    if (!isStraggler(ageMs / patience, checks.length > 0 ? checkMs : runMs)) {
       if (copies > 0) budget--
       continue
     }
