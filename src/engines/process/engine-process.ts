@@ -3,7 +3,7 @@ import type { Assembler, ByteRange, ChunkData, Partitioner, ResultSet } from '..
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { builtProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
-import { Link, type LinkMessage, type Methods } from './link.ts'
+import { ProcessLink, type LinkMessage, type Methods } from './link.ts'
 
 // An engine that looks into data runs in a process of its own. Whatever a stranger's file makes of it, the job fails
 // and the node goes on.
@@ -92,7 +92,7 @@ async function start(
   limits: ProcessLimits,
   signal: AbortSignal,
   methods: Methods
-): Promise<{ readonly link: Link; readonly end: () => Promise<void> }> {
+): Promise<{ readonly link: ProcessLink; readonly end: () => Promise<void> }> {
   const leave = await limits.enter(signal)
   try {
     signal.throwIfAborted()
@@ -108,7 +108,7 @@ async function start(
       stdio: ['ignore', 'ignore', 'ignore', 'ipc']
     })
     // where a message cannot be sent the process has ended, which says why
-    const link = new Link(message => child.connected && child.send(message, () => undefined), methods)
+    const link = new ProcessLink(message => child.connected && child.send(message, () => undefined), methods)
     const ended = new Promise<Error>(resolve => {
       child.on('error', resolve)
       child.on('exit', (code, by) => resolve(endOf(name, limits, by ?? `exit code ${code}`)))

@@ -25,7 +25,7 @@ const BATCH_BYTES = 256 * 1024
 const ITEM_BYTES = 1024
 
 /** One end of a line between two processes. Streams go in batches, and only as fast as they are read. */
-export class Link {
+export class ProcessLink {
   readonly #send: (message: LinkMessage) => void
   readonly #methods: Methods
   readonly #waiting = new Map<number, { resolve: (value: unknown) => void; reject: (error: unknown) => void }>()

@@ -3,7 +3,7 @@ import type { Assembler, ChunkResult, Partitioner, ResultSet, SourceFile } from 
 import type { FileRef } from '../../model/files.ts'
 import { builtinEngines } from '../engines.ts'
 import type { ChunkEnd, ListedResult } from './engine-process.ts'
-import { Link, type LinkMessage } from './link.ts'
+import { ProcessLink, type LinkMessage } from './link.ts'
 
 // The program of engine-process.ts. It runs one engine, and asks its node for all that the engine reads and writes.
 
@@ -15,7 +15,7 @@ const { signal } = new AbortController()
 const outputs = new Map<number, AsyncIterable<Uint8Array>>()
 let written = 0
 
-const link = new Link(message => process.send?.(message), {
+const link = new ProcessLink(message => process.send?.(message), {
   partition,
   assemble,
   async *output(id: number) {
