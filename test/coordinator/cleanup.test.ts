@@ -66,10 +66,9 @@ describe('cleaning up after a job', () => {
     const digestOf = (bytes: Buffer): string => `sha256:${createHash('sha256').update(bytes).digest('hex')}`
     const registry = createServer(({ url = '' }, response) => {
       const [, , name = '', kind] = url.split('/')
-      const config = { digest: digestOf(configOf(name)), size: 1 }
-      response.end(
-        kind === 'manifests' ? JSON.stringify({ config, layers: [{ digest: layerOf(name), size: 1 }] }) : configOf(name)
-      )
+      const config = { digest: digestOf(configOf(name)), size: configOf(name).length }
+      const layers = [{ digest: layerOf(name), size: (name === 'first' ? needed : other).size }]
+      response.end(kind === 'manifests' ? JSON.stringify({ config, layers }) : configOf(name))
     }).listen(0, '127.0.0.1')
     await once(registry, 'listening')
     try {

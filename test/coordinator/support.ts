@@ -89,7 +89,7 @@ export class Bench {
         blobs: contentOfImages(blobs, { store, clock, locks }),
         store,
         architecture: 'amd64',
-        maxBytes: 1,
+        maxBytes: 1000,
         quotaBytes: 1,
         needed: () => new Set(),
         now: clock.now,
