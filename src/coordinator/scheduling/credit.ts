@@ -43,6 +43,23 @@ export function mostUndecidedOf({ state, now }: Turn, job: Job, each: number): n
   return Math.max(1, Math.floor((hosts * each) / (2 * waiting)))
 }
 
+/** A run is taken to be held back when it has had so many times as long as others took. */
+const HELD_BACK_TIMES = 8
+
+/**
+ * True for a host that may begin a chunk beyond `mostUndecidedOf`, to show how long one takes. Else those that hold the
+ * first runs back would stop the job: no check is late before enough hosts have shown that.
+ * @param beyond how many such chunks there are
+ */
+export function mayShowItsTime({ state, now }: Turn, job: Job, worker: WorkerView, beyond: number): boolean {
+  const { durations, hostMs, active } = job
+  if (durations.count === 0 || hostMs.has(hostOf(worker)) || worker.inFlight.ofJob(job.record.id) > 0) return false
+  const hosts = hostsThere(state, job)
+  if (beyond > COALITION * hosts + 1 || usualMsOf(job, hosts) !== undefined) return false
+  const runs = chunksAt(job, active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
+  return runs.some(({ leasedAt }) => now - leasedAt > HELD_BACK_TIMES * durations.value)
+}
+
 /**
  * Runs that each host may still have, once some wait for their pay; undefined before. Those that cheat together give
  * any credit, and would be left to be drawn again and again: so none has more than a usual worker.

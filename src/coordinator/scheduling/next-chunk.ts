@@ -7,6 +7,7 @@ import { chunkNumericClass } from './comparability.ts'
 import {
   fairDrawsOf,
   hostsThere,
+  mayShowItsTime,
   mostUndecidedOf,
   needsCreditForChecks,
   outOfCredit,
@@ -69,17 +70,19 @@ export function nextChunk(
     if (++looked >= LOOK_AHEAD) break
   }
   if (!begins || !mayBegin || (isStranger && strangersHaveTheirShare(turn, job, proven()))) return undefined
-  if (!hasFresh(turn, job) || (isStranger && !mayBeginAnother(turn, job, worker))) return undefined
+  if (!hasFresh(turn, job, worker) || (isStranger && !mayBeginAnother(turn, job, worker))) return undefined
   if (isStranger) countBegun(turn, job, worker)
   return job.chunks[job.freshFrom++]
 }
 
-function hasFresh(turn: Turn, job: Job): boolean {
+function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
   const { freshFrom, chunks, wanting, active } = job
   if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING) return false
   if (!needsCreditForChecks(turn.state, job)) return true
   const { mostUndecided, isFairDraw } = factsOf(turn, job)
-  return mostUndecided === Infinity || (active.size < mostUndecided && isFairDraw(chunks[freshFrom] as Chunk))
+  if (mostUndecided === Infinity) return true
+  const hasPlace = active.size < mostUndecided || mayShowItsTime(turn, job, worker, active.size - mostUndecided)
+  return hasPlace && isFairDraw(chunks[freshFrom] as Chunk)
 }
 
 /** False while a stranger must not get a chunk that others have begun, see `fairDrawsOf`. */
@@ -104,9 +107,8 @@ export function countRun(turn: Turn, job: Job, { peer, network = peer }: WorkerV
 export function canBeginFresh(turn: Turn, job: Job): boolean {
   const mayBegin = (worker: WorkerView): boolean =>
     !isAdaptive(job) || isProven(turn.state, job, worker.peer, turn.now) || mayBeginAnother(turn, job, worker)
-  return (
-    hasFresh(turn, job) &&
-    awardedWorkers(turn.state, job).some(worker => mayBegin(worker) && hasRunsLeft(turn, job, worker))
+  return awardedWorkers(turn.state, job).some(
+    worker => hasFresh(turn, job, worker) && mayBegin(worker) && hasRunsLeft(turn, job, worker)
   )
 }
 
