@@ -26,8 +26,10 @@ const MAX_PARTS = 10_000
 /** Parts on their way at a time. */
 const PARTS_AT_ONCE = 4
 const CONNECT_MS = 10_000
-/** Longest answer that is no file, bytes: the library holds it whole. A list of 1000 names has 1 to 7 million. */
+/** Longest answer that is a list, bytes: the library holds it whole. A list of 1000 names has 1 to 7 million. */
 const ANSWER_BYTES = 16 * 1024 * 1024
+/** The same for one that is no list: the jobs of one user wait for hundreds of those at a time. */
+const SHORT_ANSWER_BYTES = 256 * 1024
 /**
  * Most tags in it, characters that stand for others, and ends of lines: the library reads a million a second, and
  * nothing else runs meanwhile. Such a list has 30,000.
@@ -57,12 +59,13 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
     requestHandler: { httpAgent, httpsAgent, connectionTimeout: CONNECT_MS, socketTimeout: SILENCE_MS }
   })
   client.middlewareStack.add(
-    (next, { commandName }) =>
+    (next, { commandName = '' }) =>
       async args => {
         const result = await next(args)
         const response = result.response as { statusCode: number; body: Readable }
+        const most = commandName.startsWith('List') && response.statusCode < 300 ? ANSWER_BYTES : SHORT_ANSWER_BYTES
         if (commandName !== 'GetObjectCommand' || response.statusCode >= 300)
-          response.body = Readable.from(shortAnswer(response.body), { objectMode: false })
+          response.body = Readable.from(shortAnswer(response.body, most), { objectMode: false })
         return result
       },
     { step: 'deserialize', priority: 'low' }
@@ -70,8 +73,8 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
   return client
 }
 
-async function* shortAnswer(body: Readable): AsyncGenerator<Uint8Array> {
-  const answer = await gather(body, ANSWER_BYTES, () => strange('an answer without end'))
+async function* shortAnswer(body: Readable, most: number): AsyncGenerator<Uint8Array> {
+  const answer = await gather(body, most, () => strange('an answer without end'))
   const text = answer.toString('latin1').toLowerCase()
   // at each of them the library copies the whole answer: many would keep it busy for hours
   if (text.indexOf('<!doctype') !== text.lastIndexOf('<!doctype')) throw strange('an answer of several documents')

@@ -5,6 +5,7 @@ import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { type Bucket, bucketStore } from '../../src/sources/bucket.ts'
 import { openRemoteStore } from '../../src/sources/remote-stores.ts'
+import { deadline } from '../../src/util/deadline.ts'
 import { streamOf } from '../support/bytes.ts'
 import { SLOW } from '../support/full.ts'
 import { startService } from './service.ts'
@@ -72,4 +73,13 @@ it('a write that was stopped before its start does not end the process', async (
   const written = store.write('a.txt', streamOf(Buffer.from('a')), 1, AbortSignal.abort())
   await expect(written).rejects.toThrow(/aborted/)
   expect(uncaught).not.toHaveBeenCalled()
+})
+
+it('reads no long refusal to its end, as the hundreds of requests of one user could each have one in memory', async () => {
+  const { connections, endpoint } = await startService((_, response) => {
+    response.writeHead(403).write(Buffer.alloc(2 ** 20, 'a'))
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  const written = store.write('a.txt', streamOf(Buffer.from('a')), 1, deadline(2500))
+  await expect(written).rejects.toThrow(/access is denied/)
 })
