@@ -3,6 +3,7 @@ import { asNightshiftError, errorView, NightshiftError } from '../../model/error
 import { LIMITS } from '../../model/limits.ts'
 import { attemptKey } from '../../model/task.ts'
 import type { Message } from '../../protocol/control.ts'
+import { expectManyListeners } from '../../util/deadline.ts'
 import { hex } from '../../util/hex.ts'
 import { NoteLog } from '../../util/logger.ts'
 import type { CoordinatorEffect } from '../events.ts'
@@ -45,6 +46,8 @@ export class EffectRunner {
   constructor(io: CoordinatorIo) {
     this.#io = io
     this.#notes = new NoteLog(io.log)
+    // each receipt that waits listens
+    expectManyListeners(this.#closing.signal)
   }
 
   /** To be called when the writes of the turn are on disk. */
@@ -237,9 +240,7 @@ export class EffectRunner {
 
   /** A receipt that could not be made stays due, and is made at the next start. */
   #makeReceipt(jobId: string): void {
-    const job = this.#io.state.jobs.get(jobId)
-    if (job === undefined) return
-    this.#track(storeReceipt(this.#io, job, this.#closing.signal), error => {
+    this.#track(storeReceipt(this.#io, jobId, this.#closing.signal), error => {
       if (!this.#closing.signal.aborted)
         this.#io.log.error({ err: error, job: jobId }, 'the receipt of a job could not be made')
     })

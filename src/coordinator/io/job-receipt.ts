@@ -17,9 +17,10 @@ import {
 import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/sealed-file.ts'
 import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
 import { specOfApp, taskOf } from '../scheduling/task.ts'
-import type { Chunk, Job, JobRecord } from '../state.ts'
+import type { Chunk, JobRecord } from '../state.ts'
 import { BATCHES, CHUNKS, OUTPUTS, TASK_SPECS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { takeTurn } from './run-engine.ts'
 
 /** The job as it was accepted, with its input by number and hash only. Receipts are shown to others. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
@@ -220,11 +221,29 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
 /** Pieces of this size are written at a time, characters. */
 const PIECE_CHARS = 64 * 1024
 
+/** Receipts of one user that are made at a time. Any number of jobs may end together, or be due at a start. */
+const RECEIPTS_OF_USER = 4
+/** Those with more output files are made one by one: the list is in memory several times. */
+const FEW_FILES = 10_000
+
 /** Makes the receipt of an ended job and stores it, synced; the core learns of it by an event. */
-export async function storeReceipt(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<void> {
+export async function storeReceipt(io: CoordinatorIo, id: string, signal: AbortSignal): Promise<void> {
+  // the job itself does not wait: it would stay in memory after its removal
+  const { user, outputs = 0, endedAt } = io.state.jobs.get(id)?.record ?? {}
+  if (user === undefined) return
+  const [name, most] = outputs > FEW_FILES ? ['long receipt', 1] : ['receipt', RECEIPTS_OF_USER]
+  const leave = await takeTurn(io, `${name} ${user}`, most, signal)
+  try {
+    const record = io.state.jobs.get(id)?.record
+    // the job may be retried meanwhile: this receipt is of the end it has now
+    if (record !== undefined && record.endedAt === endedAt) await writeReceipt(io, { ...record }, signal)
+  } finally {
+    leave()
+  }
+}
+
+async function writeReceipt(io: CoordinatorIo, record: JobRecord, signal: AbortSignal): Promise<void> {
   const { state, store, blobs, post } = io
-  // the job may be retried meanwhile: this receipt is of the end it has now
-  const record = { ...job.record }
   const receipt = await blobs.put(inPieces(jobReceipt({ record, store, signer: state.signer }), signal), { signal })
   await blobs.sync()
   post({ kind: 'receipt-made', jobId: record.id, endedAt: record.endedAt ?? 0, receipt })
