@@ -31,6 +31,8 @@ export type BucketRefusal = readonly [why: string, remedy: string]
 /** Most files of one input, and characters in their whole names and their versions. */
 const MAX_FILES = 100_000
 const MAX_CHARS = 32 * 1024 * 1024
+/** A list with more than this part of either is long. */
+const LONG_SHARE = 0.05
 /** Most pages of a list that bring no file of it: a service could send them without end. Full ones have 1000 names. */
 const MAX_VAIN_PAGES = 1000
 
@@ -55,7 +57,7 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
     }
   })
 
-  async function listFiles(signal: AbortSignal): Promise<readonly RemoteFile[]> {
+  async function listFiles(signal: AbortSignal, whileLong?: () => Promise<void>): Promise<readonly RemoteFile[]> {
     const { folder, prefix, matches, maybeFile } = folderPattern(place.path)
     const file = maybeFile ? await bucket.find(place.path, signal) : undefined
     if (file !== undefined) return [remoteFile(file, file.key.slice(file.key.lastIndexOf('/') + 1))]
@@ -77,6 +79,7 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
         throw new NightshiftError('NS_E_TOO_LARGE', `${name} has more than ${MAX_FILES} files, or too long names`, {
           remedy: 'name fewer of them, or run several jobs'
         })
+      if (Math.max(files.length / MAX_FILES, chars / MAX_CHARS) > LONG_SHARE) await whileLong?.()
       if (files.length === before && ++vainPages > MAX_VAIN_PAGES)
         throw new NightshiftError('NS_E_TOO_LARGE', `${name}: ${MAX_VAIN_PAGES} pages of its list have no such file`, {
           remedy: 'name a folder that has little else, or check the endpoint'
@@ -87,8 +90,8 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
   }
 
   return {
-    list: async signal =>
-      await listFiles(signal).catch((error: unknown) => {
+    list: async (signal, whileLong) =>
+      await listFiles(signal, whileLong).catch((error: unknown) => {
         throw told('NS_E_INPUT_UNREADABLE', error)
       }),
     write: async (path, data, size, signal) => {

@@ -19,8 +19,11 @@ export interface RemoteFile {
  * try would not change, and any other error for the rest.
  */
 export interface RemoteStore {
-  /** The files there: one, those of a folder, or those that match a pattern. Empty when there is none. */
-  readonly list: (signal: AbortSignal) => Promise<readonly RemoteFile[]>
+  /**
+   * The files there: one, those of a folder, or those that match a pattern. Empty when there is none.
+   * @param whileLong is waited for before a list that takes much memory goes on
+   */
+  readonly list: (signal: AbortSignal, whileLong?: () => Promise<void>) => Promise<readonly RemoteFile[]>
   /** Writes a file below the folder of the place. It appears when it is whole. */
   readonly write: (path: string, data: AsyncIterable<Uint8Array>, size: number, signal: AbortSignal) => Promise<void>
 }

@@ -1,7 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { deliverOutputs } from '../../src/coordinator/io/remote-data.ts'
+import { deliverOutputs, fetchInput } from '../../src/coordinator/io/remote-data.ts'
 import { OUTPUTS } from '../../src/coordinator/tables.ts'
+import { type Bucket, bucketStore } from '../../src/sources/bucket.ts'
 import type { RemoteStore } from '../../src/sources/remote-stores.ts'
 import { heapBytes } from '../support/memory.ts'
 import { Bench } from './support.ts'
@@ -38,4 +39,63 @@ it('has one long list of a user in memory while a server is slow, and little bes
   await steps
   expect(running).toEqual(['j-a', 'j-c'])
   expect(taken).toBeLessThan(10 * 1024 ** 2)
+})
+
+it.each([
+  [8 * 1024 ** 2, 16],
+  [64 * 1024 ** 2, 4]
+])(
+  'sends few files of %i bytes of one user at a time, as they are in memory, and small ones beside them',
+  async (size, most) => {
+    const bench = await Bench.open()
+    onTestFinished(async () => await bench.close())
+    const file = await bench.put('')
+    const stop = new AbortController()
+    const begun: number[] = []
+    const write: RemoteStore['write'] = async (_path, _data, size) => {
+      begun.push(size)
+      await vi.waitUntil(() => stop.signal.aborted, 20_000)
+    }
+    const openPlace = async () => ({ name: 'slow', store: { write } as RemoteStore })
+    const steps = []
+    for (const [i, bytes] of [...Array<number>(6).fill(size), 1].entries()) {
+      const job = await bench.job(`j-${i}`, 'DELIVERING')
+      Object.assign(job.record, { spec: { ...job.record.spec, dataDestination: {} } })
+      const files = ['a', 'b', 'c', 'd'].map(path => ({ ...file, path, size: bytes }))
+      await bench.io.store.batch([OUTPUTS.put(`j-${i}`, files)])
+      steps.push(deliverOutputs({ ...bench.io, openPlace }, job, stop.signal).catch(() => undefined))
+    }
+    await vi.waitUntil(() => begun.includes(1) && begun.length >= most + 4, 20_000)
+    const count = begun.filter(bytes => bytes === size).length
+    stop.abort()
+    await Promise.all(steps)
+    expect(count).toBe(most)
+  }
+)
+
+it('has few long lists of input of one user in memory while a server is slow, and short ones beside them', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const stop = new AbortController()
+  const listed: number[] = []
+  const steps = []
+  for (const [i, length] of [3000, 3000, 3000, 1].entries()) {
+    const list: Bucket['list'] = async function* () {
+      yield Array.from({ length }, (_, i) => ({ key: String(i), size: 1, version: 'a'.repeat(1000) }))
+      listed.push(length)
+      await vi.waitUntil(() => stop.signal.aborted, 20_000)
+    }
+    const bucket = { list, refusalOf: _ => undefined } as Bucket
+    const store = bucketStore({ kind: 's3', bucket: 'b', path: '', region: 'r' }, bucket)
+    const job = await bench.job(`j-${i}`, 'SUBMITTED')
+    Object.assign(job.record, { spec: { ...job.record.spec, dataSource: {} } })
+    const io = { ...bench.io, openPlace: async () => ({ name: 'slow', store }) }
+    steps.push(fetchInput(io, job, stop.signal).catch(() => undefined))
+  }
+  await vi.waitUntil(() => listed.length >= 3, 20_000)
+  await delay(200)
+  const found = [...listed].sort((a, b) => a - b)
+  stop.abort()
+  await Promise.all(steps)
+  expect(found).toEqual([1, 3000, 3000])
 })

@@ -12,6 +12,8 @@ import { takeTurn } from './run-engine.ts'
 
 /** Files copied at a time: many small ones wait for answers most of the time. */
 const FILES_AT_ONCE = 8
+/** Jobs of one user that fetch a long list of files at a time: each has up to 100 MiB of it in memory. */
+const LONG_LISTS = 2
 
 /** Copies the files at a job's data source into this coordinator. After a restart it begins again. */
 export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<readonly FileRef[]> {
@@ -19,9 +21,13 @@ export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSigna
   if (spec.dataSource === undefined) return []
   const { store, name } = await io.openPlace(job.record, spec.dataSource)
   const content = io.locks.openStep(id, io.blobs)
+  let leave: (() => void) | undefined
+  const whileLong = async (): Promise<void> => {
+    leave ??= await takeTurn(io, `fetch ${job.record.user}`, LONG_LISTS, signal)
+  }
   try {
     const patience = { code: 'NS_E_INPUT_UNREADABLE', what: `${name} could not be read`, signal } as const
-    const files = await untilDone(async () => await store.list(signal), patience)
+    const files = await untilDone(async () => await store.list(signal, whileLong), patience)
     if (files.length === 0)
       throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no file at ${name}`, {
         remedy: 'check the address: "nightshift datasource test" lists what is there'
@@ -35,12 +41,17 @@ export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSigna
     await io.blobs.sync()
     return fetched
   } finally {
+    leave?.()
     content.close()
   }
 }
 
 /** Files from this size on are sent one after the other: each is cut into parts that are held in memory, bytes. */
 const LARGE_BYTES = 8 * 1024 * 1024
+/** Smaller ones are in memory whole, which counts for little up to this size. */
+const SMALL_BYTES = 1024 * 1024
+/** Files that all jobs of one user send at a time. */
+const SENT_AT_ONCE = { large: 4, medium: 16 } as const
 /** Jobs of one user with more output files take turns: the list is in memory for as long as the server likes. */
 const FEW_FILES = 10_000
 
@@ -53,13 +64,22 @@ export async function deliverOutputs(io: CoordinatorIo, job: Job, signal: AbortS
 }
 
 async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, signal: AbortSignal): Promise<void> {
-  const { id } = job.record
+  const { id, user } = job.record
   const outputs = (await OUTPUTS.get(io.store, id)) ?? []
   const { store, name } = await io.openPlace(job.record, destination)
   const step = io.steps.start(id, sumOf(outputs))
   const oneLarge = pLimit(1)
   await inParallel(outputs, signal, async ({ path, size, sha256 }, stop) => {
-    const write = async (): Promise<void> => await store.write(path, step.count(io.blobs.open(sha256)), size, stop)
+    const kind = size > LARGE_BYTES ? 'large' : 'medium'
+    const write = async (): Promise<void> => {
+      const leave =
+        size > SMALL_BYTES ? await takeTurn(io, `send ${kind} ${user}`, SENT_AT_ONCE[kind], stop) : undefined
+      try {
+        await store.write(path, step.count(io.blobs.open(sha256)), size, stop)
+      } finally {
+        leave?.()
+      }
+    }
     await untilDone(async () => await (size > LARGE_BYTES ? oneLarge(write) : write()), {
       code: 'NS_E_OUTPUT_UNWRITABLE',
       what: `${path} could not be written to ${name}`,
