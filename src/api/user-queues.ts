@@ -83,13 +83,22 @@ export class ReadQueues {
   }
 
   async *of<T>(user: string, items: () => AsyncIterable<T>): AsyncGenerator<T> {
-    const queue = this.#queues.get(user) ?? pLimit(this.#atOnce)
-    this.#queues.set(user, queue)
-    const end = await placeIn(queue)
+    const end = await this.#placeOf(user)
     try {
       yield* items()
     } finally {
       end()
     }
+  }
+
+  async whole<T>(user: string, read: () => Promise<T>): Promise<T> {
+    const end = await this.#placeOf(user)
+    return await read().finally(end)
+  }
+
+  async #placeOf(user: string): Promise<() => void> {
+    const queue = this.#queues.get(user) ?? pLimit(this.#atOnce)
+    this.#queues.set(user, queue)
+    return await placeIn(queue)
   }
 }

@@ -365,6 +365,25 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     bucket.close()
     expect(answer).toEqual({ status, text: expect.stringContaining(message) as string })
   })
+
+  it('has two lists of a bucket read at a time', async () => {
+    let [open, most] = [0, 0]
+    const bucket = createServer((request, response) => {
+      if (request.method === 'HEAD') return void response.writeHead(404).end()
+      most = Math.max(most, ++open)
+      // as a slow server does
+      setTimeout(() => {
+        open--
+        response.end('<ListBucketResult></ListBucketResult>')
+      }, 200)
+    }).listen(0, '127.0.0.1')
+    await once(bucket, 'listening')
+    const params = { bucketName: 'b', endpoint: `http://127.0.0.1:${(bucket.address() as AddressInfo).port}` }
+    const asked = JSON.stringify({ dataSource: { dataSourceDescriptor: 's3', params } })
+    await Promise.all(Array.from({ length: 6 }, async () => await ask('/computing/datasource/test', member, asked)))
+    bucket.close()
+    expect([1, 2]).toContain(most)
+  })
 })
 
 function* endless(): Generator<string> {

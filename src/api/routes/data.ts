@@ -140,15 +140,20 @@ export function dataRoutes(server: Routes, service: Service): void {
       })
     })
 
+  // the list of a bucket may take 100 MiB
+  const looks = new ReadQueues(2)
   for (const url of ['/datasource/test', '/jobs/datasource/info'])
     server.post(
       url,
       { schema: { hide: url !== '/datasource/test', summary: 'Look at what is at a data source', body: TestInput } },
       async ({ user, body: { dataSource, listFiles = false } }, reply) => {
         const { store, name } = await places.open({ id: 'j-'.padEnd(18, 'a'), user: user.id }, dataSource)
-        const files = await store.list(readerGone(reply)).catch((error: unknown) => {
-          throw asNightshiftError(error, 'NS_E_INPUT_UNREADABLE')
-        })
+        const gone = readerGone(reply)
+        const files = await looks
+          .whole(user.id, async () => await store.list(gone))
+          .catch((error: unknown) => {
+            throw asNightshiftError(error, 'NS_E_INPUT_UNREADABLE')
+          })
         const [first] = files
         if (first === undefined) throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no file at ${name}`)
         return {

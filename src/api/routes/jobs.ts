@@ -66,7 +66,7 @@ export function jobRoutes(server: Routes, service: Service): void {
   const { orders, jobList } = service
   const links = fileLinks(service)
   const feed = new JobFeed(service)
-  const lists = new ReadQueues(4)
+  const [lists, sizings] = [new ReadQueues(4), new ReadQueues(1)]
   /** Each job is looked up when its turn comes: a list that waits for its reader would keep removed ones in memory. */
   const textsOf = function* (user: User, { ids, sizes }: FoundJobs): Generator<string> {
     const textOf = (id: string): string => {
@@ -123,7 +123,10 @@ export function jobRoutes(server: Routes, service: Service): void {
     { schema: { summary: 'Jobs, newest first', querystring: JobQuery, response: JobPage } },
     async ({ user, query }, out) => {
       const found = jobList.page(user, { ...pageOf(query), orderBy: query.orderBy })
-      const sized = query.sizes === true ? { sizes: await jobList.sizesOf(found.ids) } : {}
+      const sized =
+        query.sizes === true
+          ? { sizes: await sizings.whole(user.id, async () => await jobList.sizesOf(found.ids)) }
+          : {}
       return await sendList(out, user, pageOf(query), { ...found, ...sized })
     }
   )
