@@ -1,4 +1,6 @@
-import type { Connection, Libp2p, PeerId, PeerInfo } from '@libp2p/interface'
+import type { Connection, DialTarget, Libp2p, PeerId, PeerInfo } from '@libp2p/interface'
+import type { OpenConnectionOptions } from '@libp2p/interface-internal'
+import { PriorityQueue } from '@libp2p/utils'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Clock, Random } from '../model/services.ts'
@@ -23,6 +25,26 @@ const MAX_FOUND_ADDRESSES = 8
 /** Strangers say where peers are, and must not make this node dial a host that has nothing to do with it. */
 const MAX_FOUND_PER_HOST = 4
 const ATTEMPTS = { found: 3, seen: 11 } as const
+
+/** The priority of dials to addresses that the owner named. It is passed on to that of a relay on their way. */
+const TOLD = 100
+
+/** libp2p's class has this property, its type does not. */
+interface Dialing {
+  readonly dialQueue: { dial: (target: DialTarget, options?: OpenConnectionOptions) => Promise<Connection> }
+}
+
+/**
+ * Gives what the owner named a queue of its own. libp2p makes one dial of all those to a peer, and strangers can keep
+ * that busy with silent addresses: they say that the peer is there, in the DHT or as their relay.
+ */
+export function dialToldApart({ connectionManager }: { readonly connectionManager: object }): void {
+  const { dialQueue } = connectionManager as Dialing
+  const { dial } = dialQueue
+  const apart: unknown = Object.create(dialQueue, { queue: { value: new PriorityQueue() } })
+  dialQueue.dial = async (target, options) =>
+    await dial.call(options?.priority === TOLD ? apart : dialQueue, target, options)
+}
 
 interface Target {
   /** addresses that the owner named and that are never given up; none for a peer that was discovered */
@@ -213,11 +235,11 @@ export class Dialer {
 
   /** Strangers say where a peer is, too: what they name must not use up the time of what the owner named. */
   async #reach({ told, found }: Target): Promise<Connection> {
-    const dial = async (some: readonly Multiaddr[]): Promise<Connection> =>
-      await this.#init.node.dial([...some], { signal: deadline(DIAL_DEADLINE_MS, this.#stop.signal) })
+    const dial = async (some: readonly Multiaddr[], options?: OpenConnectionOptions): Promise<Connection> =>
+      await this.#init.node.dial([...some], { ...options, signal: deadline(DIAL_DEADLINE_MS, this.#stop.signal) })
     if (told.length === 0) return await dial(found)
     try {
-      return await dial(told)
+      return await dial(told, { priority: TOLD })
     } catch (error) {
       if (found.length === 0 || this.#stop.signal.aborted) throw error
       // the owner is told of the address that they know

@@ -7,6 +7,7 @@ import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
 import type { DialPolicy } from './dial-policy.ts'
+import { dialToldApart } from './dialer.ts'
 import { hostAt, HostRates } from './host-rates.ts'
 import { identifyPushService, identifyService } from './identify.ts'
 import { isOfKey } from './library-bounds.ts'
@@ -39,6 +40,11 @@ interface NodeServices extends Record<string, unknown> {
 }
 
 export type NetworkNode = Libp2p<NodeServices>
+
+/** libp2p's class has this property, its type does not. */
+interface WithComponents {
+  readonly components: { readonly connectionManager: object }
+}
 
 interface NodeInit {
   readonly privateKey: PrivateKey
@@ -113,6 +119,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     }
   })
   keepFewAddresses(node.peerStore)
+  dialToldApart((node as NetworkNode & WithComponents).components)
   return node
 }
 

@@ -235,6 +235,23 @@ describe('dialer', () => {
     await until(() => node.getConnections().length === 1, 4000)
   })
 
+  it('reaches it too while a stranger says that it is its relay, at a silent address', async () => {
+    const a = await startNode()
+    const { node } = await rawPeer()
+    const silent = createServer().listen(0, '127.0.0.1')
+    await once(silent, 'listening')
+    onTestFinished(() => void silent.close())
+    const { port } = silent.address() as AddressInfo
+    const log = createLogger('silent')
+    const dialer = new Dialer({ node, clock: { now: () => 0 }, random: { fraction: () => 0 }, log })
+    onTestFinished(() => dialer.stop())
+    const through = multiaddr(`/ip4/127.0.0.1/tcp/${port}/p2p/${a.transport.self}/p2p-circuit`)
+    dialer.addDiscovered({ id: peerIdFromString(RELAY), multiaddrs: [through] })
+    await once(silent, 'connection')
+    dialer.start([multiaddr(a.address)])
+    await until(() => node.getConnections().length === 1, 4000)
+  })
+
   it.each(['', `/p2p/${RELAY}/p2p-circuit`])('takes no other peer for one that is away: %j', async through => {
     const [away, other] = [await generateKeyPair('Ed25519'), await generateKeyPair('Ed25519')].map(peerIdFromPrivateKey)
     const dialed: string[] = []
