@@ -136,6 +136,8 @@ export class ControlStreams {
           { peer: connection.remotePeer.toString(), why: errorMessage(toError(error)) },
           'no control stream could be opened'
         )
+        // without a stream nothing watches the line, and somebody in between could keep it open and silent for good
+        if (toError(error).name !== 'UnsupportedProtocolError') return connection.abort(toError(error))
       }
       failures = performance.now() - openedAt > REOPEN.mostMs ? 1 : failures + 1
       const wait = backoff(REOPEN, failures, this.#init.random.fraction())
