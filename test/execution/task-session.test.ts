@@ -73,6 +73,21 @@ describe.runIf(process.platform === 'linux')('an app that has taken its runner o
     expect(kept).toEqual([1])
   })
 
+  it('stays stopped for its next task when the one before is finished', async () => {
+    const runner = startShell('read end')
+    const io = { signal: new AbortController().signal, collect: () => Promise.resolve() }
+    const first = new TaskSession(pythonTask(''), io, runner, 0)
+    const gate = { isOpen: false, onChange: () => () => undefined }
+    const next = new TaskSession(pythonTask(''), { ...io, gate }, runner, 0)
+    onTestFinished(() => next.abandon())
+    first.start()
+    first.onFrame(FRAME.done, Buffer.from('{"exit":0}'))
+    next.start()
+    const thaw = vi.spyOn(runner, 'thaw')
+    await first.finish()
+    expect(thaw).not.toHaveBeenCalled()
+  })
+
   it('is ended when it writes errors without end', async () => {
     const runner = startShell('exec /usr/bin/head -c 20000000 /dev/zero >&2')
     await runner.exited

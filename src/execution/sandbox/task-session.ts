@@ -187,6 +187,8 @@ export class TaskSession {
 
   #done(report: DoneReport): void {
     this.#stopClocks()
+    // now and not later, when its next task may have stopped it
+    this.#runner.thaw()
     this.#report = report
     if (this.#results.missing > 0) throw new FrameError('a final report in the middle of a file')
     this.#failure ??= reportFailure(report, this.task.limits, this.task.entrypoint, this.#logs.kept)
@@ -254,7 +256,6 @@ export class TaskSession {
   #stopClocks(): void {
     this.#clock.stop()
     this.#leaveGate()
-    this.#runner.thaw()
     clearInterval(this.#watch)
   }
 }
