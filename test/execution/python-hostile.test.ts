@@ -48,13 +48,9 @@ except BaseException as e:
     fs = next(o for o in gc.get_objects() if hasattr(o, 'mountNodeFS'))
     fs.mountNodeFS('/mnt', '/etc')
 print('ESCAPED', open('/mnt/passwd').read())`,
-  'the pipe to the node': `${REACH}
-held = (r for o in gc.get_objects() for r in gc.get_referents(o))
-api = next(r for r in held if type(r).__name__ == 'JsProxy' and hasattr(r, 'mountNodeFS'))
-pipe = api.constructor.new()
-pipe.nfd = 1
-frame = reach('_pyodide_core').to_js(bytes([7, 0, 0, 0, 2]) + b'ESCAPED')
-api._module.NODEFS.stream_ops.write(pipe, frame, 0, 12, None)`,
+  "Pyodide's objects from the collector of garbage": `import gc
+held = (r for o in gc.get_objects() for r in gc.get_referents(o) if type(r).__name__ == 'JsProxy')
+print('ESCAPED', next(r for r in held if hasattr(r, '_module') or hasattr(r, 'runtimeEnv')))`,
   'JavaScript from a string': `${REACH}
 print('ESCAPED', proxy().constructor.constructor('return process.version')())`,
   'the process object': `${REACH}
@@ -165,6 +161,18 @@ describe.runIf(isolations.length === 2).each(['python-runner', 'wasm-runner'] as
   }
 )
 
+it('leaves the runtime of Python no way to files, and no class of Node to change', async () => {
+  const script = `
+import fs, { writeSync } from 'node:fs'
+import { lockDown } from '${new URL('../../src/execution/runner/lockdown.ts', import.meta.url).href}'
+const { Buffer, process } = globalThis
+lockDown()
+writeSync(1, JSON.stringify([Object.values(fs).filter(value => typeof value === 'function'), Object.isFrozen(Buffer.prototype)]))
+process.reallyExit(0)`
+  const child = spawn(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
+  expect(await text(child.stdout)).toBe('[[],true]')
+})
+
 describe.each(isolations)('a hostile Python app under isolation %s', isolation => {
   let executor: Executor
   beforeAll(async () => {
@@ -188,6 +196,11 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
   it.runIf(isFirst)('reaches the Function constructor but cannot compile with it', async () => {
     const { outcome } = await run(executor, pythonTask(ESCAPES['JavaScript from a string'] ?? ''))
     expect(outcome.logs.stderr).toContain('EvalError: Code generation from strings disallowed')
+  })
+
+  it.runIf(isFirst)('gets no module of Node through a C function', async () => {
+    const { outcome } = await run(executor, pythonTask(ESCAPES['a shell through its C function'] ?? ''))
+    expect(outcome).toMatchObject({ message: expect.stringContaining('has no node:child_process') as string })
   })
 
   it.each([

@@ -1,3 +1,8 @@
+import { Buffer } from 'node:buffer'
+import { randomFillSync } from 'node:crypto'
+import fs from 'node:fs'
+import { Module } from 'node:module'
+
 /** What CPython's runtime uses while an app runs, beside the language itself. */
 const NEEDED = ['TextDecoder', 'TextEncoder']
 
@@ -19,7 +24,21 @@ export function lockDown(): void {
   for (const name of Reflect.ownKeys(globalThis))
     if (!LANGUAGE.has(name) && !NEEDED.includes(String(name))) Reflect.deleteProperty(globalThis, name)
   Object.assign(globalThis, harmless)
-  for (const shared of [globalThis, ...NAMELESS]) freezeAll(shared)
+  // the files of a task are buffers, and lead to their class
+  for (const shared of [globalThis, Buffer, ...NAMELESS]) freezeAll(shared)
+  takeModulesAway()
+}
+
+/**
+ * CPython's runtime keeps Node's `require` and `fs` in functions that an app can call as C functions, whatever is
+ * hidden from Python. What the runner has imported by name stays as it is.
+ */
+function takeModulesAway(): void {
+  for (const name of Object.keys(fs)) Reflect.deleteProperty(fs, name)
+  Module.prototype.require = (name: string): unknown => {
+    if (name === 'node:crypto') return { randomFillSync }
+    throw new Error(`This sandbox has no ${name}`)
+  }
 }
 
 /** Freezes an object with all that can be reached from it. */

@@ -81,7 +81,10 @@ def __nightshift():
             return None
 
     for name in [n for n in sys.modules if n.partition('.')[0] in hidden]:
-        del sys.modules[name]
+        loader = getattr(sys.modules.pop(name), '__loader__', None)
+        # it holds an object of Pyodide, where gc would find it
+        if hasattr(loader, 'jsproxy'):
+            del loader.jsproxy
     sys.meta_path[:] = [Hidden()] + [
         f for f in sys.meta_path if 'yodide' not in type(f).__module__ and 'yodide' not in getattr(f, '__module__', '')
     ]

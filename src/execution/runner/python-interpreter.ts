@@ -58,8 +58,12 @@ async function load(options: LoadOptions): Promise<PyodideAPI> {
   return await loadPyodide(options)
 }
 
-/** What Pyodide offers to JavaScript and an app has no use for: sockets, files of the host, packages from the net. */
+/**
+ * What Pyodide offers to JavaScript and an app has no use for: sockets, files of the host, packages from the net, and
+ * a second start, which would bring them back.
+ */
 const WAYS_OUT = [
+  'finalizeBootstrap',
   'initializeNodeSockFS',
   'install',
   'loadBinaryFile',
@@ -82,8 +86,8 @@ function seal(python: PyodideAPI): Interpreter {
   python.setStdin({ stdin: () => null })
   const internals = python as unknown as Internals
   for (const name of WAYS_OUT) Reflect.deleteProperty(internals._api, name)
-  // Python still reaches Pyodide's object. One of its other file systems reads and writes what this process has open.
-  // They are emptied, as several ways lead to each.
+  // One of its other file systems reads and writes what this process has open. They are emptied, as several ways lead
+  // to each.
   for (const [name, system] of Object.entries(internals.FS.filesystems))
     if (name !== 'MEMFS') for (const key of Object.keys(system)) Reflect.deleteProperty(system, key)
   return {
