@@ -5,19 +5,19 @@ export class Median {
   /** the source of each, where it is known */
   readonly #sources: (string | undefined)[]
   /** the most values that it keeps */
-  readonly size: number
+  readonly #size: number
   #cached: number | undefined
 
   /** @param values is kept up to date */
   constructor(size = 31, values: number[] = []) {
-    this.size = size
+    this.#size = size
     this.#values = values
     this.#sources = values.map(() => undefined)
   }
 
   /** @param source all have as many places: those that are quick do not decide alone what is usual */
   add(value: number, source?: string): void {
-    if (this.#values.length >= this.size) this.#drop(this.#sources.indexOf(this.#most(source)))
+    if (this.#values.length >= this.#size) this.#drop(this.#sources.indexOf(this.#most(source)))
     this.#values.push(value)
     this.#sources.push(source)
     this.#cached = undefined

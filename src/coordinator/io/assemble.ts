@@ -11,7 +11,8 @@ import type { Job } from '../state.ts'
 import { CUTS, RESULTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './job-locks.ts'
-import { processLimits, runEngine, takeTurn } from './run-engine.ts'
+import { processLimits, runEngine } from './run-engine.ts'
+import { takeTurn } from './user-turns.ts'
 
 /**
  * Fans the decided results in: the job's output files, in the blob store. Failed chunks of a partial job have no files.

@@ -20,7 +20,7 @@ import { specOfApp, taskOf } from '../scheduling/task.ts'
 import type { Chunk, JobRecord } from '../state.ts'
 import { BATCHES, CHUNKS, OUTPUTS, TASK_SPECS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { takeTurn } from './run-engine.ts'
+import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
 
 /** The job as it was accepted, with its input by number and hash only. Receipts are shown to others. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
@@ -223,15 +223,14 @@ const PIECE_CHARS = 64 * 1024
 
 /** Receipts of one user that are made at a time. Any number of jobs may end together, or be due at a start. */
 const RECEIPTS_OF_USER = 4
-/** Those with more output files are made one by one: the list is in memory several times. */
-const FEW_FILES = 10_000
 
 /** Makes the receipt of an ended job and stores it, synced; the core learns of it by an event. */
 export async function storeReceipt(io: CoordinatorIo, id: string, signal: AbortSignal): Promise<void> {
   // the job itself does not wait: it would stay in memory after its removal
   const { user, outputs = 0, endedAt } = io.state.jobs.get(id)?.record ?? {}
   if (user === undefined) return
-  const [name, most] = outputs > FEW_FILES ? ['long receipt', 1] : ['receipt', RECEIPTS_OF_USER]
+  // the list is in memory several times
+  const [name, most] = outputs > FEW_OUTPUTS ? ['long receipt', 1] : ['receipt', RECEIPTS_OF_USER]
   const leave = await takeTurn(io, `${name} ${user}`, most, signal)
   try {
     const record = io.state.jobs.get(id)?.record

@@ -17,7 +17,8 @@ import { CUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { requireRoom } from './job-room.ts'
 import type { StepContent } from './job-locks.ts'
-import { type EngineRun, processLimits, runEngine, takeTurn } from './run-engine.ts'
+import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
+import { takeTurn } from './user-turns.ts'
 
 /** Chunks in one event. */
 const EVENT_CHUNKS = 256

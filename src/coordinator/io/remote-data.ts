@@ -8,7 +8,7 @@ import type { Job } from '../state.ts'
 import { OUTPUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { partsIn, requireRoom } from './job-room.ts'
-import { takeTurn } from './run-engine.ts'
+import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
 
 /** Files copied at a time: many small ones wait for answers most of the time. */
 const FILES_AT_ONCE = 8
@@ -52,14 +52,13 @@ const LARGE_BYTES = 8 * 1024 * 1024
 const SMALL_BYTES = 1024 * 1024
 /** Files that all jobs of one user send at a time. */
 const SENT_AT_ONCE = { large: 4, medium: 16 } as const
-/** Jobs of one user with more output files take turns: the list is in memory for as long as the server likes. */
-const FEW_FILES = 10_000
 
 /** Copies the output of a job to its destination. After a restart it begins again, and writes the same files. */
 export async function deliverOutputs(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<void> {
   const { user, spec, outputs: count } = job.record
   if (spec.dataDestination === undefined) return
-  const leave = count > FEW_FILES ? await takeTurn(io, `deliver ${user}`, 1, signal) : undefined
+  // the list is in memory for as long as the server likes
+  const leave = count > FEW_OUTPUTS ? await takeTurn(io, `deliver ${user}`, 1, signal) : undefined
   await deliver(io, job, spec.dataDestination, signal).finally(leave)
 }
 

@@ -1,6 +1,5 @@
 import { blobInputs, blockEnvironment, type EnvironmentInput } from '../../blocks/task-files.ts'
 import { cancelledFailure, withoutRun } from '../../execution/failures.ts'
-import { Slots } from '../../execution/slots.ts'
 import { type Block, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
@@ -8,6 +7,7 @@ import type { ImagePart } from '../../model/machine.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { surroundingsOf } from '../scheduling/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { slotsAt } from './user-turns.ts'
 
 export interface BlockRun
   extends
@@ -74,14 +74,9 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
  */
 export const SANDBOX_RUNS = 4
 
-const turns = new WeakMap<Executor, Map<string, Slots>>()
-
 /** Runs a task for a user, after those that the user has there already. */
 export async function runInTurn(executor: Executor, user: string, task: Task, io: TaskIo): Promise<TaskOutcome> {
-  const users = turns.get(executor) ?? new Map<string, Slots>()
-  turns.set(executor, users)
-  const turn = users.get(user) ?? new Slots(1)
-  users.set(user, turn)
+  const turn = slotsAt(executor, user, 1)
   if (!(await turn.acquire(io.signal))) return withoutRun(cancelledFailure())
   try {
     return await executor.run(task, io)

@@ -3,7 +3,6 @@ import { builtinEngines } from '../../engines/engines.ts'
 import { checkPart, PROGRAM_ENTRY, programBundle } from '../../engines/parts.ts'
 import type { ProcessLimits } from '../../engines/process/engine-process.ts'
 import { FAILURE_MARK } from '../../engines/programs/program.ts'
-import { Slots } from '../../execution/slots.ts'
 import type { Block, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
@@ -11,6 +10,7 @@ import { missingTools } from '../../model/machine-tools.ts'
 import type { Executor, Limits, Task, TaskIo, Usage } from '../../model/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { runBlock, runInTurn } from './run-block.ts'
+import { takeTurn } from './user-turns.ts'
 
 /** A step of a job that runs in a sandbox of the coordinator: a block, or a built-in engine that is a program. */
 export interface EngineRun extends Pick<Task, 'input' | 'extraFiles' | 'extraInputs'>, Pick<TaskIo, 'collect'> {
@@ -192,21 +192,4 @@ export function processLimits(io: CoordinatorIo, user: string): ProcessLimits {
     silentMs: PROCESS_SILENT_MS,
     enter: async signal => await takeTurn(io, `process ${user}`, PROCESSES_OF_USER, signal)
   }
-}
-
-const turns = new WeakMap<CoordinatorIo['state'], Map<string, Slots>>()
-
-/** Waits until fewer than `most` have a turn of this name. Resolves with what ends the turn. */
-export async function takeTurn(
-  { state }: CoordinatorIo,
-  name: string,
-  most: number,
-  signal: AbortSignal
-): Promise<() => void> {
-  const all = turns.get(state) ?? new Map<string, Slots>()
-  turns.set(state, all)
-  const slots = all.get(name) ?? new Slots(most)
-  all.set(name, slots)
-  if (!(await slots.acquire(signal))) signal.throwIfAborted()
-  return () => slots.release()
 }
