@@ -21,6 +21,19 @@ const configOf = (author: string): Buffer =>
     })
   )
 
+function libraryOf(bench: Bench, now: () => number): ImageLibrary {
+  return new ImageLibrary({
+    blobs: contentOfImages(bench.io.blobs, bench.io),
+    store: bench.io.store,
+    architecture: 'amd64',
+    maxBytes: 10_000,
+    quotaBytes: 3000,
+    needed: () => new Set(),
+    now,
+    log: () => undefined
+  })
+}
+
 it('an image that was imported does not go to make room for those that users name', async () => {
   const bench = await Bench.open()
   const blobs = new Map([LAYER, configOf('registry')].map(bytes => [digestOf(bytes), bytes]))
@@ -34,16 +47,7 @@ it('an image that was imported does not go to make room for those that users nam
     await bench.close()
   })
   let now = 0
-  const library = new ImageLibrary({
-    blobs: contentOfImages(bench.io.blobs, bench.io),
-    store: bench.io.store,
-    architecture: 'amd64',
-    maxBytes: 10_000,
-    quotaBytes: 3000,
-    needed: () => new Set(),
-    now: () => ++now,
-    log: () => undefined
-  })
+  const library = libraryOf(bench, () => ++now)
   const { signal } = new AbortController()
   const files = {
     'config.json': configOf('owner'),
@@ -83,16 +87,7 @@ it.each([
     await bench.close()
   })
   await bench.io.blobs.put(LAYER)
-  const library = new ImageLibrary({
-    blobs: contentOfImages(bench.io.blobs, bench.io),
-    store: bench.io.store,
-    architecture: 'amd64',
-    maxBytes: 10_000,
-    quotaBytes: 3000,
-    needed: () => new Set(),
-    now: () => 0,
-    log: () => undefined
-  })
+  const library = libraryOf(bench, () => 0)
   const pulled = library.ensure(`127.0.0.1:${(registry.address() as AddressInfo).port}/app`, new AbortController())
   await expect(pulled).rejects.toThrow(/has not the \d+ bytes/)
 })

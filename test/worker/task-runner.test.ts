@@ -1,9 +1,14 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { LIMITS } from '../../src/model/limits.ts'
-import type { TaskSpec } from '../../src/model/task.ts'
+import type { FailedOutcome, TaskSpec } from '../../src/model/task.ts'
 import { localKey } from '../../src/worker/attempts.ts'
 import { JobBundles } from '../../src/worker/job-bundles.ts'
 import { TwoStores } from './support.ts'
+
+function appFailed(code: FailedOutcome['code'], message: string, wallMs = 1): FailedOutcome {
+  const usage = { wallMs, cpuMs: 1, peakMemoryBytes: 1 }
+  return { ok: false, failureClass: 'app', code, message, usage, logs: { stdout: '', stderr: '', truncated: false } }
+}
 
 describe('a worker that runs what a stranger asks', () => {
   let stores: TwoStores
@@ -81,14 +86,7 @@ describe('a worker that runs what a stranger asks', () => {
 
   it('lets its results take no more than its disk has room for, and gives back what needs more', async () => {
     stores.roomBytes = 500
-    stores.outcome = {
-      ok: false,
-      failureClass: 'app',
-      code: 'OUTPUT_EXCEEDED',
-      message: 'wrote more than 500 bytes',
-      usage: { wallMs: 1, cpuMs: 1, peakMemoryBytes: 1 },
-      logs: { stdout: '', stderr: '', truncated: false }
-    }
+    stores.outcome = appFailed('OUTPUT_EXCEEDED', 'wrote more than 500 bytes')
     expect(await stores.run(await stores.attempt(0, await stores.spec()))).toMatchObject({
       ok: false,
       givenBack: { code: 'DISK_TOO_SMALL' }
@@ -97,14 +95,7 @@ describe('a worker that runs what a stranger asks', () => {
   })
 
   it("ends the task of a coordinator's member when its pay ends, and says so", async () => {
-    stores.outcome = {
-      ok: false,
-      failureClass: 'app',
-      code: 'TIMEOUT',
-      message: 'ran longer than 0.2 s',
-      usage: { wallMs: 200, cpuMs: 1, peakMemoryBytes: 1 },
-      logs: { stdout: '', stderr: '', truncated: false }
-    }
+    stores.outcome = appFailed('TIMEOUT', 'ran longer than 0.2 s', 200)
     const attempt = await stores.attempt(0, await stores.spec())
     const result = await stores.run({ ...attempt, mostMs: 200, endsWithPay: true })
     expect(result).toMatchObject({ message: expect.stringContaining('raise --budget') as string })
@@ -112,14 +103,7 @@ describe('a worker that runs what a stranger asks', () => {
   })
 
   it('tells a coordinator of a failure no more than fits into a message', async () => {
-    stores.outcome = {
-      ok: false,
-      failureClass: 'app',
-      code: 'ENTRYPOINT_INVALID',
-      message: `imports ${'x'.repeat(LIMITS.reasonChars)}`,
-      usage: { wallMs: 1, cpuMs: 1, peakMemoryBytes: 1 },
-      logs: { stdout: '', stderr: '', truncated: false }
-    }
+    stores.outcome = appFailed('ENTRYPOINT_INVALID', `imports ${'x'.repeat(LIMITS.reasonChars)}`)
     const result = await stores.run(await stores.attempt(0, await stores.spec()))
     expect(result.ok ? '' : result.message).toHaveLength(LIMITS.reasonChars)
   })
