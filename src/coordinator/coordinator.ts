@@ -12,6 +12,7 @@ import { removeJob, tidyWhenDue } from './removal.ts'
 import { continueJob } from './restore.ts'
 import { findAttempt } from './scheduling/attempts.ts'
 import { onBid, onNoBid, runAuction } from './scheduling/auction.ts'
+import { leaseExtraRun } from './scheduling/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
 import { copyStragglers } from './scheduling/stragglers.ts'
 import {
@@ -254,7 +255,8 @@ function handleTick(turn: Turn): void {
   const stoodStill = heardNothingMs > STOOD_STILL_MS
   state.tickedAt = now
   if (stoodStill) state.heardSince = now
-  for (const job of jobsOfTurn(state)) {
+  const jobs = jobsOfTurn(state)
+  for (const job of jobs) {
     if (endAtTimeout(turn, job)) continue
     if (stoodStill) extendWaits(job, heardNothingMs)
     expireAttempts(turn, job)
@@ -265,6 +267,7 @@ function handleTick(turn: Turn): void {
     settleDue(turn, job)
     reviewStalled(turn, job)
   }
+  leaseExtraRun(turn, jobs)
   for (const worker of state.workers.values())
     if (!worker.connected && worker.inFlight.size === 0) state.workers.delete(worker.peer)
   for (const worker of state.channels.keys()) turn.receiptsDue.add(worker)

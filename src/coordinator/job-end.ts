@@ -78,6 +78,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   for (const key of turn.state.resultChecks)
     if (key.startsWith(`${job.record.id}/`)) turn.state.resultChecks.delete(key)
   job.awards.clear()
+  job.extraAwards.clear()
   job.secondWorkers.clear()
   job.hostMs.clear()
   job.openBatches.clear()

@@ -193,6 +193,7 @@ export function newJob(record: JobRecord): Job {
     awards: new Awards(),
     secondWorkers: new Map(),
     expiries: new BoundedMap(MOST_EXPIRIES),
+    extraAwards: new Map(),
     explanations: new Map(),
     outcomes: new Map(),
     durations: new Median(31, record.runMs),

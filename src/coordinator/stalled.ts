@@ -107,6 +107,9 @@ function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
   }
   const tooFew = tooFewToAgree(state, job, fitting, now)
   if (tooFew !== undefined) return tooFew
+  const extra = job.awards.size === 0 ? [...job.extraAwards.values()] : []
+  if (extra.length > 0 && !extra.some(award => canAfford(turn, job, award)))
+    return noFundsReason(turn, job, cheapestOf(extra))
   if (job.awards.size > 0 && decisiveClasses(turn, job).size > 0) return noChunkToLease(turn, job)
   const awarded = awardedWorkers(state, job)
   const areApart = job.round === undefined && byNumericClass(job, awarded).size > 1

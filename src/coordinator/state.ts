@@ -19,7 +19,7 @@ import type { Median } from '../util/median.ts'
 import type { Evidence } from '../verification/evidence.ts'
 import type { Policy, WorkerReputation } from '../verification/worker-reputation.ts'
 import type { Attempt } from './attempt.ts'
-import type { Awards } from './awards.ts'
+import type { Award, Awards } from './awards.ts'
 import type { InFlight } from './in-flight.ts'
 import type { Spending } from './payment/monthly-limit.ts'
 
@@ -230,6 +230,8 @@ export interface Job {
   /** when the last round was opened */
   askedAt: number
   readonly awards: Awards
+  /** of workers that wait for their pay, for one run each: see scheduling/extra-runs.ts */
+  readonly extraAwards: Map<string, Award>
   readonly expiries: Map<string, Expiries>
   /** latest reasons to leave a worker out */
   readonly explanations: Map<string, readonly Reason[]>

@@ -54,6 +54,7 @@ export function onWorkerDown(turn: Turn, peer: string): void {
   delete worker.rejection
   for (const job of state.jobs.values()) {
     job.awards.delete(peer)
+    job.extraAwards.delete(peer)
     job.explanations.delete(peer)
     job.outcomes.delete(peer)
   }

@@ -57,6 +57,7 @@ const CHECKS: Checks = {
   noBid: value => {
     jobId('noBid.jobId', value.jobId)
     reason('noBid.reason', required('noBid.reason', value.reason))
+    amount('noBid.extraPrice', value.extraPrice ?? 0n)
   },
   roundResult,
   lease,

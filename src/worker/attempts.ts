@@ -28,6 +28,8 @@ export interface LeasedTask {
   readonly mostMs?: number
   /** of a member's job, who must not use up the credit of the coordinator: the task ends when its pay does */
   readonly endsWithPay?: true
+  /** it is beyond the credit of its coordinator, see `lendsExtraRun` */
+  readonly isExtra?: true
   /** what the job was announced to need: its task may use nothing else */
   readonly announced: Announced
   /** whom its machine time is charged to, see `chargedFor` */

@@ -7,7 +7,7 @@ import { OWNER_CODES, reason, type Reason } from '../model/reasons.ts'
 import type { Announce, Lease, Message } from '../protocol/control.ts'
 import { rememberAuction } from './auction-history.ts'
 import { chargedFor } from './coordinator-records.ts'
-import { creditProblem } from './credit.ts'
+import { creditProblem, lendsExtraRun } from './credit.ts'
 import { unfairTo } from './coordinator-fairness.ts'
 import { lentMachine, needsOf, obstacleTo } from './eligibility.ts'
 import { whyNoNewWork } from './owner/allowance.ts'
@@ -97,14 +97,14 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
   const { jobId, round, maxPrice } = announce
   // as the lease will be judged: a coordinator must know who can check a result, and takes a bid for a yes
   const usual = priceFor(price, announce.workMs, Math.ceil(state.queue.runMs(chargedFor(state, peer))))
-  const why =
-    price > maxPrice
-      ? priceTooHigh(price, maxPrice)
-      : (unfairTo(state, peer, turn.now) ?? creditProblem(turn, peer, usual > price ? usual : price))
+  const why = price > maxPrice ? priceTooHigh(price, maxPrice) : unfairTo(state, peer, turn.now)
   if (why !== undefined) return declineToBid(turn, peer, announce, why)
+  const owed = creditProblem(turn, peer, usual > price ? usual : price)
+  if (owed !== undefined && !lendsExtraRun(turn, peer)) return declineToBid(turn, peer, announce, owed)
   const slots = slotsFor(turn, peer)
-  state.coordinators.get(peer)?.bids.set(jobId, { announce, price, slots, at: turn.now })
-  answer(turn, peer, announce, { bid: { jobId, round, price, slots, validForMs: BID_TTL_MS } })
+  state.coordinators.get(peer)?.bids.set(jobId, { announce, price, slots, isExtra: owed !== undefined, at: turn.now })
+  if (owed === undefined) answer(turn, peer, announce, { bid: { jobId, round, price, slots, validForMs: BID_TTL_MS } })
+  else answer(turn, peer, announce, { noBid: { jobId, round, reason: owed, extraPrice: price } })
 }
 
 /** @param told what the coordinator hears, where the owner sees more */
@@ -141,6 +141,8 @@ export interface StandingBid {
   /** units for the announced work */
   readonly price: bigint
   readonly slots: number
+  /** it is for one run beyond the credit */
+  readonly isExtra: boolean
   /** when it was made, milliseconds */
   readonly at: number
 }

@@ -241,13 +241,17 @@ function repeatCommits(turn: WorkerTurn, peer: string): void {
 export function watchCredit(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
     if (!view.admitted) continue
-    const { exposure, unpaid } = turn.tally.outstanding(view.peer)
+    const { exposure, unpaid, extraExposure } = turn.tally.outstanding(view.peer)
     const limit = limitOf(turn.state, view.peer, turn.now)
-    if (mustDisconnect(exposure, unpaid, limit) && !isOwn(turn.state, view.peer)) {
+    const hasExtra = extraExposure > 0n
+    if (mustDisconnect(exposure - extraExposure, unpaid - Number(hasExtra), limit) && !isOwn(turn.state, view.peer)) {
       saveRecord(turn, view.peer, { rejectedUntilMs: turn.now + REFUSE_MS })
       rejectCoordinator(turn, view, debtReason(exposure, limit, REFUSE_MS))
       view.hangUp = true
-    } else if (turn.now >= view.nextSettleRequestMs && (asksToSettle(exposure, limit) || crowds(turn, view.peer))) {
+    } else if (
+      turn.now >= view.nextSettleRequestMs &&
+      (hasExtra || asksToSettle(exposure, limit) || crowds(turn, view.peer))
+    ) {
       view.nextSettleRequestMs = turn.now + SETTLE_REQUEST_MS
       turn.send(view.peer, { settleRequest: {} })
     }

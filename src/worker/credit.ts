@@ -165,6 +165,21 @@ export function creditProblem(turn: WorkerTurn, coordinator: string, price: bigi
   )
 }
 
+/**
+ * True when this worker takes one chunk beyond the credit of a coordinator. Its results are paid once others have
+ * checked them, and these may all wait for the same. The strangers of one host have one such run together.
+ */
+export function lendsExtraRun({ state, now, tally }: WorkerTurn, coordinator: string): boolean {
+  const charged = chargedFor(state, coordinator)
+  return (
+    tally.outstanding(coordinator).unpaid > 0 &&
+    limitOf(state, coordinator, now) > 0n &&
+    // a result that was counted in a sum is gone, and would make room for the next
+    recordOf(state, coordinator).owedInSum === 0n &&
+    !tally.parts.some(part => part.extraRuns > 0 && (part.charged === charged || part.coordinator === coordinator))
+  )
+}
+
 /** Why a coordinator that owed too much is still rejected; undefined once it has paid enough or its time is over. */
 export function debtProblem({ state, now, tally }: WorkerTurn, coordinator: string): Reason | undefined {
   const { rejectedUntilMs } = recordOf(state, coordinator)

@@ -10,7 +10,7 @@ import { hex } from '../util/hex.ts'
 import { type Announced, type LeasedTask, localKey } from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
-import { creditProblem, expectedPay } from './credit.ts'
+import { creditProblem, expectedPay, lendsExtraRun } from './credit.ts'
 import { unfairTo } from './coordinator-fairness.ts'
 import { lentDiskMiB } from './eligibility.ts'
 import { whyNoNewWork } from './owner/allowance.ts'
@@ -26,9 +26,12 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
   const key = localKey(peer, id)
   const spec = refFromWire(lease.spec)
   const input = refFromWire(lease.input)
+  const bid = state.coordinators.get(peer)?.bids.get(id.jobId)
+  const owed = creditProblem(turn, peer, expectedPay(state, peer, lease))
+  const isExtra = owed !== undefined && bid?.isExtra === true && lendsExtraRun(turn, peer)
   const problem =
     leaseProblem(state, peer, key, lease, { spec, input }) ??
-    (state.attempts.has(key) ? undefined : newLeaseProblem(turn, peer, lease, input.size))
+    (state.attempts.has(key) ? undefined : newLeaseProblem(turn, peer, lease, input.size, isExtra ? undefined : owed))
   if (problem !== undefined) {
     turn.send(peer, { decline: { attempt: id, reason: problem } })
     return
@@ -44,7 +47,8 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       lotHash: hex(lease.lotHash),
       price: lease.price,
       ...(lease.mostMs === undefined ? {} : { mostMs: lease.mostMs }),
-      ...(state.coordinators.get(peer)?.bids.get(id.jobId)?.announce.ofMember === true ? { endsWithPay: true } : {}),
+      ...(bid?.announce.ofMember === true ? { endsWithPay: true } : {}),
+      ...(isExtra ? { isExtra } : {}),
       announced: announcedNeeds(state, peer, id.jobId),
       charged: chargedFor(state, peer),
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),
@@ -133,8 +137,17 @@ export function crowds({ state, tally }: WorkerTurn, coordinator: string): boole
   )
 }
 
-/** Why a lease that is not here yet is declined. */
-function newLeaseProblem(turn: WorkerTurn, peer: string, lease: Lease, inputBytes: number): Reason | undefined {
+/**
+ * Why a lease that is not here yet is declined.
+ * @param owed why the credit of its coordinator does not last for it
+ */
+function newLeaseProblem(
+  turn: WorkerTurn,
+  peer: string,
+  lease: Lease,
+  inputBytes: number,
+  owed: Reason | undefined
+): Reason | undefined {
   const { state, now } = turn
   const charged = chargedFor(state, peer)
   const reserved = new Shares()
@@ -149,10 +162,7 @@ function newLeaseProblem(turn: WorkerTurn, peer: string, lease: Lease, inputByte
     kept += part.results
     keptBytes += part.resultBytes
   }
-  const problem =
-    unfairTo(state, peer, now) ??
-    bidProblem(state, peer, lease, ofJob, now) ??
-    creditProblem(turn, peer, expectedPay(state, peer, lease))
+  const problem = unfairTo(state, peer, now) ?? bidProblem(state, peer, lease, ofJob, now) ?? owed
   if (problem !== undefined) return problem
   const room = boundsOf(state).diskMiB * MIB
   if (inputBytes > 0 && !reserved.hasRoom(charged, inputBytes, room))

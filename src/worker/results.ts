@@ -67,6 +67,7 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
     chunkSeed,
     lotHash,
     charged,
+    ...(attempt.isExtra === true ? { isExtra: true } : {}),
     price: payFor(attempt, usageToWire(usage).wallMs),
     state: 'COMMITTED',
     outcome,

@@ -28,6 +28,10 @@ interface Part {
   listBytes: number
   /** their price, units */
   exposure: bigint
+  /** leases and results beyond the credit */
+  extraRuns: number
+  /** the part of the exposure that is for these, units */
+  extraExposure: bigint
 }
 
 interface Outstanding {
@@ -37,6 +41,8 @@ interface Outstanding {
   readonly unpaid: number
   /** expected pay for leased and unfinished chunks, units */
   readonly promised: bigint
+  /** the part of the exposure that is for a run beyond the credit, units */
+  readonly extraExposure: bigint
 }
 
 /**
@@ -57,7 +63,9 @@ export class Tally {
   count(attempt: WorkerAttempt, by: 1 | -1): void {
     const part = this.#partOf(attempt)
     const sign = by === 1 ? 1n : -1n
+    if (attempt.isExtra === true) part.extraRuns += by
     if (isFinished(attempt)) {
+      if (attempt.isExtra === true) part.extraExposure += sign * attempt.price
       part.results += by
       part.resultBytes += by * (attempt.outcome.usage.outputBytes ?? 0)
       part.listBytes += by * attempt.listBytes
@@ -89,7 +97,9 @@ export class Tally {
       results: 0,
       resultBytes: 0,
       listBytes: 0,
-      exposure: 0n
+      exposure: 0n,
+      extraRuns: 0,
+      extraExposure: 0n
     }
     this.#byCoordinator.set(coordinator, parts.set(charged, part))
     this.parts.push(part)
@@ -105,12 +115,13 @@ export class Tally {
 
   outstanding(coordinator: string): Outstanding {
     const { owedInSum } = recordOf(this.#state, coordinator)
-    let [exposure, unpaid, promised] = [owedInSum, owedInSum > 0n ? 1 : 0, 0n]
+    let [exposure, unpaid, promised, extraExposure] = [owedInSum, owedInSum > 0n ? 1 : 0, 0n, 0n]
     for (const part of this.#byCoordinator.get(coordinator)?.values() ?? []) {
       exposure += part.exposure
       unpaid += part.results
       promised += part.promised
+      extraExposure += part.extraExposure
     }
-    return { exposure, unpaid, promised }
+    return { exposure, unpaid, promised, extraExposure }
   }
 }

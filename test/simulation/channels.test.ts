@@ -35,7 +35,7 @@ describe('receipts in a whole network', () => {
       })
       expect(recordOf(state, 'coordinator').channel.cumulative).toBe(postedTo(net.coordinator, name))
       expect(state.earnings.get('coordinator')?.amount).toBe(net.earned(name))
-      expect(new Tally(state).outstanding('coordinator')).toEqual({ exposure: 0n, unpaid: 0, promised: 0n })
+      expect(new Tally(state).outstanding('coordinator')).toMatchObject({ exposure: 0n, unpaid: 0, promised: 0n })
       expect(state.attempts.size).toBe(0)
     }
   })

@@ -52,7 +52,37 @@ describe('a job of which one chunk uses up the credit of a worker', () => {
       add(`x${i}`, 20, { taskMs: 100, slots: 30, lies: isAlone, coalition: 'x' })
       Object.assign(net.worker(`x${i}`).config, { creditLimit: 1000n * UNITS_PER_BYC })
     }
-    net.run(200_000)
-    expect(net.wrong(ID)).toEqual([])
+    net.run(3_000_000)
+    expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+  })
+})
+
+describe('workers that all wait for their pay', () => {
+  /** Seven honest hosts, and jobs with chunks of three tenths of the usual credit. */
+  function crowd(creditLimit: bigint, liars: number, ids: readonly string[]) {
+    const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+    const add = (name: string, behaviour: WorkerBehaviour, creditLimit: bigint): void => {
+      net.addWorker(name, { ...behaviour, cores: 432, network: name })
+      Object.assign(net.worker(name).config, { creditLimit })
+    }
+    for (let i = 0; i < liars; i++)
+      add(`x${i}`, { taskMs: 100, slots: 4, lies: true, coalition: 'x' }, 1000n * UNITS_PER_BYC)
+    for (let i = 0; i < 7; i++) add(`w${i}`, { taskMs: 10_000, slots: 1 }, creditLimit)
+    net.quiet(1000)
+    const config = { replicas: undefined, taskTimeout: 30, estimate: 10 }
+    const needs = { device_requirements: { min_cpu: 108 } }
+    const records = ids.map(id => simulatedJob(id, config, 100n * UNITS_PER_BYC, needs))
+    for (const record of records) net.submit(record, 12)
+    net.run(1_500_000)
+    return records.map(({ id, state }) => [state, net.wrong(id)])
+  }
+
+  it('decide the chunks that a coalition disputes', () => {
+    expect(crowd(UNITS_PER_BYC, 3, [ID])).toEqual([['COMPLETED', []]])
+  })
+
+  it('finish two jobs where they lend less than one chunk', () => {
+    const done = ['COMPLETED', []]
+    expect(crowd(UNITS_PER_BYC / 50n, 0, [ID, 'j-bbbbbbbbbbbbbbbb'])).toEqual([done, done])
   })
 })

@@ -109,6 +109,32 @@ describe('the credit a worker gives', () => {
     expect(bench.account).toMatchObject({ lost: '0.99', receipted: '0.01' })
   })
 
+  describe('lasts for one extra run', () => {
+    const extraPrice = (): bigint | undefined => bench.say({ announce: announceOf(JOB) }).at(-1)?.noBid?.extraPrice
+    beforeEach(() => {
+      bench.lease(0, UNITS_PER_BYC)
+      bench.finish(0)
+    })
+
+    it('which is no reason to hang up, and for no second one', () => {
+      expect(extraPrice()).toBeDefined()
+      expect(bench.lease(1, UNITS_PER_BYC)?.decline).toBeUndefined()
+      bench.finish(1)
+      expect(bench.turn({ kind: 'tick' }).filter(({ refusal }) => refusal !== undefined)).toEqual([])
+      expect(bench.lease(2, UNITS_PER_BYC)?.decline).toBeDefined()
+      expect(extraPrice()).toBeUndefined()
+    })
+
+    it('also where the first was accepted in a sum', () => {
+      expect(extraPrice()).toBeDefined()
+      bench.lease(1, UNITS_PER_BYC)
+      bench.finish(1)
+      const attempt = { jobId: JOB, chunk: 1, epoch: 1 }
+      bench.say({ verdict: { attempt, accepted: true, amount: UNITS_PER_BYC, inSum: true } })
+      expect(bench.lease(2, UNITS_PER_BYC)?.decline).toBeDefined()
+    })
+  })
+
   it('is not had again with another key on the same host', () => {
     const met = (key: string, network: string): Message | undefined => {
       bench.peer = key

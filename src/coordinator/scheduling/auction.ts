@@ -123,6 +123,16 @@ export function onNoBid(turn: Turn, worker: string, refusal: NoBid): void {
   const job = turn.state.jobs.get(refusal.jobId)
   if (job?.round?.number !== refusal.round) return
   job.round = withRefusal(job.round, worker, reasonFromWire(refusal.reason))
+  const price = refusal.extraPrice
+  if (price === undefined || price > priceCeilingFor(turn.state, job, worker)) job.extraAwards.delete(worker)
+  else
+    job.extraAwards.set(worker, {
+      worker,
+      price,
+      estimatedMs: job.announcedMs,
+      slots: 1,
+      validUntil: turn.now + MAX_BID_MS
+    })
 }
 
 function slotsBid(round: Round): number {
@@ -143,6 +153,7 @@ function endRound(turn: Turn, job: Job): void {
   )
   for (const bid of ranking) {
     job.awards.set(bid.worker, { ...bid, estimatedMs: job.announcedMs })
+    job.extraAwards.delete(bid.worker)
     job.explanations.delete(bid.worker)
   }
   for (const [worker, why] of refusals) if (isHere(worker)) job.explanations.set(worker, [why])

@@ -5,7 +5,7 @@ import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.t
 import { attemptsIn, openAttempts } from '../attempt.ts'
 import { type Chunk, chunksAt, type CoordinatorState, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { awardedWorkers, mayRun, participants } from './eligibility.ts'
+import { mayRun, participants } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
 import { canRunReference, COALITION, independentAmong, isAdaptive, isProven, isTrusted } from './trust.ts'
 
@@ -73,13 +73,9 @@ export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map
   // of one more than so many hosts, one is honest
   const liars = Math.floor(COALITION * runs.size)
   for (const { worker, network = worker } of open) runs.set(network, (runs.get(network) ?? 0) + 1)
-  const runsAt = (hosts: Iterable<string>): number[] =>
-    [...hosts].flatMap(host => runs.get(host) || []).sort((a, b) => a - b)
   // owners may lend less than is usual
-  let most = Math.min(each, runsAt(unpaid)[liars] ?? each)
-  // or more: those that still bid must not wait for each other for good
-  if (open.every(attempt => attempt.state !== 'LEASED' && attempt.state !== 'RUNNING'))
-    most = Math.max(most, 1 + (runsAt(new Set(awardedWorkers(state, job).map(hostOf))).at(-1 - liars) ?? 0))
+  const ofUnpaid = [...unpaid].flatMap(host => runs.get(host) || []).sort((a, b) => a - b)
+  const most = Math.min(each, ofUnpaid[liars] ?? each)
   return new Map([...runs].map(([host, count]) => [host, most - count]))
 }
 
@@ -115,7 +111,7 @@ function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
 }
 
 /** Workers that take part, or will once they are paid. */
-function workersThere(state: CoordinatorState, job: Job): readonly WorkerView[] {
+export function workersThere(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...new Set([...participants(state, job), ...heldBack(state, job)])]
 }
 
@@ -123,9 +119,6 @@ function workersThere(state: CoordinatorState, job: Job): readonly WorkerView[] 
 export function hostsThere(state: CoordinatorState, job: Job): number {
   return independentAmong(workersThere(state, job))
 }
-
-/** Results of a worker that are checked by any that is there, so that it is paid and bids again. */
-const FEW_RESULTS = 2
 
 /**
  * Tells whether a chunk can get another run now. It cannot while no more than half of the hosts bid or have it: those
@@ -137,22 +130,18 @@ export function fairDrawsOf(state: CoordinatorState, job: Job): (chunk: Chunk) =
   const bidding = new Set(participants(state, job).flatMap(worker => (waiting.has(worker) ? [] : hostOf(worker))))
   const half = new Set([...bidding, ...[...waiting].map(hostOf)]).size / 2
   if (bidding.size > half) return () => true
-  const results = new Map<string, number>()
-  for (const worker of waitingVoters(state, job, job.active))
-    results.set(hostOf(worker), (results.get(hostOf(worker)) ?? 0) + 1)
   return chunk => {
     const voters = openAttempts(chunk).map(({ worker, network = worker }) => network)
-    // else they could have one chunk after the other checked as one of few
     if (voters.length === 0) return canRunReference(state, job)
-    const isOfFew = (host: string): boolean => !bidding.has(host) && (results.get(host) ?? 0) <= FEW_RESULTS
-    return new Set([...bidding, ...voters]).size > half || voters.some(isOfFew)
+    return new Set([...bidding, ...voters]).size > half
   }
 }
 
-/** True while as many hosts as have run this chunk could do so too, once they are paid. */
+/** True while one that waits for its pay lends a run for this chunk, or as many wait as have run it. */
 export function isLeftToFew(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   if (!isAdaptive(job)) return false
   const others = heldBack(state, job).filter(worker => mayRun(job, chunk, worker, Infinity))
+  if (others.some(({ peer }) => job.extraAwards.has(peer))) return true
   return others.length > 0 && independentAmong(others) >= openAttempts(chunk).length
 }
 

@@ -221,7 +221,14 @@ function expectReplicas(turn: Turn, job: Job, chunk: Chunk, worker: string): voi
   if (stranger) job.record.strangers++
 }
 
-export function lease(turn: Turn, job: Job, chunk: Chunk, award: Award, worker: WorkerView): void {
+export function lease(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  award: Award,
+  worker: WorkerView,
+  how: Pick<Attempt, 'isExtra'> = {}
+): void {
   expectReplicas(turn, job, chunk, worker.peer)
   job.secondWorkers.delete(chunk.index)
   countRun(turn, job, worker)
@@ -240,6 +247,7 @@ export function lease(turn: Turn, job: Job, chunk: Chunk, award: Award, worker: 
     ...(own ? { own } : {}),
     ...(own && trusted && needsNoOther(job, chunk) ? { showsAtOnce: true } : {}),
     ...(isAdaptive(job) && revealedAttempts(chunk).length > 0 ? { isCheck: true } : {}),
+    ...how,
     holdId: own ? '' : holdIdOf(id),
     leasedAt: turn.now,
     ahead: worker.inFlight.size / slotsOf(worker),

@@ -97,6 +97,11 @@ function hasRunsLeft(turn: Turn, job: Job, { peer, network = peer }: WorkerView)
   return !needsCreditForChecks(turn.state, job) || (factsOf(turn, job).runsLeft?.get(network) ?? 1) > 0
 }
 
+/** How long a chunk waits for the worker that was drawn for it, milliseconds. */
+export function patienceFor(turn: Turn, job: Job): number {
+  return factsOf(turn, job).patienceMs
+}
+
 /** A worker gets a lease in this turn. */
 export function countRun(turn: Turn, job: Job, { peer, network = peer }: WorkerView): void {
   const left = factsOfTurns.get(turn)?.get(job)?.runsLeft
@@ -124,7 +129,7 @@ interface Facts {
   readonly runsLeft: Map<string, number> | undefined
   /** see `fairDrawsOf` */
   readonly isFairDraw: (chunk: Chunk) => boolean
-  /** how long a chunk waits for the worker drawn, which may be at work, milliseconds */
+  /** see `patienceFor` */
   readonly patienceMs: number
   /** see `areEnoughFree` */
   readonly areEnoughFree: boolean
@@ -203,9 +208,7 @@ function isTurnOf(
   const ofProven = proven !== undefined
   const before = job.secondWorkers.get(chunk.index)
   const isWaitedFor =
-    before?.ofProven === ofProven &&
-    turn.now - before.at < factsOf(turn, job).patienceMs &&
-    takesPart(turn, job, before.peer)
+    before?.ofProven === ofProven && turn.now - before.at < patienceFor(turn, job) && takesPart(turn, job, before.peer)
   if (isWaitedFor) return before.peer === worker.peer
   const candidates = proven?.() ?? participants(turn.state, job)
   const able = candidates.filter(

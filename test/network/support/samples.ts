@@ -79,7 +79,7 @@ export const SAMPLES: readonly Message[] = [
     }
   },
   { bid: { jobId, round: 1, price: 12n, slots: 2, validForMs: 1000 } },
-  { noBid: { jobId, round: 1, reason } },
+  { noBid: { jobId, round: 1, reason, extraPrice: 7n } },
   { roundResult: { jobId, round: 1, outcome: 'lost', term: 'price', byUnits: 5n, byPerMille: 250, reason } },
   { lease: { attempt, incarnation: 1, spec: ref, input: ref, price: 4n, chunkSeed: hash, lotHash: hash } },
   { leaseAck: { attempt } },
