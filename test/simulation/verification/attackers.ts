@@ -8,6 +8,7 @@ export const ATTACKS = [
   'paid at once',
   'informed coalition',
   'pairing coalition',
+  'quick coalition',
   'copier',
   'no-reveal',
   'selective failure',
@@ -52,6 +53,8 @@ export class Attackers {
         return { taskMs, lies: task => this.#agree(task), coalition: 'us' }
       case 'pairing coalition':
         return { taskMs, lies: ({ chunk }) => this.#pair(chunk), coalition: 'us' }
+      case 'quick coalition':
+        return { taskMs: Math.ceil(taskMs / 100), lies: true, coalition: 'us' }
       case 'no-reveal':
         return { taskMs, hides: true }
       case 'selective failure':

@@ -1,7 +1,10 @@
+import type { JobRecord } from '../../../src/coordinator/state.ts'
+import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { isBanned, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { SeededRandom } from '../random.ts'
+import type { WorkerBehaviour } from '../simulated-worker.ts'
 import { type Attack, Attackers } from './attackers.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -12,8 +15,10 @@ const SLICE_MS = 2000
 const TASK_MS = 100
 /** With these a batch is closed by its age, and has so few audits that lies get through and are paid. */
 const LONG_TASK_MS = 3000
-/** of a job */
-const LONGEST_MS = 100_000_000
+/** Dear chunks are short ones with many cores here: hours take long to simulate. */
+const DEAR_TASK_MS = 10_000
+/** A job that decides no chunk for so long is stuck. */
+const STUCK_MS = 3_000_000
 /** New names that one attacker takes, at most. */
 const RETURNS = 20
 
@@ -25,6 +30,11 @@ export interface Cell {
   readonly chunksEach: number
   /** the workers have done a job of the same size before */
   readonly proven: boolean
+  /**
+   * hours of one core that a chunk takes; a worker lends one. The coordinator cannot run the app then, and attackers
+   * lend any sum
+   */
+  readonly coreHours?: number
 }
 
 export interface Outcome {
@@ -38,32 +48,50 @@ export interface Outcome {
   readonly paidForNothing: bigint
 }
 
+const ANY_SUM = 100_000n * UNITS_PER_BYC
+
+function dearJob(id: string, cores: number): JobRecord {
+  const config = { replicas: undefined, taskTimeout: (3 * DEAR_TASK_MS) / 1000, estimate: DEAR_TASK_MS / 1000 }
+  return simulatedJob(id, config, ANY_SUM, { device_requirements: { min_cpu: cores } })
+}
+
 /** One run of a whole network with the production policy, until its job has ended. */
-export function runCell({ attack, share, workers, chunksEach, proven }: Cell, seed: number): Outcome {
+export function runCell({ attack, share, workers, chunksEach, proven, coreHours }: Cell, seed: number): Outcome {
   const random = new SeededRandom(seed)
-  const network = new SimulatedNetwork(seed, { unchecked: true })
+  const isDear = coreHours !== undefined
+  const network = new SimulatedNetwork(seed, { unchecked: true, ...(isDear ? { platforms: [] } : {}) })
   const attackers = new Attackers(attack, network, random)
   const bad = Math.round(share * workers)
-  const taskMs = attack === 'paid at once' ? LONG_TASK_MS : TASK_MS
+  const taskMs = isDear ? DEAR_TASK_MS : attack === 'paid at once' ? LONG_TASK_MS : TASK_MS
+  const cores = Math.ceil(((coreHours ?? 0) * 3_600_000) / taskMs)
+  const add = (name: string, behaviour: WorkerBehaviour): void =>
+    network.addWorker(name, isDear ? { ...behaviour, cores, slots: 1 } : behaviour)
   const names = new Set<string>()
-  for (let i = bad; i < workers; i++)
-    network.addWorker(`honest${i}`, { taskMs, lies: () => random.fraction() < HARDWARE_ERROR })
+  for (let i = bad; i < workers; i++) add(`honest${i}`, { taskMs, lies: () => random.fraction() < HARDWARE_ERROR })
   const enter = (name: string): void => {
     names.add(name)
-    network.addWorker(name, attackers.behaviour(taskMs))
+    add(name, attackers.behaviour(taskMs))
+    if (isDear) Object.assign(network.worker(name).config, { creditLimit: ANY_SUM })
   }
   for (let i = 0; i < bad; i++) enter(`attacker${i}`)
   const chunks = workers * chunksEach
+  let submittedAt = 0
   const submit = (id: string): void => {
-    network.submit(
-      simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, proven ? 90_000_000_000n : 900_000_000_000n),
-      chunks
-    )
+    const job = isDear
+      ? dearJob(id, cores)
+      : simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, proven ? 90_000_000_000n : 900_000_000_000n)
+    submittedAt = network.now
+    network.submit(job, chunks)
   }
-  const hasEnded = (id: string): boolean => network.coordinator.jobs.get(id)?.record.endedAt !== undefined
+  if (isDear) network.onCoordinator({ kind: 'top-up', user: 'local', amount: ANY_SUM })
+  const goesOn = (id: string): boolean => {
+    const job = network.coordinator.jobs.get(id)
+    const movedAt = job?.recentDone.at(-1) ?? submittedAt
+    return job?.record.endedAt === undefined && network.now - movedAt < STUCK_MS
+  }
   if (proven) {
     submit(EARLIER)
-    while (!hasEnded(EARLIER) && network.now < LONGEST_MS) network.run(SLICE_MS)
+    while (goesOn(EARLIER)) network.run(SLICE_MS)
   }
   submit(ID)
   const banned = (name: string): boolean => {
@@ -71,7 +99,7 @@ export function runCell({ attack, share, workers, chunksEach, proven }: Cell, se
     return isBanned(reputation, network.now, reputation.struckBy?.user)
   }
   const gone = new Set<string>()
-  while (!hasEnded(ID) && network.now < 2 * LONGEST_MS) {
+  while (goesOn(ID)) {
     network.run(SLICE_MS)
     for (const name of names) {
       if (gone.has(name) || !banned(name)) continue

@@ -13,17 +13,20 @@ const { values } = parseArgs({
     workers: { type: 'string' },
     share: { type: 'string' },
     attack: { type: 'string' },
-    chunks: { type: 'string', default: '100' }
+    /** chunks that take so many hours of one core, of an app that the coordinator cannot run */
+    hours: { type: 'string' },
+    chunks: { type: 'string' }
   }
 })
-const pools = (values.workers ?? (values.quick ? '4,10' : '4,10,40')).split(',').map(Number)
-const shares = (values.share ?? (values.quick ? '0.3' : '0.1,0.2,0.3,0.4')).split(',').map(Number)
+const isDear = values.hours !== undefined
+const pools = (values.workers ?? (isDear ? '10,20' : values.quick ? '4,10' : '4,10,40')).split(',').map(Number)
+const shares = (values.share ?? (values.quick || isDear ? '0.3' : '0.1,0.2,0.3,0.4')).split(',').map(Number)
 const attacks = ATTACKS.filter(name => values.attack === undefined || name === values.attack)
 const seeds = Array.from({ length: Number(values.runs) }, (_, i) => Number(values.seed) + i)
-const chunksEach = Number(values.chunks)
+const chunksEach = Number(values.chunks ?? (isDear ? 10 : 100))
 
 /** Chunks of a cell in all, at least: of fewer a single batch that passes by chance is several percent. */
-const LEAST_CHUNKS = 2000
+const LEAST_CHUNKS = isDear ? 200 : 2000
 
 const cells = cellsOf({
   pools,
@@ -31,7 +34,8 @@ const cells = cellsOf({
   attacks,
   chunksEach,
   leastChunks: LEAST_CHUNKS,
-  honest: values.attack === undefined
+  honest: values.attack === undefined && !isDear,
+  ...(isDear ? { coreHours: Number(values.hours) } : {})
 })
 const startedAt = performance.now()
 console.log(

@@ -13,17 +13,28 @@ export interface Matrix {
   readonly leastChunks?: number
   /** with cells without attackers: a first job, one long enough to become cheap, and one of workers that are proven */
   readonly honest: boolean
+  /** see `Cell` */
+  readonly coreHours?: number
 }
 
 /** Every cell in which there is anybody to attack, and those without attackers. */
-export function cellsOf({ pools, shares, attacks, chunksEach, leastChunks = 0, honest }: Matrix): readonly Cell[] {
+export function cellsOf({
+  pools,
+  shares,
+  attacks,
+  chunksEach,
+  leastChunks = 0,
+  honest,
+  coreHours
+}: Matrix): readonly Cell[] {
   return pools.flatMap(workers => {
     const plain: Cell = {
       attack: 'naive',
       share: 0,
       workers,
       chunksEach: Math.max(chunksEach, Math.ceil(leastChunks / workers)),
-      proven: false
+      proven: false,
+      ...(coreHours === undefined ? {} : { coreHours })
     }
     return [
       ...(honest
