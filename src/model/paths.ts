@@ -63,5 +63,5 @@ export function isObeyed(path: string): boolean {
  * that the settings there name: as soon as one enters the folder, where the prompt of the shell asks it.
  */
 export function keptName(path: string): string {
-  return /(^|\/)HEAD$/i.test(path) ? `${path}.off` : path
+  return /(^|[/\\])HEAD$/i.test(path) ? `${path}.off` : path
 }

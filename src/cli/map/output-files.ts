@@ -1,5 +1,5 @@
 import { chmod, rename, rm, stat } from 'node:fs/promises'
-import { basename, dirname, join, normalize, posix } from 'node:path'
+import { basename, dirname, join, normalize, posix, sep } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { ApiClient } from '../../api/client/api-client.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -142,6 +142,9 @@ export class OutputFiles {
 
 /** Names come from workers. */
 function checkStaysInside(path: string): void {
+  // "a/" would be written as "a", past the rules for that name
+  if (path.endsWith(sep))
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `a command wrote ${JSON.stringify(path)}, which is no name of a file`)
   if (!path.includes('\0') && !posix.isAbsolute(path) && path !== '.' && !path.startsWith('..')) return
   throw new NightshiftError(
     'NS_E_PATH_UNSAFE',

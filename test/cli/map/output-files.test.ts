@@ -111,6 +111,9 @@ it('a machine of others chooses no name among the files of the user', async () =
 it('git takes no folder for a repository because of what a machine of others sent', async () => {
   await leave(['sub/HEAD', 'sub/config', 'sub/objects/a', 'sub/refs/a'], 'theirs', true)
   expect((await readdir(join(dir, 'sub'))).sort()).toEqual(['HEAD.off', 'config', 'objects', 'refs'])
+  // a name in a note is any text
+  for (const name of ['sub/HEAD/', 'sub/HEAD/./', './'])
+    await expect(leave([name], 'theirs', true)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
 })
 
 it('an own machine brings all that a command leaves, but replaces no hidden file of the user', async () => {
