@@ -1,6 +1,8 @@
+import { once } from 'node:events'
 import { pipeline } from 'node:stream/promises'
 import { pack } from 'tar-stream'
 import { expect, it } from 'vitest'
+import { withBlockArchive } from '../../src/blocks/block-archive.ts'
 import { tarReader } from '../../src/util/files/tar-reader.ts'
 
 /** Names in an archive of so many folders, each with so many bytes of attributes. */
@@ -39,3 +41,15 @@ it.each(['path', 'linkpath'])('an archive has no %s that takes minutes to tidy',
   await readName('a'.repeat(4096))
   await expect(readName(`a${'/'.repeat(100_000)}x`)).rejects.toThrow(/a name of more than/)
 })
+
+it('an entry whose size is no number keeps no other archive waiting', async () => {
+  const tar = pack()
+  tar.entry({ name: 'a' }, '')
+  const [header] = (await once(tar, 'data')) as [Buffer]
+  // a mark that no format has, and the sum of the header with it
+  header[124] = 0x81
+  const sum = header.fill(' ', 148, 156).reduce((all, byte) => all + byte, 0)
+  header.write(sum.toString(8).padStart(6, '0'), 148)
+  const unpacked = withBlockArchive(Buffer.concat([header, Buffer.alloc(1024)]), () => Promise.resolve())
+  await expect(unpacked).rejects.toThrow(/is no number/)
+}, 3000)

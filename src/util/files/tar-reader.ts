@@ -24,7 +24,9 @@ export function tarReader(): Extract {
   const reader = extract() as Extract & LongHeaders
   const decode = reader._decodeLongHeader.bind(reader)
   let left = MOST_HEADER_BYTES
-  reader.on('entry', () => {
+  reader.on('entry', ({ size }) => {
+    // the library would wait for ever for the end of such an entry, and with it all who wait for their turn
+    if (!Number.isInteger(size)) reader.destroy(new Error('the size of an entry is no number'))
     left = Math.min(MOST_HEADER_BYTES, left + USUAL_HEADER_BYTES)
   })
   reader._decodeLongHeader = bytes => {
