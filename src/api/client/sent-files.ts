@@ -1,3 +1,5 @@
+import { realpath } from 'node:fs/promises'
+import { relative, resolve } from 'node:path'
 import type { SourceFile } from '../../model/block.ts'
 import { isHidden } from '../../model/paths.ts'
 import type { ApiClient } from './api-client.ts'
@@ -18,10 +20,19 @@ export async function sentFiles(
   files: readonly SourceFile[],
   { trust, withHidden }: { readonly trust: string | undefined; readonly withHidden: boolean }
 ): Promise<SentFiles> {
-  const sent = files.filter(({ path }) => !isHidden(path))
-  const isWhole =
-    withHidden || sent.length === 0 || sent.length === files.length || !(await goesToOthers(client, trust))
-  return isWhole ? { sent: files, leftOut: [] } : { sent, leftOut: files.filter(({ path }) => isHidden(path)) }
+  const sent: SourceFile[] = []
+  const leftOut: SourceFile[] = []
+  for (const file of files) (!withHidden && (await isHiddenFile(file)) ? leftOut : sent).push(file)
+  const isWhole = sent.length === 0 || leftOut.length === 0 || !(await goesToOthers(client, trust))
+  return isWhole ? { sent: files, leftOut: [] } : { sent, leftOut }
+}
+
+/** Also by a link: that may have come with the folder, before its user put keys there. */
+async function isHiddenFile({ path, hostPath }: SourceFile): Promise<boolean> {
+  if (isHidden(path)) return true
+  if (hostPath === undefined) return false
+  const folder = resolve(hostPath, ...path.split('/').map(() => '..'))
+  return isHidden(relative(folder, await realpath(hostPath)))
 }
 
 async function goesToOthers(client: ApiClient, trust: string | undefined): Promise<boolean> {
