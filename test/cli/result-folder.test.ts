@@ -23,6 +23,7 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
   begun: ['objects/a', 'refs/a', 'x'.repeat(255)],
   finished: ['HEAD', 'config'],
   guessed: ['.bashrc', 'notes.txt', 'photos'],
+  folders: ['.profile', 'notes.txt', 'notes.txt/x'],
   forged: ['.nightshift-result.json', 'total.txt'],
   chunks: ['Makefile', 'new.txt']
 }
@@ -139,6 +140,12 @@ it('a result does not make a folder its own by naming all that is in it', async 
   const home = await folder({ '.bashrc': 'mine', 'notes.txt': 'mine', 'photos/1.jpg': 'mine' })
   await expect(saveResult(client, 'guessed', home)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readFile(join(home, '.bashrc'), 'utf8')).toBe('mine')
+})
+
+it('nor by taking the files there for folders', async () => {
+  await writeFile(join(dir, 'notes.txt'), 'mine')
+  await expect(saveResult(client, 'folders', dir)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect(await readdir(dir)).toEqual(['notes.txt'])
 })
 
 it('a download with hidden files goes on after a break', async () => {

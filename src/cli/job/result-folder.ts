@@ -330,16 +330,14 @@ async function otherFiles(dir: string, files: readonly Pick<FileRef, 'path'>[]):
   const folders = new Set(['.'])
   for (const { path } of files) {
     known.add(path)
-    for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder)) {
-      known.add(folder)
-      folders.add(folder)
-    }
+    for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder)) folders.add(folder)
   }
   const found: string[] = []
   for (const folder of folders)
-    for (const name of await readdir(join(dir, folder)).catch(() => [])) {
-      const path = posix.join(folder, name)
-      if (!known.has(path)) found.push(path)
+    for (const entry of await readdir(join(dir, folder), { withFileTypes: true }).catch(() => [])) {
+      const path = posix.join(folder, entry.name)
+      // a result may take a file of the user for a folder
+      if (!known.has(path) && (entry.isFile() || !folders.has(path))) found.push(path)
     }
   return found.sort()
 }
