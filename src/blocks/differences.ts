@@ -36,8 +36,9 @@ const DAY_S = 86_400
 const UNKNOWN = 'a cause that cannot be seen from here: look for clocks, unseeded chance, unordered sets and threads'
 
 function numbers(a: string, b: string, now: number): string {
+  const others = b.match(NUMBER) ?? []
   const pairs = (a.match(NUMBER) ?? [])
-    .map((text, i) => [Number(text), Number((b.match(NUMBER) ?? [])[i])] as const)
+    .map((text, i) => [Number(text), Number(others[i])] as const)
     .filter(([x, y]) => x !== y)
   const isClock = (value: number): boolean => [1, 1e3, 1e6, 1e9].some(unit => Math.abs(value / unit - now) < DAY_S)
   if (pairs.every(([x, y]) => isClock(x) && isClock(y))) return 'time stamps: leave them out, or use SOURCE_DATE_EPOCH'
