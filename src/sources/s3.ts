@@ -1,6 +1,7 @@
 import { Readable } from 'node:stream'
 import {
   AbortMultipartUploadCommand,
+  CreateMultipartUploadCommand,
   GetObjectCommand,
   HeadObjectCommand,
   ListMultipartUploadsCommand,
@@ -13,6 +14,7 @@ import {
 import { Upload } from '@aws-sdk/lib-storage'
 import { NightshiftError } from '../model/errors.ts'
 import { gather } from '../util/byte-queue.ts'
+import { expectManyListeners } from '../util/deadline.ts'
 import { type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, SILENCE_MS } from './network-guard.ts'
@@ -26,6 +28,8 @@ const MAX_PARTS = 10_000
 /** Parts on their way at a time. */
 const PARTS_AT_ONCE = 4
 const CONNECT_MS = 10_000
+/** How long a stopped upload waits to learn its id, and then to have its parts removed, milliseconds. */
+const TIDY_MS = 3000
 /** Longest answer that is a list, bytes: the library holds it whole. A list of 1000 names has 1 to 7 million. */
 const ANSWER_BYTES = 16 * 1024 * 1024
 /** The same for one that is no list: the jobs of one user wait for hundreds of those at a time. */
@@ -86,6 +90,32 @@ async function* shortAnswer(body: Readable, most: number): AsyncGenerator<Uint8A
 const strange = (what: string): NightshiftError =>
   new NightshiftError('NS_E_INPUT_UNREADABLE', `its service sends ${what}`, { remedy: 'check the endpoint' })
 
+/**
+ * The client for one upload. The library ends none of its requests itself: each would keep its part in memory for as
+ * long as the server likes, after the upload was stopped, or when the server answers before it has read all.
+ */
+function endingWith(signal: AbortSignal, client: S3Client): S3Client {
+  const send = async (command: Parameters<S3Client['send']>[0]): Promise<unknown> => {
+    const over = new AbortController()
+    const isForTidying =
+      command instanceof CreateMultipartUploadCommand || command instanceof AbortMultipartUploadCommand
+    const stop = (): void => {
+      if (isForTidying) setTimeout(() => over.abort(), TIDY_MS).unref()
+      else over.abort()
+    }
+    if (signal.aborted) stop()
+    else signal.addEventListener('abort', stop)
+    try {
+      return await client.send(command, { abortSignal: over.signal })
+    } finally {
+      signal.removeEventListener('abort', stop)
+      over.abort()
+    }
+  }
+  expectManyListeners(signal)
+  return Object.assign(Object.create(client) as S3Client, { send })
+}
+
 function s3Bucket(Bucket: string, client: S3Client): Bucket {
   /** Parts of an upload that a crash broke off would cost storage for good. */
   async function abortEarlierUploads(Key: string, abortSignal: AbortSignal): Promise<void> {
@@ -131,15 +161,9 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
       const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))
       // a key may lack the right to list uploads
       if (size > partSize) await abortEarlierUploads(Key, signal).catch(() => undefined)
-      const upload = new Upload({ client, params: { Bucket, Key, Body }, partSize, queueSize: PARTS_AT_ONCE })
-      const abort = (): void => void upload.abort()
       signal.throwIfAborted()
-      signal.addEventListener('abort', abort)
-      try {
-        await upload.done()
-      } finally {
-        signal.removeEventListener('abort', abort)
-      }
+      const params = { Bucket, Key, Body }
+      await new Upload({ client: endingWith(signal, client), params, partSize, queueSize: PARTS_AT_ONCE }).done()
     },
     refusalOf
   }

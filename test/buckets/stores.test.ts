@@ -140,7 +140,6 @@ for (const kind of KINDS)
         })
         const uploads = async (): Promise<readonly unknown[]> =>
           (await client.send(new ListMultipartUploadsCommand({ Bucket: 'data' }))).Uploads ?? []
-        // the stopped upload is ended after its caller has heard of the stop
         await vi.waitFor(async () => expect(await uploads()).toEqual([]), 30_000)
         await client.send(new CreateMultipartUploadCommand({ Bucket: 'data', Key: 'again/large' }))
         expect(await uploads()).toHaveLength(1)

@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import type { Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -82,4 +83,24 @@ it('reads no long refusal to its end, as the hundreds of requests of one user co
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
   const written = store.write('a.txt', streamOf(Buffer.from('a')), 1, deadline(2500))
   await expect(written).rejects.toThrow(/access is denied/)
+})
+
+it.each([
+  ['was stopped', 1, false],
+  ['was stopped between its parts', 9 * 2 ** 20, false],
+  ['was answered before it was sent', 8 * 2 ** 20, true]
+])('a write that %s leaves no request open, with its data in memory', async (_, size, isHasty) => {
+  const stop = new AbortController()
+  const sockets: Socket[] = []
+  const { connections, endpoint } = await startService((request, response) => {
+    if (request.method !== 'PUT') return void response.end('<Result><UploadId>1</UploadId></Result>')
+    sockets.push(request.socket)
+    if (isHasty) request.socket.write('HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n')
+    else stop.abort()
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  const written = store.write('a', streamOf(Buffer.alloc(size)), size, stop.signal)
+  await (isHasty ? written : expect(written).rejects.toThrow())
+  expect(sockets).not.toEqual([])
+  await vi.waitFor(() => expect(Object.values(connections.httpAgent.sockets).flat()).toHaveLength(0))
 })
