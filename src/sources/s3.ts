@@ -30,13 +30,13 @@ const PARTS_AT_ONCE = 4
 const CONNECT_MS = 10_000
 /** How long a stopped upload waits to learn its id, and then to have its parts removed, milliseconds. */
 const TIDY_MS = 3000
-/** Longest answer that is a list, bytes: the library holds it whole. A list of 1000 names has 1 to 7 million. */
-const ANSWER_BYTES = 16 * 1024 * 1024
+/** Longest answer that is a list, bytes: the library holds it whole. A list of 1000 long names has 2 million. */
+const ANSWER_BYTES = 4 * 1024 * 1024
 /** The same for one that is no list: the jobs of one user wait for hundreds of those at a time. */
 const SHORT_ANSWER_BYTES = 256 * 1024
 /**
- * Most tags in it, characters that stand for others, and ends of lines: the library reads a million a second, and
- * nothing else runs meanwhile. Such a list has 30,000.
+ * Most tags in it, attributes, characters that stand for others, and ends of lines: the library reads a million a
+ * second, and nothing else runs meanwhile. Such a list has 30,000.
  */
 const ANSWER_PARTS = 200_000
 /** Longest text between two tags: the library takes seconds for one of many millions. A name has up to 6000. */
@@ -82,7 +82,7 @@ async function* shortAnswer(body: Readable, most: number): AsyncGenerator<Uint8A
   const text = answer.toString('latin1').toLowerCase()
   // at each of them the library copies the whole answer: many would keep it busy for hours
   if (text.indexOf('<!doctype') !== text.lastIndexOf('<!doctype')) throw strange('an answer of several documents')
-  if (text.split(/[<&\r]/, ANSWER_PARTS + 1).length > ANSWER_PARTS) throw strange('an answer of very many parts')
+  if (text.split(/[<=&\r]/, ANSWER_PARTS + 1).length > ANSWER_PARTS) throw strange('an answer of very many parts')
   if (text.split('<').some(({ length }) => length > ANSWER_TEXT)) throw strange('a very long name')
   yield answer
 }
@@ -126,6 +126,19 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
       if (key === Key) await client.send(new AbortMultipartUploadCommand({ Bucket, Key, UploadId }), { abortSignal })
   }
 
+  /** A copy, as a text that was cut out of a page keeps all of it in memory while the next one is waited for. */
+  async function pageOf(Prefix: string, ContinuationToken: string | undefined, abortSignal: AbortSignal) {
+    // some services send more unless they are told
+    const query = new ListObjectsV2Command({ Bucket, Prefix, ContinuationToken, MaxKeys: 1000 })
+    const { Contents = [], NextContinuationToken: next } = await client.send(query, { abortSignal })
+    // tags within a value make it an object
+    const objects = Contents.map(({ Key = '', Size = 0, ETag }) => ({
+      key: Key,
+      size: Number(Size),
+      version: typeof ETag === 'string' ? ETag : undefined
+    }))
+    return structuredClone({ objects, next })
+  }
   return {
     async find(Key, abortSignal) {
       try {
@@ -139,17 +152,9 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
     async *list(Prefix, abortSignal) {
       let next: string | undefined
       do {
-        const query = new ListObjectsV2Command({
-          Bucket,
-          Prefix,
-          ...(next === undefined ? {} : { ContinuationToken: next })
-        })
-        const page = await client.send(query, { abortSignal })
-        // copies, as a text that was cut out of a page keeps all of it in memory; tags within a value make it an object
-        yield (page.Contents ?? []).map(({ Key = '', Size = 0, ETag }) =>
-          structuredClone({ key: Key, size: Number(Size), version: typeof ETag === 'string' ? ETag : undefined })
-        )
-        next = page.NextContinuationToken
+        const page = await pageOf(Prefix, next, abortSignal)
+        next = page.next
+        yield page.objects
       } while (next !== undefined)
     },
     async read({ key: Key, version: IfMatch }, start, abortSignal) {

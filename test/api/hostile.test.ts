@@ -394,7 +394,7 @@ function* endless(): Generator<string> {
 
 /** A library that reads them took hours. */
 function* documents(): Generator<string> {
-  for (let megabyte = 0; megabyte < 10; megabyte++) yield '<!DOCTYPE>'.repeat(100_000)
+  for (let megabyte = 0; megabyte < 4; megabyte++) yield '<!DOCTYPE>'.repeat(100_000)
 }
 
 function* parts(): Generator<string> {
@@ -403,11 +403,11 @@ function* parts(): Generator<string> {
 
 /** A library took four seconds for these, and for a long name two, in which the coordinator did nothing else. */
 function* entities(): Generator<string> {
-  yield `<ListBucketResult><Name>${'&amp;'.repeat(1_000_000)}</Name></ListBucketResult>`
+  yield `<ListBucketResult><Name>${'&amp;'.repeat(800_000)}</Name></ListBucketResult>`
 }
 
 function* longName(): Generator<string> {
-  yield `<ListBucketResult><Name>${'x'.repeat(10_000_000)}</Name></ListBucketResult>`
+  yield `<ListBucketResult><Name>${'x'.repeat(4_000_000)}</Name></ListBucketResult>`
 }
 
 function* deepNames(): Generator<string> {

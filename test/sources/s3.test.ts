@@ -104,3 +104,14 @@ it.each([
   expect(sockets).not.toEqual([])
   await vi.waitFor(() => expect(Object.values(connections.httpAgent.sockets).flat()).toHaveLength(0))
 })
+
+it.each([
+  ['of more than a few megabytes', `<!--${LONG}-->`.repeat(80), /without end/],
+  ['with very many attributes', `<a${' b=""'.repeat(1000)}/>`.repeat(300), /very many parts/]
+])('reads no page of a list %s, as one user can ask for twenty at a time', async (_, filling, why) => {
+  const { connections, endpoint } = await startService((_, response) => {
+    response.end(`<ListBucketResult>${filling}</ListBucketResult>`)
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  await expect(store.list(deadline(20_000))).rejects.toThrow(why)
+})
