@@ -45,7 +45,8 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
   }
 
   const remoteFile = (object: StoredObject, path: string): RemoteFile => ({
-    path: checkRelativePath(path),
+    // a copy: what was cut out of a name keeps all of it in memory, and a job keeps its paths after its end
+    path: structuredClone(checkRelativePath(path)),
     size: object.size,
     open: async function* (start, signal) {
       if (start >= object.size) return

@@ -9,6 +9,7 @@ import { openRemoteStore } from '../../src/sources/remote-stores.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { streamOf } from '../support/bytes.ts'
 import { SLOW } from '../support/full.ts'
+import { heapBytes } from '../support/memory.ts'
 import { startService } from './service.ts'
 
 it('a write to a bucket that does not answer ends when it is told to', async () => {
@@ -114,4 +115,19 @@ it.each([
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
   await expect(store.list(deadline(20_000))).rejects.toThrow(why)
+})
+
+it('the path of a file does not keep the name of its folder in memory, as its job keeps it for good', async () => {
+  const path = `${'a'.repeat(8000)}/`
+  const list: Bucket['list'] = async function* () {
+    const page = Array.from({ length: 2000 }, (_, i) => ({ key: `${path}the file number ${i}`, size: 0, version: '' }))
+    yield structuredClone(page)
+  }
+  const bucket = { list, refusalOf: _ => undefined } as Bucket
+  const store = bucketStore({ kind: 's3', bucket: 'b', path, region: 'r' }, bucket)
+  const before = heapBytes()
+  const paths = await store.list(deadline(20_000)).then(files => files.map(file => file.path))
+  await delay(0)
+  expect(heapBytes() - before).toBeLessThan(4 * 2 ** 20)
+  expect(paths).toHaveLength(2000)
 })
