@@ -63,6 +63,17 @@ describe.runIf(process.platform === 'linux')('an app that has taken its runner o
     expect(session.onFrame(kind, Buffer.alloc(bytes))).toBe(true)
   })
 
+  it('is charged for the tables of memory that it only reads', async () => {
+    // each look takes a page of the kernel, and none of its own
+    const script = `
+import mmap, time
+memory = mmap.mmap(-1, 2 ** 35, mmap.MAP_PRIVATE, mmap.PROT_READ)
+memory[::2 ** 21]
+time.sleep(60)`
+    const runner = startShell(`exec /usr/bin/python3 -c '${script}'`)
+    await vi.waitFor(() => expect(runner.residentBytes()).toBeGreaterThan(64 * 2 ** 20), 5000)
+  })
+
   it('has no more of a small file kept than its bytes', async () => {
     const kept: number[] = []
     const session = begin(20_000, async ({ data }) => {

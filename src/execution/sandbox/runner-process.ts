@@ -13,7 +13,6 @@ import { FrameDecoder, type TaskMessage } from './runner-frames.ts'
 const STDERR_CHARS = 8 * 1024
 /** Only an app that has taken its runner over writes more there, to keep this process busy. */
 const MOST_STDERR_CHARS = 1024 * 1024
-const PAGE_BYTES = 4096
 const READ_BYTES = 256 * 1024
 
 export interface RunnerExit {
@@ -167,10 +166,13 @@ export class RunnerProcess {
     return this.#killed
   }
 
-  /** Resident memory; undefined where the system does not tell. */
+  /**
+   * Resident memory, with what was swapped out, and the kernel's tables of it: an app can have those grow without end
+   * by reading memory that it never wrote. Undefined where the system does not tell.
+   */
   residentBytes(): number | undefined {
-    const pages = this.#proc('statm')?.split(' ')[1]
-    return pages === undefined ? undefined : Number(pages) * PAGE_BYTES
+    const sizes = this.#proc('status')?.matchAll(/\nVm(?:RSS|Swap|PTE):\s+(\d+) kB/g)
+    return sizes === undefined ? undefined : [...sizes].reduce((sum, [, kib]) => sum + Number(kib) * 1024, 0)
   }
 
   /** Processor time so far; undefined where the system does not tell. */
