@@ -214,6 +214,18 @@ describe('a clock that can be held', () => {
 })
 
 describe.runIf(process.platform === 'linux')('runners of WebAssembly without a task', () => {
+  it('stand still, as V8 would go on compiling their app with all memory there is', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    try {
+      for (let task = 0; task < 2; task++) {
+        await executor.selfTest(new AbortController().signal)
+        await vi.waitFor(() => expect(stopped()).toBe(1), { timeout: 2000 })
+      }
+    } finally {
+      await executor.close()
+    }
+  })
+
   it('keep little memory together, as no task is charged for it', async () => {
     const executor = await createWasmExecutor({ slots: 1 })
     try {

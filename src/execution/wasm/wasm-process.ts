@@ -82,6 +82,7 @@ export class WasmProcess {
     this.#bundleBytes ??= task.bundle.reduce((sum, file) => sum + file.size, 0)
     const session = new TaskSession(task, io, this.#runner, OVERHEAD_BYTES)
     const active: Active = { queued, session, isSent: false }
+    if (this.#active.length === 0) this.#runner.thaw()
     this.#active.push(active)
     void session.outcome.then(queued.resolve)
     session.send({ header, contents }, () => {
@@ -115,6 +116,8 @@ export class WasmProcess {
     this.memoryBytes = this.#runner.residentBytes() ?? 0
     this.#isRetired = this.memoryBytes > MOST_LEFT_BYTES + (this.#bundleBytes ?? 0)
     if (this.#isRetired) this.#runner.kill()
+    // V8 goes on compiling when a task has ended, and a small module can have that take all memory, with no watch on it
+    else if (this.#active.length === 0) this.#runner.freeze()
     else this.#startFirst()
     void first.session.finish().then(({ usage }) => {
       this.#averageMs = Number.isFinite(this.#averageMs) ? this.#averageMs * 0.8 + usage.wallMs * 0.2 : usage.wallMs
