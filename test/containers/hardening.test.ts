@@ -254,6 +254,10 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect((await rig.run(image, 'grep -v localhost /etc/hosts; true')).log).toBe('')
   })
 
+  it('sees none of the keys that its engine gives to all containers', async () => {
+    expect((await rig.run(image, 'cat /run/secrets/* 2> /dev/null; true')).log).toBe('')
+  })
+
   it('gets no control groups to write by the name of its program', async () => {
     const bundle = { systemd: '#!/bin/sh\ngrep "cgroup2* rw" /proc/mounts\n' }
     expect((await rig.run(image, '', { entrypoint: 'systemd', bundle })).log).toBe('')

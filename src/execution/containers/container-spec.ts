@@ -25,6 +25,8 @@ const VOLUME_MIB = 16
 
 const MAX_VOLUMES = 16
 
+const EMPTY_FOLDER = 'ro,nosuid,nodev,size=1m,mode=755'
+
 /** Where an engine's usual runtime is that of NVIDIA, an image could take all GPUs by this variable. */
 const NO_GPUS = { NVIDIA_VISIBLE_DEVICES: 'void' }
 
@@ -112,7 +114,9 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
       Tmpfs: {
         '/tmp': `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777`,
         '/cache/user': `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777`,
-        '/cache/shared': 'ro,nosuid,nodev,size=1m,mode=755',
+        '/cache/shared': EMPTY_FOLDER,
+        // Podman shows keys of the machine there, such as those of a subscription with Red Hat
+        ...(engine.name === 'podman' ? { '/run/secrets': EMPTY_FOLDER } : {}),
         ...Object.fromEntries(volumesOf(plan).map(path => [path, `rw,nosuid,nodev,size=${VOLUME_MIB}m,mode=1777`]))
       },
       Mounts: plan.mounts.map(({ host, target, writable }) => ({
