@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { mkdir, rmdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { expect, it } from 'vitest'
 import { ControlGroups } from '../../src/execution/programs/control-groups.ts'
 import { processMark } from '../../src/execution/processes.ts'
@@ -30,4 +31,29 @@ it.skipIf(groups === undefined)('a group of another program stays, though its na
   await ControlGroups.open(processMark() ?? '')
   expect(existsSync(other)).toBe(true)
   await rmdir(other)
+})
+
+/** Fills sockets that nobody reads, once it is told to, and prints the MiB in them. */
+const SOCKETS = `
+import socket, sys
+sys.stdin.read()
+server, kept, sent = socket.create_server(('127.0.0.1', 0)), [], 0
+for _ in range(50):
+    kept.append(socket.create_connection(server.getsockname()))
+    kept.append(server.accept())
+    try:
+        while True: sent += kept[-2].send(bytes(65536), socket.MSG_DONTWAIT)
+    except BlockingIOError: pass
+print(sent >> 20)`
+
+it.skipIf(groups === undefined)('a group counts what waits in its sockets as memory', async () => {
+  const group = await groups?.make(LIMITS)
+  const app = spawn('/usr/bin/python3', ['-c', SOCKETS])
+  const closed = once(app, 'close')
+  for (const file of group?.joins ?? []) await writeFile(file, String(app.pid))
+  app.stdin.end()
+  const sentMiB = Number(await text(app.stdout))
+  await closed
+  await group?.remove()
+  expect(sentMiB).toBeLessThan(80)
 })

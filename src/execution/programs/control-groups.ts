@@ -200,6 +200,8 @@ class GroupV1 implements ControlGroup {
     await this.#write('memory', 'memory.limit_in_bytes', memoryBytes)
     // a kernel that does not count swapped memory has no such file
     await this.#write('memory', 'memory.memsw.limit_in_bytes', memoryBytes).catch(() => undefined)
+    // what waits in sockets, also in those to itself, is counted apart in this version, and only where it has a limit
+    await this.#write('memory', 'memory.kmem.tcp.limit_in_bytes', memoryBytes).catch(() => undefined)
     await this.#write('pids', 'pids.max', processes)
     await this.setCores(cores)
   }
