@@ -60,6 +60,14 @@ it('a node that finds hundreds of coordinators on one host stays with the first 
   expect(kept).toEqual([...STRANGERS.slice(0, 16), 'named', 'known', 'other'])
 })
 
+// it could lead to a coordinator that is connected, and the newer connection would take the place of the good one
+it('a node dials no relay whose address does not say who it is', async () => {
+  const [{ node }, other] = [await rawPeer(), await rawPeer()]
+  const place = String(other.node.getMultiaddrs()[0]).replace(/\/p2p\/\w+$/, '')
+  await expect(node.dial(multiaddr(`${place}/p2p-circuit/p2p/${RELAY}`))).rejects.toThrow()
+  expect(node.getConnections().length).toBe(0)
+})
+
 it('no part of a node floods a host with dials, but what its owner named is always dialled', async () => {
   let dials = 0
   const victim = createServer(socket => {

@@ -355,6 +355,8 @@ export class RelayTransport {
     const dial = transport.dial.bind(transport)
     transport.dial = async (address, options) => {
       const [relay = '', peer = ''] = String(address).split('/p2p-circuit')
+      // a stranger could pass such a dial on to a peer that is connected, and take the place of that connection
+      if (!/\/p2p\/\w+$/.test(relay)) throw new Error('the address does not say who the relay is')
       const { remoteAddr, remotePeer } = await components.connectionManager.openConnection(multiaddr(relay), options)
       // libp2p uses any connection to the relay, and would believe what a stranger says of where that is
       return await dial(multiaddr(`${withId(remoteAddr, remotePeer)}/p2p-circuit${peer}`), options)
