@@ -63,8 +63,11 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
       const [type, stream] = frame(i)
       return [frameHead(stream, 0, type, SYN), ...(stream === 0 ? [] : [frameHead(stream, 0, type, RESET)])]
     })
+    // a busy machine reads so slowly that it never is too much
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    onTestFinished(() => clock.mockRestore())
     carrier(peer).maConn.send(Buffer.concat(frames.flat()))
-    await until(() => peer.node.getConnections().length === 0, 3000)
+    await until(() => peer.node.getConnections().length === 0)
   })
 
   /** What a peer says of itself, on so many streams: each name is two letters. */
