@@ -184,14 +184,16 @@ export class ControlStreams {
 
   /**
    * Which of two streams to a peer is kept. Both sides must choose alike: first a direct connection, then the one that
-   * the lower peer id dialled, then the newer.
+   * a worker dialled to a coordinator, as its owner may have named the way, or else the lower peer id, then the newer.
    */
   #prefers(newer: ControlSession, current: ControlSession): boolean {
     const relayed = ({ connection }: ControlSession): boolean => isRelayed(connection.remoteAddr)
     if (relayed(newer) !== relayed(current)) return relayed(current)
-    const { self } = this.#init.context
-    const lower = self < newer.peer ? 'outbound' : 'inbound'
-    return newer.connection.direction === current.connection.direction || newer.connection.direction === lower
+    const { self, hello } = this.#init.context
+    const { role } = hello()
+    const leads = role === newer.hello.role ? self < newer.peer : role === 'worker'
+    const { direction } = newer.connection
+    return direction === current.connection.direction || direction === (leads ? 'outbound' : 'inbound')
   }
 
   #drop(peer: string, why: Error): void {

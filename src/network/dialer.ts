@@ -9,7 +9,7 @@ import { type Backoff, backoff } from '../util/backoff.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
-import { endpointOf, hostNetwork, dialTargetOf, remembering } from './addresses.ts'
+import { endpointOf, hostNetwork, dialTargetOf, isRelayed, remembering } from './addresses.ts'
 import { toError } from './stream-io.ts'
 
 /**
@@ -20,6 +20,8 @@ const STABLE_MS = 5000
 const DIAL_DEADLINE_MS = 10_000
 /** With jitter the first wait is 0.2 s at most, the longest 30 s. */
 const REDIAL: Backoff = { firstMs: 130, mostMs: 20_000 }
+/** So often the addresses that the owner named are tried while their peer is connected in another way. */
+const GO_BACK_MS = 10_000
 const MAX_DISCOVERED = 256
 const MAX_FOUND_ADDRESSES = 8
 /** Strangers say where peers are, and must not make this node dial a host that has nothing to do with it. */
@@ -59,6 +61,8 @@ interface Target {
   connectedAt: number | undefined
   /** it was connected once */
   seen: boolean
+  /** it was connected in another way than the owner named, since that was tried last */
+  strayed: boolean
   /** where it answered last */
   reachedAt: Multiaddr | undefined
   dialing: boolean
@@ -76,6 +80,8 @@ interface DialerInit {
   readonly log: Logger
   /** this node is part of a private network; default false */
   readonly inPrivate?: boolean
+  /** whether a connection that this node dials takes the place of one that the peer dialled; default: for none */
+  readonly outranks?: (peer: string) => boolean
 }
 
 /**
@@ -87,7 +93,10 @@ export class Dialer {
   readonly #targets = new Set<Target>()
   /** discovered peers that are of no use */
   readonly #useless = new BoundedMap<string, true>(MAX_DISCOVERED)
+  /** connections that were opened at addresses that the owner named */
+  readonly #asTold = new WeakSet<Connection>()
   readonly #stop = new AbortController()
+  #timer: NodeJS.Timeout | undefined
   readonly #onConnect = (event: CustomEvent<PeerId>): void => this.#connected(event.detail.toString())
   readonly #onDisconnect = (event: CustomEvent<PeerId>): void => this.#lost(event.detail.toString())
 
@@ -100,6 +109,9 @@ export class Dialer {
     this.#init.node.addEventListener('peer:connect', this.#onConnect)
     this.#init.node.addEventListener('peer:disconnect', this.#onDisconnect)
     for (const target of targetsOf(addresses)) this.#add(target)
+    this.#timer = setInterval(() => {
+      for (const target of this.#targets) void this.#goBack(target)
+    }, GO_BACK_MS).unref()
   }
 
   /** Whether this peer is one to stay connected to. */
@@ -184,6 +196,7 @@ export class Dialer {
 
   stop(): void {
     this.#stop.abort(new Error('the node is closing'))
+    clearInterval(this.#timer)
     this.#init.node.removeEventListener('peer:connect', this.#onConnect)
     this.#init.node.removeEventListener('peer:disconnect', this.#onDisconnect)
     for (const target of this.#targets) this.#remove(target)
@@ -234,16 +247,58 @@ export class Dialer {
   }
 
   /** Strangers say where a peer is, too: what they name must not use up the time of what the owner named. */
-  async #reach({ told, found }: Target): Promise<Connection> {
-    const dial = async (some: readonly Multiaddr[], options?: OpenConnectionOptions): Promise<Connection> =>
-      await this.#init.node.dial([...some], { ...options, signal: deadline(DIAL_DEADLINE_MS, this.#stop.signal) })
-    if (told.length === 0) return await dial(found)
+  async #reach(target: Target): Promise<Connection> {
+    const { told, found } = target
+    if (told.length === 0) return await this.#open(found)
     try {
-      return await dial(told, { priority: TOLD })
+      return await this.#openTold(target, told)
     } catch (error) {
       if (found.length === 0 || this.#stop.signal.aborted) throw error
       // the owner is told of the address that they know
-      return await dial(found).catch(() => Promise.reject(toError(error)))
+      return await this.#open(found).catch(() => Promise.reject(toError(error)))
+    }
+  }
+
+  async #open(addresses: readonly Multiaddr[], options?: OpenConnectionOptions): Promise<Connection> {
+    const signal = deadline(DIAL_DEADLINE_MS, this.#stop.signal)
+    return await this.#init.node.dial([...addresses], { ...options, signal })
+  }
+
+  async #openTold(target: Target, told: readonly Multiaddr[], options?: OpenConnectionOptions): Promise<Connection> {
+    // libp2p answers with any connection that it has to the peer
+    const before = this.#init.node.getConnections()
+    const connection = await this.#open(told, { ...options, priority: TOLD })
+    if (before.includes(connection)) return connection
+    this.#asTold.add(connection)
+    target.strayed = false
+    return connection
+  }
+
+  /**
+   * Leaves other ways to a peer once one answers that the owner named. A stranger needs no key to pass a connection on
+   * from an address of theirs, and could keep it slow for good. A relay is no better than that.
+   */
+  async #goBack(target: Target): Promise<void> {
+    const { node, outranks, log } = this.#init
+    const { peer, strayed } = target
+    target.strayed = false
+    const direct = target.told.filter(address => !isRelayed(address))
+    if (peer === undefined || direct.length === 0) return
+    const open = (): Connection[] => node.getConnections().filter(({ remotePeer }) => remotePeer.toString() === peer)
+    // also between two short connections: each of them puts the next dial off
+    if ((open().length === 0 && !strayed) || open().some(connection => this.#asTold.has(connection))) return
+    // else two that name each other would take turns without end
+    if (open().some(({ direction }) => direction === 'inbound') && outranks?.(peer) !== true) return
+    try {
+      const { remotePeer } = await this.#openTold(target, direct, { force: true })
+      // at an address without an id, another may answer by now
+      target.peer = remotePeer.toString()
+      if (target.peer !== peer) return
+      for (const other of open())
+        if (!this.#asTold.has(other)) other.abort(new Error('the peer answers at the address that was named for it'))
+    } catch (error) {
+      target.told = rotated(target.told)
+      log.debug({ peer, why: errorMessage(toError(error)) }, 'a peer does not answer at the address that was named')
     }
   }
 
@@ -269,8 +324,8 @@ export class Dialer {
       retryInMs: Math.round(wait)
     }
     // an address that accepts connections and never answers must not use up the time of the others each time
-    target.told = [...target.told.slice(1), ...target.told.slice(0, 1)]
-    target.found = [...target.found.slice(1), ...target.found.slice(0, 1)]
+    target.told = rotated(target.told)
+    target.found = rotated(target.found)
     if (isDiscovered(target) && target.failures >= (target.seen ? ATTEMPTS.seen : ATTEMPTS.found)) {
       this.#remove(target)
       log.debug(about, 'a discovered peer is given up until it is seen again')
@@ -286,6 +341,7 @@ export class Dialer {
       if (target.peer !== peer || target.connectedAt !== undefined) continue
       target.connectedAt = this.#init.clock.now()
       target.seen = true
+      target.strayed = true
       clearTimeout(target.timer)
     }
   }
@@ -334,12 +390,17 @@ function newTarget(told: readonly Multiaddr[], found: readonly Multiaddr[], peer
     brief: 0,
     connectedAt: undefined,
     seen: false,
+    strayed: false,
     reachedAt: undefined,
     dialing: false,
     timer: undefined,
     trouble: undefined,
     closing: undefined
   }
+}
+
+function rotated(addresses: readonly Multiaddr[]): readonly Multiaddr[] {
+  return [...addresses.slice(1), ...addresses.slice(0, 1)]
 }
 
 function isDiscovered({ told }: Target): boolean {

@@ -112,7 +112,9 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
         }
       : undefined
   })
-  const dialer = new Dialer({ node, clock, random, log, inPrivate: protector !== undefined })
+  const outranks = (peer: string): boolean =>
+    role === 'worker' && !control.sessions().some(session => session.peer === peer && session.hello.role === role)
+  const dialer = new Dialer({ node, clock, random, log, inPrivate: protector !== undefined, outranks })
 
   const isWanted = (peer: string): boolean =>
     dialer.isWanted(peer) || node.services.relays.reservationEnd(peer) !== undefined

@@ -257,6 +257,7 @@ describe('dialer', () => {
     const dialed: string[] = []
     const node = Object.assign(new EventTarget(), {
       peerId: peerIdFromString(RELAY),
+      getConnections: () => [],
       dial: async (addresses: Multiaddr[]) => {
         dialed.push(...addresses.map(String))
         return await Promise.reject(new Error('it is away'))

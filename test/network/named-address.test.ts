@@ -1,0 +1,115 @@
+import { createHash } from 'node:crypto'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { generateKeyPairFromSeed, privateKeyToProtobuf } from '@libp2p/crypto/keys'
+import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
+import { multiaddr } from '@multiformats/multiaddr'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { Dice } from '../../src/cluster/chaos/dice.ts'
+import { Link } from '../../src/cluster/chaos/proxy.ts'
+import { Dialer } from '../../src/network/dialer.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { messagesOf, startNode, tempDir, type TestNode, until } from './support/nodes.ts'
+
+const portOf = ({ address }: TestNode): number => Number(/\/tcp\/(\d+)/.exec(address)?.[1])
+const addressOf = ({ port }: Link, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
+
+/** Passes all on to a port; to nothing by default. */
+async function linkTo(port = 1): Promise<Link> {
+  const link = await Link.open(port, new Dice(1))
+  onTestFinished(async () => await link.close())
+  return link
+}
+
+/** The folder of a node whose id follows from the text. */
+async function folderOf(text: string): Promise<{ readonly dataDir: string; readonly id: string }> {
+  const key = await generateKeyPairFromSeed('Ed25519', createHash('sha256').update(text).digest())
+  const dataDir = await tempDir()
+  await writeFile(join(dataDir, 'identity.key'), privateKeyToProtobuf(key))
+  return { dataDir, id: peerIdFromPrivateKey(key).toString() }
+}
+
+/** Returns what lets the time pass after which nodes look for the addresses that their owners named. */
+function stoppedTime(): () => void {
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  onTestFinished(() => void vi.useRealTimers())
+  return () => void vi.advanceTimersByTime(10_000)
+}
+
+async function staysWithout(between: Link, worker: TestNode, coordinator: TestNode, pass: () => void): Promise<void> {
+  await until(() => worker.ups.length === 2 && coordinator.ups.length === 2)
+  await between.close()
+  pass()
+  worker.transport.send(coordinator.transport.self, { drain: {} })
+  await until(() => messagesOf(coordinator).length === 1)
+  await delay(200)
+  expect([worker.downs.length, coordinator.downs.length]).toEqual([1, 1])
+}
+
+// strangers need no key to pass a connection on, and can make it as slow as they like
+describe('a worker goes back to the address that its owner named', () => {
+  it('from one that a stranger named while that did not answer', async () => {
+    const pass = stoppedTime()
+    const coordinator = await startNode({ role: 'coordinator' })
+    const { self } = coordinator.transport
+    const [named, between] = [await linkTo(), await linkTo(portOf(coordinator))]
+    const start = vi.spyOn(Dialer.prototype, 'start')
+    onTestFinished(() => start.mockRestore())
+    const worker = await startNode({ peers: [addressOf(named, self)] })
+    const [dialer] = start.mock.contexts as Dialer[]
+    dialer?.addDiscovered({ id: peerIdFromString(self), multiaddrs: [multiaddr(addressOf(between, self))] })
+    await until(() => worker.ups.length === 1 && coordinator.ups.length === 1)
+    pass()
+    await delay(200)
+    expect(worker.downs).toEqual([])
+    named.retarget(portOf(coordinator))
+    pass()
+    await staysWithout(between, worker, coordinator, pass)
+  })
+
+  it('while short connections in other ways leave no turn for that', async () => {
+    const pass = stoppedTime()
+    const dialed: object[] = []
+    const id = peerIdFromString((await folderOf('a')).id)
+    const dial = async (_: unknown, options: object): Promise<never> =>
+      await new Promise(() => void dialed.push(options))
+    const node = Object.assign(new EventTarget(), { getConnections: () => [], dial })
+    const [clock, random] = [{ now: () => 0 }, { fraction: () => 0 }]
+    const dialer = new Dialer({ node: node as never, clock, random, log: createLogger('silent') })
+    onTestFinished(() => dialer.stop())
+    dialer.start([multiaddr(`/ip4/192.88.98.1/tcp/1/p2p/${id.toString()}`)])
+    for (const name of ['peer:connect', 'peer:disconnect']) node.dispatchEvent(new CustomEvent(name, { detail: id }))
+    pass()
+    pass()
+    expect(dialed).toHaveLength(1)
+  })
+
+  it.each([
+    ['a', 'b'],
+    ['b', 'a']
+  ])('from a connection that the coordinator dialled, whichever id is lower: %s, %s', async (one, other) => {
+    const pass = stoppedTime()
+    const [named, { dataDir, id }] = [await linkTo(), await folderOf(one)]
+    const worker = await startNode({ dataDir: (await folderOf(other)).dataDir, peers: [addressOf(named, id)] })
+    const between = await linkTo(portOf(worker))
+    const peers = [addressOf(between, worker.transport.self)]
+    const coordinator = await startNode({ role: 'coordinator', dataDir, peers })
+    await until(() => worker.ups.length === 1 && coordinator.ups.length === 1)
+    named.retarget(portOf(coordinator))
+    pass()
+    await staysWithout(between, worker, coordinator, pass)
+  })
+})
+
+it.each(['worker', 'coordinator'] as const)('two that name each other keep their connection: %s', async role => {
+  const pass = stoppedTime()
+  const [named, { dataDir, id }] = [await linkTo(), await folderOf('a')]
+  const a = await startNode({ role, peers: [addressOf(named, id)] })
+  const b = await startNode({ role, dataDir, peers: [a.address] })
+  await until(() => a.ups.length === 1 && b.ups.length === 1)
+  named.retarget(portOf(b))
+  pass()
+  await delay(300)
+  expect([a.downs, b.downs]).toEqual([[], []])
+})
