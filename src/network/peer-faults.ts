@@ -48,13 +48,17 @@ interface BanRecord {
 export class Bans {
   readonly #records = new BoundedMap<string, BanRecord>(REMEMBERED_PEERS)
   readonly #clock: Clock
+  readonly #isSpared: (peer: string) => boolean
 
-  constructor(clock: Clock) {
+  /** @param isSpared for peers that the owner named: somebody in between can make them seem to break it */
+  constructor(clock: Clock, isSpared: (peer: string) => boolean = () => false) {
     this.#clock = clock
+    this.#isSpared = isSpared
   }
 
   /** Returns true when the offence earns a ban: it is the third, each within ten minutes of the one before. */
   countOffence(peer: string): boolean {
+    if (this.#isSpared(peer)) return false
     const now = this.#clock.now()
     const record = this.#records.get(peer) ?? { offences: 0, lastAt: now, bannedUntil: 0 }
     if (now - record.lastAt > FORGET_AFTER_MS) record.offences = 0

@@ -87,7 +87,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   parseAddresses([...options.listen, ...(options.announce ?? [])])
   const identity = await loadIdentity(options.dataDir)
   const protector = options.networkKey === undefined ? undefined : await loadNetworkKey(options.networkKey)
-  const bans = new Bans(clock)
+  const bans: Bans = new Bans(clock, peer => isNamed(peer) || dialer.isTold(peer))
   const traffic = new Traffic()
   const policy = new DialPolicy(local)
   for (const address of peers) policy.allow(address)

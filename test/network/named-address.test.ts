@@ -113,3 +113,15 @@ it.each(['worker', 'coordinator'] as const)('two that name each other keep their
   await delay(300)
   expect([a.downs, b.downs]).toEqual([[], []])
 })
+
+// somebody in between can make it seem to, by cutting a connection in the middle of a frame
+it('a worker does not ban the coordinator that its owner named for breaking the protocol', async () => {
+  const coordinator = await startNode({ role: 'coordinator' })
+  let now = 0
+  const worker = await startNode({ peers: [coordinator.address], clock: { now: () => now } })
+  for (let time = 1; time <= 4; time++) {
+    await until(() => worker.ups.length === time)
+    now += 6000
+    await worker.transport.disconnect(coordinator.transport.self, 'a frame was cut off')
+  }
+})
