@@ -8,7 +8,7 @@ import { deadline, Watchdog } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { HostRates, Throttle } from './host-rates.ts'
 import { PeerFault } from './peer-faults.ts'
-import { framed, StreamReader, toError, write } from './stream-io.ts'
+import { finish, framed, StreamReader, toError, write } from './stream-io.ts'
 
 export const BLOB_PROTOCOL = '/nightshift/blob/1.0.0'
 /** a request or reply without its raw bytes */
@@ -76,11 +76,11 @@ export class BlobServer {
     try {
       for (;;) {
         const request = await this.#request(reader)
-        if (request === undefined) break
+        if (request === undefined || !cursor.leadsTo(request)) break
         await this.#answer(stream, peer, request, cursor)
         await throttle.after(1, this.#stop.signal)
       }
-      await stream.close({ signal: deadline(PROGRESS_MS) })
+      await finish(stream, deadline(PROGRESS_MS))
     } catch (error) {
       const why = toError(error)
       stream.abort(why)
@@ -205,6 +205,15 @@ class BlobCursor {
   constructor(blobs: BlobStore, memory: ReadAheadMemory) {
     this.#blobs = blobs
     this.#memory = memory
+  }
+
+  /**
+   * Whether a piece is the next one, or the first of some content. Nodes ask for no other, and for each jump a file
+   * would be opened and a megabyte read, however little is sent.
+   */
+  leadsTo({ sha256, offset }: Piece): boolean {
+    if (sha256 === this.#sha256 && offset === this.#position) return true
+    return offset === 0 && (this.#sha256 === '' || this.#position >= LIMITS.blobPieceBytes)
   }
 
   /** Moves to an offset of some content. Returns its size, or undefined when it is not stored here. */

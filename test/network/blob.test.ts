@@ -1,10 +1,11 @@
 import { createHash, randomBytes } from 'node:crypto'
 import type { Stream } from '@libp2p/interface'
+import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import type { BlobRef } from '../../src/model/services.ts'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
-import { framed } from '../../src/network/stream-io.ts'
-import { BlobReply, BlobStatus } from '../../src/protocol/blob.ts'
+import { framed, StreamReader } from '../../src/network/stream-io.ts'
+import { BlobReply, BlobRequest, BlobStatus } from '../../src/protocol/blob.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { startNode, startPair, tempDir, type TestNode, until } from './support/nodes.ts'
@@ -185,4 +186,21 @@ describe('blobs', () => {
     stream.send(Uint8Array.from([2, 0x0a, 0x00]))
     await until(() => a.log.some(line => line.about.reason === 'MESSAGE_INVALID') && a.downs.length === 1)
   })
+})
+
+// for each of them a file would be opened, and a megabyte read
+it.each([
+  ['its first byte', 0, 1],
+  ['its last byte', 2 ** 21 - 1, 0]
+])('a peer that asks for %s again and again has its stream ended', async (_, offset, answered) => {
+  const blobs = await startStored()
+  const { sha256 } = await blobs.put(randomBytes(2 ** 21))
+  const [a, peer] = [await startNode({ blobs }), await rawPeer()]
+  const stream = await (await peer.node.dial(multiaddr(a.address))).newStream(BLOB_PROTOCOL)
+  const answers = new StreamReader(stream)
+  const request = framed(BlobRequest.encode({ sha256: Buffer.from(sha256, 'hex'), offset, length: 1 })).subarray()
+  stream.send(Buffer.concat([request, request, request]))
+  let count = 0
+  for (; count < 3 && (await answers.readMessage(256)) !== undefined; count++) await answers.readExactly(1)
+  expect(count).toBe(answered)
 })
