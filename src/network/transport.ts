@@ -232,7 +232,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   return {
     self: identity.peerId,
     traffic: () => traffic.bytes,
-    addresses: () => node.services.own.all(),
+    addresses: which => node.services.own.all(which),
     reachability: () => reach.view(),
     frames: () => frames,
     peers: () => control.peers(),

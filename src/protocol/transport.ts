@@ -51,8 +51,8 @@ export interface UnreachedPeer {
 export interface Transport {
   /** this node's peer id, stable across restarts */
   readonly self: string
-  /** all addresses at which others can reach this node, with its peer id */
-  readonly addresses: () => readonly string[]
+  /** all addresses at which others can reach this node, with its peer id; `isSure`: none that only peers have named */
+  readonly addresses: (which?: { readonly isSure: boolean }) => readonly string[]
   /** whether others can dial it */
   readonly reachability: () => Reachability
   readonly peers: () => readonly string[]

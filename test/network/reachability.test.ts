@@ -1,13 +1,13 @@
 import { type AddressInfo, createServer } from 'node:net'
 import { multiaddr } from '@multiformats/multiaddr'
 import fc from 'fast-check'
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { hostNetwork } from '../../src/network/addresses.ts'
 import { answerQuestions, askPeer } from '../../src/network/questions.ts'
 import { DIAL_BACK, DialBackRate, type DialBackResult, planDials } from '../../src/network/reach/dial-back.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { startNode, type TestNode } from './support/nodes.ts'
+import { startNode, type TestNode, until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 async function askAt(peer: RawPeer, of: TestNode, addresses: readonly string[]): Promise<readonly DialBackResult[]> {
@@ -187,6 +187,29 @@ describe('dial-back', () => {
     expect(node.transport.reachability().addresses.map(({ address }) => address.replace(/\d+$/, 'PORT'))).toEqual([
       '/ip4/198.18.0.1/tcp/PORT'
     ])
+  })
+
+  it('tells others of the address at which a peer sees it only until that peer names another', async () => {
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const liar = await rawPeer()
+    let [asked, now] = [0, Date.now()]
+    await answerQuestions(liar.node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
+      const address = `/ip4/11.1.1.${++asked}/tcp/${/\d+$/.exec(addresses[0] ?? '')?.[0] ?? ''}`
+      return await Promise.resolve({ results: [{ address, outcome: 'DIALED' as const }] })
+    })
+    const { transport, address } = await startNode({ clock: { now: () => now } })
+    const { remotePeer } = await liar.node.dial(multiaddr(address))
+    const lies = (addresses: readonly string[]): string[] => addresses.flatMap(it => /11\.1\.1\.\d+/.exec(it) ?? [])
+    for (const ip of ['11.1.1.1', '11.1.1.2']) {
+      now += 3_600_000
+      vi.advanceTimersByTime(2000)
+      await until(() => lies(transport.addresses()).includes(ip))
+      expect(lies(transport.addresses())).toEqual([ip])
+    }
+    const { listenAddrs } = await liar.node.services.identify.identify(await liar.node.dial(remotePeer))
+    expect(lies(listenAddrs.map(String))).toEqual(['11.1.1.2'])
+    expect(transport.addresses({ isSure: true })).toEqual([address])
   })
 
   it('rejects more addresses than a node can have, and peers that ask too often', async () => {

@@ -68,7 +68,7 @@ export class CoordinatorAccess {
 
   /** Where it listens. */
   addresses(): readonly string[] {
-    return this.#io.transport.addresses()
+    return this.#io.transport.addresses({ isSure: true })
   }
 
   /** Whether other machines can reach this one. */

@@ -1,12 +1,17 @@
 import type { PeerId } from '@libp2p/interface'
 import type { AddressManager, TransportManager } from '@libp2p/interface-internal'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import { endpointOf, isRelayed, dialTargetOf } from '../addresses.ts'
+import { endpointOf, isRelayed, dialTargetOf, scopeOf } from '../addresses.ts'
 
 interface Components {
   readonly peerId: PeerId
   readonly addressManager: AddressManager
   readonly transportManager: TransportManager
+}
+
+/** libp2p's class has this method, its type does not. */
+interface Announcing {
+  readonly _updatePeerStoreAddresses: () => void
 }
 
 /**
@@ -16,20 +21,20 @@ interface Components {
 export class OwnAddresses {
   readonly #components: Components
   #disproven: ReadonlySet<string> = new Set()
+  /** Where peers say that they see this node. libp2p would keep all that a stranger ever named. */
+  #seen: readonly Multiaddr[] = []
 
   constructor(components: Components) {
     this.#components = components
   }
 
-  /** For a person to choose from: listened on, announced, seen by peers, and through a relay. */
-  all(): string[] {
-    const { peerId } = this.#components
-    const all = this.#known().map(address => {
-      return address.getComponents().at(-1)?.value === peerId.toString()
-        ? address.toString()
-        : `${address.toString()}/p2p/${peerId.toString()}`
-    })
-    return [...new Set(all)]
+  /**
+   * For a person to choose from: listened on, announced, through a relay, and seen by peers.
+   * @param options.isSure without those that peers have seen: a stranger can name one of theirs
+   */
+  all({ isSure = false } = {}): string[] {
+    const all = [...this.#known(), ...(isSure ? [] : this.#seen)]
+    return [...new Set(all.map(address => this.#withId(address).toString()))]
   }
 
   /** With a TCP port of this machine. */
@@ -46,12 +51,18 @@ export class OwnAddresses {
     await this.#components.transportManager.listen([multiaddr(address)])
   }
 
-  /** Tells peers an address that one of them could dial. */
-  confirm(address: string): void {
-    const { addressManager } = this.#components
-    const confirmed = multiaddr(address)
-    addressManager.addObservedAddr(confirmed)
-    addressManager.confirmObservedAddr(confirmed)
+  /** Tells peers the addresses that one of them could dial; replaces the list of the call before. */
+  confirm(addresses: readonly string[]): void {
+    const addressManager = this.#components.addressManager as AddressManager & Announcing
+    const own = new Set(this.listening().map(dialTargetOf))
+    const seen: Multiaddr[] = []
+    for (const address of addresses.map(text => multiaddr(text))) {
+      if (own.has(dialTargetOf(address))) addressManager.confirmObservedAddr(address)
+      else if (scopeOf(endpointOf(address)?.ip ?? '') === 'public') seen.push(address)
+    }
+    if (seen.join() === this.#seen.join()) return
+    this.#seen = seen
+    addressManager._updatePeerStoreAddresses()
   }
 
   /** No longer tells peers these addresses, which could not be dialled; replaces the list of the call before. */
@@ -62,7 +73,15 @@ export class OwnAddresses {
 
   /** libp2p's filter for the addresses it tells peers. */
   announced(addresses: Multiaddr[]): Multiaddr[] {
-    return addresses.filter(address => isRelayed(address) || !this.#disproven.has(dialTargetOf(address)))
+    return [
+      ...addresses.filter(address => isRelayed(address) || !this.#disproven.has(dialTargetOf(address))),
+      ...this.#seen.map(address => this.#withId(address))
+    ]
+  }
+
+  #withId(address: Multiaddr): Multiaddr {
+    const id = this.#components.peerId.toString()
+    return address.getComponents().at(-1)?.value === id ? address : address.encapsulate(`/p2p/${id}`)
   }
 
   #known(): Multiaddr[] {

@@ -44,6 +44,8 @@ export class ReachabilityCheck {
   readonly #stop = new AbortController()
   /** the answers of peers, by their host: keys cost nothing */
   readonly #testimonies = new BoundedMap<string, Testimony>(WITNESSES)
+  /** where else hosts have reached this node; it outlasts their answers, as those of the local network know no such */
+  readonly #seenBy = new BoundedMap<string, readonly string[]>(WITNESSES)
   /** when a peer may be asked again */
   readonly #notBefore = new BoundedMap<string, number>(MAX_REMEMBERED)
   /** the addresses that peers are asked about */
@@ -125,6 +127,8 @@ export class ReachabilityCheck {
       if (claims === this.#claims) {
         const plausible = plausibleResults(results, claims, this.#init.local)
         this.#testimonies.set(hostOf(connection), { by: peer, at: clock.now(), results: plausible })
+        const seen = plausible.flatMap(it => (it.outcome === 'DIALED' && isFar(it.address, claims) ? it.address : []))
+        if (seen.length > 0) this.#seenBy.set(hostOf(connection), seen)
         wait = FRESH_MS
         this.#tell()
       }
@@ -159,8 +163,12 @@ export class ReachabilityCheck {
   #tell(): void {
     const addresses = this.#addresses()
     const dialable = this.#dialable(addresses)
-    for (const { address } of addresses.filter(known => known.dialable === true)) this.#init.own.confirm(address)
-    this.#init.own.withdraw(addresses.filter(known => known.dialable === false).map(({ address }) => address))
+    const those = (are: boolean): string[] => addresses.flatMap(known => (known.dialable === are ? known.address : []))
+    const failed = those(false)
+    for (const [host, seen] of [...this.#seenBy]) if (seen.every(it => failed.includes(it))) this.#seenBy.delete(host)
+    const seen = [...this.#seenBy.values()].flat().filter(address => !failed.includes(address))
+    this.#init.own.confirm([...new Set([...those(true), ...seen])])
+    this.#init.own.withdraw(failed)
     const { isMissed } = this
     if (dialable === this.#last && isMissed === this.#wasMissed) return
     const isNews = dialable !== this.#last
@@ -173,6 +181,11 @@ export class ReachabilityCheck {
       )
     this.#init.onChange(dialable)
   }
+}
+
+/** True for a public address that is none of those of this node, such as that of its router. */
+function isFar(address: string, claims: readonly string[]): boolean {
+  return !claims.includes(address) && scopeOf(endpointOf(multiaddr(address))?.ip ?? '') === 'public'
 }
 
 function hostOf({ remoteAddr, remotePeer }: Connection): string {
