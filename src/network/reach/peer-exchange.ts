@@ -7,7 +7,7 @@ import { errorMessage } from '../../model/errors.ts'
 import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
-import { endpointOf, scopeOf } from '../addresses.ts'
+import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
 import type { DialPolicy } from '../dial-policy.ts'
 import { answerQuestions, askPeer } from '../questions.ts'
 
@@ -129,6 +129,8 @@ export async function readPeers(records: readonly string[]): Promise<PeerInfo[]>
 
 /** Whether an address is on the private network of the peer that named it: among the same 256 addresses. */
 function onTheNetworkOf(teller: Multiaddr, address: Multiaddr): boolean {
+  // who comes through a relay in this network may be anywhere
+  if (isRelayed(teller)) return false
   const [from, to] = [endpointOf(teller), endpointOf(address)]
   if (from === undefined || to === undefined || scopeOf(from.ip) !== 'private' || scopeOf(to.ip) !== 'private')
     return false
