@@ -11,11 +11,11 @@ const PER_TEST = FULL ? 500 : 10
  * about a chunk that was decided, a made-up result for a chunk on which the app fails, requests that were not heard, a
  * result without its files after its supporters were struck, a lost receipt of a job that had ended, a verdict of a
  * chunk that is in dispute again, a coordinator that liars have fooled, few workers that contradict each other, a
- * result shown at once that came after its commitment.
+ * result shown at once that came after its commitment, pay that was rounded up twice.
  */
 const FOUND = [
-  153, 257, 397, 484, 570, 811, 841, 893, 931, 962, 1009, 1623, 1667, 1740, 2055, 2074, 2281, 3278, 3437, 3805, 4373,
-  5721, 6830, 8637, 200_000, 204_311
+  69, 153, 257, 397, 484, 570, 811, 841, 893, 931, 962, 1009, 1623, 1667, 1740, 2055, 2074, 2281, 3278, 3437, 3805,
+  4373, 5721, 6830, 8637, 200_000, 204_311
 ]
 
 describe('whole networks under faults and attacks', () => {

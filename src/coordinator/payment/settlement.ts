@@ -2,7 +2,7 @@ import { escrowAccount, MINT, peerAccount, sumIdOf } from '../../ledger/accounts
 import type { Transfer } from '../../ledger/journal-entry.ts'
 import { asksToSettle, BASE_CREDIT, creditLimit } from '../../ledger/payment-channel.ts'
 import { PACE_RANGE } from '../../market/estimate.ts'
-import { payFor } from '../../market/pricing.ts'
+import { payFor, priceFor } from '../../market/pricing.ts'
 import { type Attempt, attemptsIn, become, listSize, type RevealedAttempt } from '../attempt.ts'
 import { setChunkState } from '../scheduling/attempts.ts'
 import { calibrationOf } from '../scheduling/estimates.ts'
@@ -104,8 +104,9 @@ export function releaseUnused(turn: Turn, job: Job): boolean {
       const { commitment, holdId, leasedAt, mostMs } = attempt
       if (holdId === '' || commitment === undefined || mostMs === undefined) continue
       const heldMs = Math.max(1, commitment.at - leasedAt)
-      const pay = payFor(attempt, heldMs)
-      if (pay === attempt.price) continue
+      // rounded down: a slightly higher rate could pay more than was agreed, and the worker takes no such receipt
+      const pay = priceFor(attempt.price, mostMs, heldMs) || 1n
+      if (pay >= attempt.price) continue
       released.push(...lowerPrice(job, chunk, attempt, pay))
       attempt.mostMs = heldMs
     }
