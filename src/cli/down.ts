@@ -4,6 +4,7 @@ import { leaveCluster, placeHere } from '../cluster/own-machine.ts'
 import { dataFolder } from '../util/paths.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
+import { managerOf, removeService } from './service/service-node.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -18,13 +19,18 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
   for (const role of ['worker', 'coordinator'] as const)
     if (await stopBackgroundNode(role, dataFolder(role))) stopped.push(role)
   const place = await placeHere()
+  const left = command.leave === true && place !== undefined
+  // it would start the worker again, without the key of its network and for any coordinator; so it goes first
+  const manager = left ? await managerOf('worker', dataFolder('worker')) : undefined
+  if (manager !== undefined) await removeService(manager, 'worker')
   if (command.leave === true) await leaveCluster()
   printResult(
     command.output,
-    { stopped, left: command.leave === true && place !== undefined },
+    { stopped, left },
     stopped.length === 0
       ? 'nothing runs here'
       : `the ${stopped.join(' and the ')} of this machine ${stopped.length === 1 ? 'is' : 'are'} stopped`,
+    manager !== undefined && '  the worker does not start by itself any more: its service is removed',
     command.leave === true
       ? '  this machine belongs to no coordinator now: ' +
           '"nightshift join CODE" joins one, "nightshift up" starts one here'

@@ -233,6 +233,26 @@ exit 0
     expect(doctor.stdout).toContain('"nightshift service start worker"')
   })
 
+  it('takes the service of a worker away when it leaves its coordinator, as it would work for anybody', async () => {
+    const { dir, env } = await systemdThatSays('inactive dead 0 0')
+    const [unit, cluster] = [join(dir, 'systemd/user/nightshift-worker.service'), join(dir, 'worker/own-cluster.json')]
+    for (const name of ['systemd/user', 'worker']) await mkdir(join(dir, name), { recursive: true })
+    const leave = async (data: string): Promise<string> => {
+      await writeFile(unit, systemdUnit({ ...SPEC, command: [process.execPath, MAIN, 'worker', '--data', data] }))
+      await writeFile(cluster, '{}')
+      return (await run(process.execPath, [MAIN, 'down', '--leave'], { env: { ...process.env, ...env } })).stdout
+    }
+    await leave(join(dir, 'another'))
+    expect(existsSync(unit)).toBe(true)
+    expect(await leave(join(dir, 'worker'))).toContain('its service is removed')
+    expect(existsSync(unit)).toBe(false)
+    expect(await readFile(join(dir, 'told'), 'utf8')).toContain('disable --now nightshift-worker.service')
+    // where the service stays, so does what keeps strangers away
+    await writeFile(join(dir, 'systemctl'), '#!/bin/sh\nexit 1\n')
+    await expect(leave(join(dir, 'worker'))).rejects.toThrow('no systemd session')
+    expect(existsSync(cluster)).toBe(true)
+  }, 120_000)
+
   it('installs once, installs again what changed, and is gone after uninstall', async () => {
     // systemd's part is played by a script that notes what it is told: there is no session to install into
     const { dir, env } = await systemdThatSays('active running 42 0')

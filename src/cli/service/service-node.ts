@@ -1,4 +1,4 @@
-import { readFile } from 'node:fs/promises'
+import { readFile, realpath, rm } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { ApiClient } from '../../api/client/api-client.ts'
@@ -25,6 +25,14 @@ export type StartOutcome =
 /** The content of a service's file; undefined when it is not installed. */
 export async function installedFile(manager: ServiceManager, role: ServiceRole): Promise<string | undefined> {
   return await readFile(manager.file(role), 'utf8').catch(() => undefined)
+}
+
+/** Drains the node, and removes its service. */
+export async function removeService(manager: ServiceManager, role: ServiceRole): Promise<void> {
+  await manager.check()
+  await manager.disable(role)
+  await rm(manager.file(role))
+  await manager.forget()
 }
 
 export function dataFolderIn(command: readonly string[], role: ServiceRole): string {
@@ -89,17 +97,26 @@ export async function troubleOf(manager: ServiceManager, role: ServiceRole): Pro
   }
 }
 
-/** The role of the installed service that would run the node of this data folder, if it is not running. */
-export async function stoppedServiceOf(dataDir: string): Promise<ServiceRole | undefined> {
+/** The manager that has a service for the node of this data folder; undefined when there is no such service. */
+export async function managerOf(role: ServiceRole, dataDir: string): Promise<ServiceManager | undefined> {
+  let manager: ServiceManager
   try {
-    const manager = managerHere()
-    for (const role of ROLES) {
-      const text = await installedFile(manager, role)
-      if (text === undefined || resolve(dataFolderIn(manager.command(text), role)) !== resolve(dataDir)) continue
-      return (await manager.state(role)).active ? undefined : role
-    }
+    manager = managerHere()
   } catch {
     // without a service manager there are no services
+    return undefined
+  }
+  const text = await installedFile(manager, role)
+  if (text === undefined) return undefined
+  const place = async (dir: string): Promise<string> => await realpath(dir).catch(() => resolve(dir))
+  return (await place(dataFolderIn(manager.command(text), role))) === (await place(dataDir)) ? manager : undefined
+}
+
+/** The role of the installed service that would run the node of this data folder, if it is not running. */
+export async function stoppedServiceOf(dataDir: string): Promise<ServiceRole | undefined> {
+  for (const role of ROLES) {
+    const state = await (await managerOf(role, dataDir))?.state(role).catch(() => undefined)
+    if (state !== undefined) return state.active ? undefined : role
   }
   return undefined
 }

@@ -1,5 +1,5 @@
 import { spawn } from 'node:child_process'
-import { mkdir, rm, stat } from 'node:fs/promises'
+import { mkdir, stat } from 'node:fs/promises'
 import { delimiter, dirname, join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { Argument, Command, InvalidArgumentError } from 'commander'
@@ -16,7 +16,15 @@ import { addCommand, type Run, wholeIn } from '../options.ts'
 import { EXIT, type Format, present, print, printResult, say } from '../output.ts'
 import { type ServiceRole, ROLES, type ServiceSpec } from './service-files.ts'
 import { managerHere, type ServiceState, systemdVersion } from './service-manager.ts'
-import { dataFolderIn, installedFile, otherHolder, type StartOutcome, startService, troubleOf } from './service-node.ts'
+import {
+  dataFolderIn,
+  installedFile,
+  otherHolder,
+  removeService,
+  type StartOutcome,
+  startService,
+  troubleOf
+} from './service-node.ts'
 
 export function define(service: Command, run: Run): void {
   service.enablePositionalOptions()
@@ -195,10 +203,7 @@ async function uninstall(role: ServiceRole, command: ServiceCommand): Promise<vo
     printResult(command.output, { file, changed: false }, `no ${role} is installed as a service`)
     return
   }
-  await manager.check()
-  await manager.disable(role)
-  await rm(file)
-  await manager.forget()
+  await removeService(manager, role)
   const data = dataFolderIn(manager.command(text), role)
   const proves = role === 'worker' ? 'what this machine earned, and lets it be paid' : 'who this coordinator is'
   printResult(
