@@ -28,6 +28,11 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
     ...(apiEndpoint === undefined ? {} : { apiEndpoint })
   })
   const bucket = storage.bucket(place.bucket)
+  // the library puts it into addresses as it is, and would hold a file of any size in memory as the list of the bucket
+  if (!/^\w[\w.-]*$/.test(bucket.name))
+    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.bucket)} is no name of a bucket`, {
+      remedy: 'give the bucket alone as bucketName, and the folder in it as name'
+    })
   const objectOf = ({ name, metadata }: File): StoredObject => ({
     key: name,
     size: Number(metadata.size),

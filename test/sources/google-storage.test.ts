@@ -46,3 +46,13 @@ it('takes a key of 4096 bits, and no longer one: to sign with it could take an h
   await open(3280)
   await expect(open(8000)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
 })
+
+it.each(['data/o/huge?alt=media&x=', '../../../data/huge#', '..'])(
+  'takes no %j for a bucket: a file of any size would be read as its list',
+  async bucket => {
+    const { connections } = await startService()
+    const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: {} }
+    const opened = openRemoteStore({ kind: 'gcs', bucket, path: '', login }, connections)
+    await expect(opened.then(() => 'opened')).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+  }
+)
