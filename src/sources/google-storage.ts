@@ -22,7 +22,10 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
     })
   const apiEndpoint = ownEndpoint(login.params['endpoint'], connections)
   const storage = new Storage({
-    ...accountOf(login.secretKey),
+    credentials: accountOf(login.secretKey),
+    // Files need no project. Without one the library would ask this machine's own account, and that of the user it
+    // would put in for each "{{projectId}}" of a name, however long that gets.
+    projectId: 'none',
     // a second try writes the same
     retryOptions: { idempotencyStrategy: IdempotencyStrategy.RetryAlways },
     ...(apiEndpoint === undefined ? {} : { apiEndpoint })
@@ -99,13 +102,9 @@ const MOST_KEY_CHARS = 3400
 
 function accountOf(json: string) {
   try {
-    const { client_email, private_key, project_id } = JSON.parse(json) as Record<string, unknown>
+    const { client_email, private_key } = JSON.parse(json) as Record<string, unknown>
     if (typeof client_email === 'string' && typeof private_key === 'string' && private_key.length <= MOST_KEY_CHARS)
-      // without the name of a project the library would ask this machine's own account for one
-      return {
-        credentials: { client_email, private_key },
-        projectId: typeof project_id === 'string' ? project_id : 'none'
-      }
+      return { client_email, private_key }
   } catch {
     // the error below says what is needed
   }

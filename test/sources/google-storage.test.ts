@@ -1,4 +1,5 @@
 import type { RequestListener } from 'node:http'
+import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { deadline } from '../../src/util/deadline.ts'
@@ -56,3 +57,16 @@ it.each(['data/o/huge?alt=media&x=', '../../../data/huge#', '..'])(
     await expect(opened.then(() => 'opened')).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
   }
 )
+
+it('puts the project of an account into no name: a few kilobytes would become hundreds of megabytes', async () => {
+  const asked: string[] = []
+  const { connections, endpoint } = await startService((request, response) => {
+    asked.push(request.url ?? '')
+    request.resume().on('end', () => response.writeHead(403).end())
+  })
+  const secretKey = JSON.stringify({ client_email: 'a@b', private_key: 'c', project_id: 'endless' })
+  const login = { accessKey: '', secretKey, params: { endpoint } }
+  const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '{{projectId}}', login }, connections)
+  await expect(store.write('a', Readable.from([Buffer.from('a')]), 1, deadline(10_000))).rejects.toThrow('denied')
+  expect(asked.join()).not.toContain('endless')
+})
