@@ -15,7 +15,10 @@ const TEXT = 'a line\n'.repeat(100_000)
 async function serve(levels: number, header: string | string[]): Promise<string> {
   let body = Buffer.from(TEXT)
   for (let level = 0; level < levels; level++) body = gzipSync(body, { level: 0 })
-  const server = createServer((_, response) => response.setHeader('content-encoding', header).end(body))
+  const server = createServer(({ headers }, response) => {
+    // an honest one may take any way that it is offered
+    response.setHeader('content-encoding', headers['accept-encoding'] === 'gzip' ? header : 'deflate').end(body)
+  })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => server.close().closeAllConnections())
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
@@ -46,5 +49,9 @@ describe.each([
   it.each([['gzip, X-GZIP'], [['gzip', 'gzip']]])('is not unpacked as %j, which could take years', async header => {
     const length = read(await serve(2, header)).then(text => text.length)
     await expect(length).rejects.toThrow(/compressed more than once/)
+  })
+
+  it.each(['zstd', 'BR', 'deflate'])('is not unpacked as %s, where a few bytes take much memory', async header => {
+    await expect(read(await serve(0, header)).then(text => text.length)).rejects.toThrow(/not asked for/)
   })
 })
