@@ -64,7 +64,7 @@ async function verifyLayers(
 ): Promise<void> {
   if (layers.length !== diffIds.length)
     throw new NightshiftError('NS_E_IMAGE', `the image has ${layers.length} layers, its config names ${diffIds.length}`)
-  const allowance = { bytes: maxBytes }
+  const allowance = { bytes: maxBytes, signal }
   for (const [i, layer] of layers.entries()) {
     for await (const bytes of verifiedLayer(layer, diffIds[i] ?? '', blobs.open(layer.sha256), allowance)) {
       if (bytes.byteLength > 0) signal.throwIfAborted()

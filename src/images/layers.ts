@@ -13,6 +13,8 @@ const NAME_BYTES = 4096
 /** Room that is left for the unpacked layers of one image. */
 interface Allowance {
   bytes: number
+  /** ends the unpacking at once: one small piece of a layer can become gigabytes */
+  readonly signal?: AbortSignal
 }
 
 /**
@@ -47,6 +49,7 @@ export async function* verifiedLayer(
     await unpacking.end(size)
   } catch (error) {
     unpacking.destroy()
+    allowance.signal?.throwIfAborted()
     throw asNightshiftError(error, 'NS_E_UNREACHABLE')
   }
   if (unpacking.names.hasDevices) onDevices?.(unpacking.bytes)
@@ -119,6 +122,7 @@ class Unpacking {
         this.bytes += bytes.byteLength
         const before = this.names.count
         try {
+          this.#allowance.signal?.throwIfAborted()
           this.names.add(bytes)
         } catch (error) {
           return next(error as Error)
@@ -143,16 +147,20 @@ class Unpacking {
   }
 }
 
+/** A layer in zstd says how much memory its reader needs. Engines pack with 32 MiB at most. */
+const WINDOW_BITS = 25
+
 /** What unpacks data that begins so; undefined for data that is not packed. */
 export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writable) | undefined {
   if (head[0] === 0x1f && head[1] === 0x8b) return zlib.createGunzip()
   if (head[0] !== 0x28 || head[1] !== 0xb5 || head[2] !== 0x2f || head[3] !== 0xfd) return undefined
-  const make = (zlib as { createZstdDecompress?: () => unknown }).createZstdDecompress
+  const make = (zlib as { createZstdDecompress?: (options: object) => unknown }).createZstdDecompress
   if (make === undefined)
     throw new NightshiftError('NS_E_IMAGE', 'the image has zstd layers, which this Node cannot read', {
       remedy: 'use Node 22.15 or newer, or build the image with gzip layers'
     })
-  return make() as never
+  const { ZSTD_d_windowLogMax: mostWindow } = zlib.constants as unknown as { ZSTD_d_windowLogMax: number }
+  return make({ params: { [mostWindow]: WINDOW_BITS } }) as never
 }
 
 function corrupt(part: ImagePart, why: string): NightshiftError {

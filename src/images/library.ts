@@ -197,7 +197,7 @@ export class ImageLibrary {
     requireSize(config, bytes.byteLength)
     const parsed = parseConfig(bytes, full)
     await blobs.put(bytes, { expect: config.sha256 })
-    const allowance = { bytes: maxBytes }
+    const allowance = { bytes: maxBytes, signal: options.signal }
     let done = 0
     for (const [i, layer] of layers.entries()) {
       const before = done

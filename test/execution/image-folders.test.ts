@@ -4,11 +4,14 @@ import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
+import { setTimeout as delay } from 'node:timers/promises'
+import { gzipSync } from 'node:zlib'
 import { pack } from 'tar-stream'
 import { expect, it, vi } from 'vitest'
 import { FolderImageStore } from '../../src/execution/containers/folder-image-store.ts'
 import { TaskImages } from '../../src/execution/containers/task-images.ts'
 import { ImageTree } from '../../src/images/image-tree.ts'
+import { TarNames } from '../../src/images/tar-names.ts'
 import type { Image, ImagePart } from '../../src/model/machine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { scratch } from './support/tasks.ts'
@@ -169,4 +172,53 @@ it('a volume of an image cannot lead out of its container through folders of the
   const found = await store.find(made.image.config.sha256)
   expect(found?.volumes).toEqual(['/data'])
   expect(existsSync(join(found?.id ?? '', 'data'))).toBe(true)
+})
+
+/** Has images fetched whose one layer is `layer`, and is not what their config says. */
+async function fetcherOf(layer: Buffer, onRead: () => Promise<void> | void = () => undefined) {
+  const dir = scratch()
+  const store = await FolderImageStore.open(dir)
+  const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: vi.fn() })
+  let count = 0
+  return async (from: string, signal = new AbortController().signal): Promise<void> => {
+    const rootfs = { diff_ids: [`sha256:${String(++count).padStart(64, '0')}`] }
+    const config = Buffer.from(JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs }))
+    const image = { reference: 'x', architecture: 'amd64', config: partOf(config), layers: [partOf(layer)] }
+    const read = async function* ({ sha256 }: ImagePart): AsyncGenerator<Uint8Array> {
+      const isLayer = sha256 !== image.config.sha256
+      if (isLayer) await onRead()
+      yield isLayer ? layer : config
+    }
+    await expect(images.acquire(image, part => Promise.resolve(read(part)), signal, from)).rejects.toThrow()
+  }
+}
+
+it('a layer is unpacked no further once its task is recalled', async () => {
+  const piece = gzipSync(Buffer.alloc(1024 ** 2))
+  const fetch = await fetcherOf(Buffer.concat(Array.from({ length: 100 }, () => piece)))
+  const recall = new AbortController()
+  const add = vi.spyOn(TarNames.prototype, 'add').mockImplementation(bytes => {
+    recall.abort()
+    return bytes
+  })
+  await fetch('c', recall.signal)
+  await delay(100)
+  const pieces = add.mock.calls.length
+  add.mockRestore()
+  expect(pieces).toBe(1)
+})
+
+it('of the layers that a coordinator sends at once, only one is checked at a time', async () => {
+  const ends: (() => void)[] = []
+  const fetch = await fetcherOf(Buffer.alloc(1024), async () => await new Promise<void>(end => ends.push(end)))
+  const fetches = [fetch('c')]
+  await vi.waitFor(() => expect(ends).toHaveLength(1))
+  fetches.push(fetch('c'), fetch('other'))
+  await vi.waitFor(() => expect(ends.length).toBeGreaterThan(1))
+  await delay(100)
+  expect(ends).toHaveLength(2)
+  ends[0]?.()
+  await vi.waitFor(() => expect(ends).toHaveLength(3))
+  for (const end of ends) end()
+  await Promise.all(fetches)
 })

@@ -104,6 +104,14 @@ describe('what an engine makes of a layer', () => {
     if (compress === undefined) return
     await read(layer, compress(layer))
     await expect(read(layer, Buffer.concat([compress(layer), compress(layer)]))).rejects.toThrow(/a layer/)
+    // one frame with a window of so many bits, and the layer as its only block
+    const framed = (bits: number): Buffer => {
+      const head = Buffer.from([0x28, 0xb5, 0x2f, 0xfd, 0, (bits - 10) << 3, 0, 0, 0])
+      head.writeUIntLE((layer.byteLength << 3) | 1, 6, 3)
+      return Buffer.concat([head, layer])
+    }
+    await read(layer, framed(25))
+    await expect(read(layer, framed(26))).rejects.toThrow(/too much memory/)
   })
 
   it('is not read on into the memory after its end', async () => {

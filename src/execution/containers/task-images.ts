@@ -12,6 +12,7 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import { isDiskLow, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
 import { SharedLoad } from '../../util/shared-load.ts'
 import { diskFull, type Failure, TaskFailure } from '../failures.ts'
+import { WaitingLine } from '../slots.ts'
 import { engineIsGone } from './engine.ts'
 
 /** An image that containers can start from. */
@@ -94,6 +95,9 @@ export class TaskImages {
   readonly #given = new GivenContent()
   /** when a task last asked for an image since the start, milliseconds */
   readonly #lastUsed = new Map<string, number>()
+  /** senders of which a layer is being checked */
+  readonly #checking = new Set<string>()
+  readonly #line = new WaitingLine()
   #bytes = 0
 
   private constructor({ store, rules, names, dir, log }: ImageOptions) {
@@ -229,15 +233,17 @@ export class TaskImages {
         'NS_E_IMAGE',
         `the image has ${image.layers.length} layers, its config names ${diffIds.length}`
       )
-    const allowance = { bytes: this.#rules.maxBytes }
+    const allowance = { bytes: this.#rules.maxBytes, signal }
     const progress = new Progress(imageBytes(image), percent =>
       this.#log(`${percent} % of the image ${image.reference} are here`)
     )
     const unpackedBytes = (): number => this.#rules.maxBytes - allowance.bytes
     const { copiesLayers = false } = this.#store
     let copied = 0
+    const inTurn = (data: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> => this.#inTurn(from, data, signal)
     const layer: ImageContent['layer'] = async function* (part, index, onDevices) {
-      yield* verifiedLayer(part, diffIds[index] ?? '', progress.count(await fetch(part, signal)), allowance, onDevices)
+      const data = inTurn(progress.count(await fetch(part, signal)))
+      yield* verifiedLayer(part, diffIds[index] ?? '', data, allowance, onDevices)
       if (!copiesLayers) return
       // the next layer begins with all that came so far, however small it is
       const copy = unpackedBytes() - copied
@@ -255,6 +261,24 @@ export class TaskImages {
     this.#lastUsed.set(image.config.sha256, Date.now())
     await this.#evict()
     return found
+  }
+
+  /**
+   * Gives out one layer of a sender at a time: the check of each takes memory and a core, and it can send many at once.
+   * What a coordinator sends is here by then, so nothing in a turn waits for a peer.
+   */
+  async *#inTurn(from: string, data: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    const turn = await this.#line.wait(() => (this.#checking.has(from) ? undefined : this.#checking.add(from)), signal)
+    try {
+      // also without a turn: content is let go only once its reading has begun
+      for await (const bytes of data) {
+        signal.throwIfAborted()
+        yield bytes
+      }
+    } finally {
+      if (turn !== undefined) this.#checking.delete(from)
+      this.#line.next()
+    }
   }
 
   /** Ends `load` before an image, which may be small until it is unpacked, takes the last space of the disk. */
