@@ -1,6 +1,7 @@
 import type { PeerId } from '@libp2p/interface'
 import { RecordEnvelope } from '@libp2p/peer-record'
 import { CODE_P2P, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
+import type { Uint8ArrayList } from 'uint8arraylist'
 import { PeerFault } from './peer-faults.ts'
 
 // libp2p takes ids and addresses of any length from strangers, and turning them into text takes time by the square of
@@ -58,3 +59,27 @@ globalThis.URL = new Proxy(URL, {
     return Reflect.construct(target, args, made) as URL
   }
 })
+
+/** A list may have so many pieces, and one more for each `PIECE_BYTES` in it. */
+const FREE_PIECES = 128
+/** What a piece takes beside its bytes. */
+const PIECE_BYTES = 256
+const JOINING = new WeakSet<Uint8ArrayList>()
+
+/**
+ * Has all lists of the class of this one copy their pieces together when those are many and short. libp2p gathers what
+ * comes in such lists: a single frame that is sent byte by byte would take a gigabyte.
+ * @param list its packages have classes of their own, which only their lists lead to
+ */
+export function keepFewPieces(list: Uint8ArrayList): void {
+  const all = Object.getPrototypeOf(list) as Uint8ArrayList
+  if (JOINING.has(all)) return
+  JOINING.add(all)
+  const { appendAll } = all as { readonly appendAll: (this: Uint8ArrayList, ...about: unknown[]) => void }
+  all.appendAll = function (this: Uint8ArrayList, added) {
+    appendAll.call(this, added)
+    // the class has this property, its type does not
+    const pieces = this as unknown as { bufs: Uint8Array[] }
+    if (pieces.bufs.length > FREE_PIECES + this.length / PIECE_BYTES) pieces.bufs = [this.slice()]
+  }
+}

@@ -1,7 +1,9 @@
 import { yamux, type YamuxMuxerInit } from '@chainsafe/libp2p-yamux'
 import type { MessageStream, Stream } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
+import type { Uint8ArrayList } from 'uint8arraylist'
 import { HostRates, type Share } from './host-rates.ts'
+import { keepFewPieces } from './library-bounds.ts'
 import { checkMessages } from './openings.ts'
 import { PeerFault } from './peer-faults.ts'
 import { pace, toError } from './stream-io.ts'
@@ -31,8 +33,13 @@ const COST = { packet: 20, frame: 5, stream: 2000, readByte: 1 / 2, byte: -1 / 1
 /** What may still come of a peer that was told to wait, microseconds as well: the rest of what was read at once. */
 const MOST_LATE = 100_000
 
+/** Has what came of a packet or a frame, until that is whole. */
+interface Gathering {
+  readonly decoder: { readonly buffer: Uint8ArrayList }
+}
+
 /** The connection below a muxer: the encrypted one, with what it runs on. libp2p's types do not have that. */
-interface Encrypted {
+interface Encrypted extends Gathering {
   readonly stream: MessageStream & Pick<Stream, 'readStatus'> & { readonly remoteAddr?: Multiaddr }
   onData: (data: { readonly byteLength: number }) => void
 }
@@ -81,6 +88,7 @@ export function boundedMuxer(
         return stream
       }
       const internals = muxer as unknown as Internals
+      for (const { decoder } of [encrypted, internals]) keepFewPieces(decoder.buffer)
       const make = internals._newStream.bind(muxer)
       internals._newStream = (...about) => grantSeldom(make(...about))
       const decrypted = encrypted.onData.bind(encrypted)
@@ -132,7 +140,7 @@ function spender({ stream }: Encrypted, share: Share): (cost: number) => void {
 }
 
 /** libp2p's classes have these properties, their types do not. */
-interface Internals {
+interface Internals extends Gathering {
   _newStream: (...about: unknown[]) => MuxedStream
 }
 

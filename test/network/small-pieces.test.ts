@@ -1,0 +1,48 @@
+import type { MessageStream } from '@libp2p/interface'
+import type { Uint8ArrayList } from 'uint8arraylist'
+import { describe, expect, it } from 'vitest'
+import { carrier, frameHead, sendEncrypted } from './support/carrier.ts'
+import { until } from './support/nodes.ts'
+import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+
+const BYTES = 3000
+
+/** libp2p's classes have this property, their types do not. */
+function gathered(by: object): Uint8ArrayList {
+  return (by as { readonly decoder: { readonly buffer: Uint8ArrayList } }).decoder.buffer
+}
+
+/** What the encrypted packets of a peer travel on. */
+function line(peer: RawPeer): MessageStream & { onData: (data: Uint8Array) => void } {
+  return (carrier(peer).maConn as unknown as { readonly stream: ReturnType<typeof line> }).stream
+}
+
+async function connected(): Promise<{ a: RawPeer; stranger: RawPeer }> {
+  const [a, stranger] = [await rawPeer(), await rawPeer()]
+  const connection = await stranger.node.dial(a.node.getMultiaddrs())
+  await stranger.node.services.ping.ping(connection.remotePeer)
+  // all that it says from now on is written by hand
+  Object.assign(carrier(stranger), { send: () => true })
+  await until(() => a.node.getConnections().length === 1)
+  return { a, stranger }
+}
+
+describe('what a stranger sends byte by byte is not kept that way', () => {
+  it('in a frame that never ends', async () => {
+    const { a, stranger } = await connected()
+    carrier(stranger).maConn.send(frameHead(1001, 2 ** 22))
+    sendEncrypted(stranger, Buffer.of(7), BYTES)
+    const frame = gathered(carrier(a))
+    await until(() => frame.length === 12 + BYTES)
+    expect([...frame].length).toBeLessThan(BYTES / 10)
+    expect(Buffer.from(frame.slice(12))).toEqual(Buffer.alloc(BYTES, 7))
+  })
+
+  it('in a packet that never ends', async () => {
+    const { a } = await connected()
+    for (let i = 0; i < BYTES; i++) line(a).onData(Uint8Array.of(0xff))
+    const packet = gathered(carrier(a).maConn)
+    expect(packet.length).toBe(BYTES)
+    expect([...packet].length).toBeLessThan(BYTES / 10)
+  })
+})
