@@ -1,5 +1,6 @@
 import type { PeerId } from '@libp2p/interface'
 import { RecordEnvelope } from '@libp2p/peer-record'
+import { LengthPrefixedDecoder } from '@libp2p/utils'
 import { CODE_P2P, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
 import { PeerFault } from './peer-faults.ts'
@@ -82,4 +83,24 @@ export function keepFewPieces(list: Uint8ArrayList): void {
     const pieces = this as unknown as { bufs: Uint8Array[] }
     if (pieces.bufs.length > FREE_PIECES + this.length / PIECE_BYTES) pieces.bufs = [this.slice()]
   }
+}
+
+/** libp2p's class has these properties, its type does not. Only encrypted connections use it. */
+interface Packets {
+  encodingLength: (packetBytes: number) => number
+  decode: (this: Packets, data: unknown) => unknown
+}
+
+/** The length before a packet has two bytes. This is asked for each one. */
+function lengthBytes(packetBytes: number): number {
+  if (packetBytes === 0) throw new PeerFault('FRAME_MALFORMED', 'the peer sends a packet without bytes')
+  return 2
+}
+
+// libp2p skips empty packets before anybody can count them: a megabyte of zeros takes it a third of a second
+const packets = LengthPrefixedDecoder.prototype as unknown as Packets
+const { decode } = packets
+packets.decode = function (data) {
+  this.encodingLength = lengthBytes
+  return decode.call(this, data)
 }

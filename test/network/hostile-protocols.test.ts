@@ -105,6 +105,15 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     }
   })
 
+  it('with packets that have no bytes at all', async () => {
+    const a = await startNode({ role: 'coordinator' })
+    const peer = await rawPeer()
+    await greet(peer, a)
+    const { stream } = carrier(peer).maConn as unknown as { readonly stream: Stream }
+    stream.send(Buffer.alloc(1000))
+    await until(() => peer.node.getConnections().length === 0, 3000)
+  })
+
   it('nor have others at its address cut off that fetch much at once', async () => {
     const a = await startNode({ role: 'coordinator', profile: 'open' })
     const refs = await Promise.all(Array.from({ length: 40 }, async (_, i) => await a.blobs.put(Buffer.from(`${i}`))))
