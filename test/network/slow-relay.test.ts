@@ -3,9 +3,9 @@ import type { Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
-import { framed } from '../../src/network/stream-io.ts'
+import { framed, write } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
-import { FRAME } from './support/carrier.ts'
+import { carrier, FRAME, frameHead } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
@@ -79,5 +79,24 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
     const streams = relay.node.getConnections().flatMap(connection => connection.streams)
     expect(to.status).toBe('open')
     expect(Math.max(...streams.map(({ writeBufferLength }) => writeBufferLength))).toBeLessThan(2 * MIB)
+  })
+
+  it('at a relay, from a peer that sends byte by byte', async () => {
+    const { relay, far, address } = await behindRelay()
+    const near = await rawPeer()
+    await near.node.dial(multiaddr(address))
+    await until(() => far.node.getConnections().length === 2)
+    const hops = ({ node }: RawPeer): Stream[] =>
+      node
+        .getConnections()
+        .find(({ remotePeer }) => [near.peerId, relay.peerId].includes(remotePeer.toString()))!
+        .streams.filter(it => it.protocol.endsWith('/hop'))
+    const [[from], [atRelay]] = [hops(near), hops(relay)]
+    Object.assign(stifled(far), { onData: () => undefined })
+    // more than the other end has room for, and less than a relay keeps
+    for (let i = 0; i < 5; i++) await write(from!, new Uint8Array(64 * 1024))
+    const byte = Buffer.concat([frameHead((from as Muxed).streamId, 1), Buffer.of(0)])
+    carrier(near).maConn.send(Buffer.alloc(4000 * byte.length, byte))
+    await until(() => atRelay!.readStatus === 'paused', 3000)
   })
 })

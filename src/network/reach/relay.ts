@@ -293,6 +293,13 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
   return server
 }
 
+/** What a piece that waits takes beside its bytes: a peer can send them one by one. */
+const PIECE_BYTES = 512
+
+function memoryOf(data: StreamMessageEvent['data']): number {
+  return data.byteLength + PIECE_BYTES * (data instanceof Uint8Array ? 1 : [...data].length)
+}
+
 /** Has one end of a relayed connection wait while the other does not read. libp2p would keep all that it sends. */
 function holdBack(from: Stream, to: Stream): void {
   let waiting = 0
@@ -304,7 +311,7 @@ function holdBack(from: Stream, to: Stream): void {
     )
   }
   const count = ({ data }: StreamMessageEvent): void => {
-    waiting += data.byteLength
+    waiting += memoryOf(data)
     if (waiting > RELAY_LIMITS.unreadBytes) adjust()
   }
   // what comes before somebody listens is kept by the stream: so this listener must not be the first
@@ -318,7 +325,7 @@ function holdBack(from: Stream, to: Stream): void {
   }
   const send = to.send.bind(to)
   to.send = data => {
-    waiting -= data.byteLength
+    waiting -= memoryOf(data)
     if (from.readStatus === 'paused') adjust()
     return send(data)
   }
