@@ -171,11 +171,13 @@ export function creditProblem(turn: WorkerTurn, coordinator: string, price: bigi
  */
 export function lendsExtraRun({ state, now, tally }: WorkerTurn, coordinator: string): boolean {
   const charged = chargedFor(state, coordinator)
+  const { units = 0n, until = 0 } = state.newcomersSums.get(charged) ?? {}
   return (
     tally.outstanding(coordinator).unpaid > 0 &&
     limitOf(state, coordinator, now) > 0n &&
-    // a result that was counted in a sum is gone, and would make room for the next
+    // a result that was counted in a sum is gone, and would make room for the next, also of another key
     recordOf(state, coordinator).owedInSum === 0n &&
+    (units === 0n || now >= until) &&
     !tally.parts.some(part => part.extraRuns > 0 && (part.charged === charged || part.coordinator === coordinator))
   )
 }
