@@ -85,4 +85,29 @@ describe('workers that all wait for their pay', () => {
     const done = ['COMPLETED', []]
     expect(crowd(UNITS_PER_BYC / 50n, 0, [ID, 'j-bbbbbbbbbbbbbbbb'])).toEqual([done, done])
   })
+
+  it('finish jobs whose chunks a coalition takes and gives back in turns', () => {
+    const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+    for (let i = 0; i < 7; i++) net.addWorker(`w${i}`, { taskMs: 10_000, slots: 1, cores: 400, network: `w${i}` })
+    net.quiet(1000)
+    const config = { replicas: undefined, taskTimeout: 30, estimate: 10 }
+    const needs = { device_requirements: { min_cpu: 400 } }
+    const ids = ['a', 'b', 'c', 'd'].map(letter => `j-${letter.repeat(16)}`)
+    const records = ids.map(id => simulatedJob(id, config, 50n * UNITS_PER_BYC, needs))
+    for (const record of records) net.submit(record, 2)
+    const liars = ['x0', 'x1', 'x2']
+    for (const name of liars) {
+      net.addWorker(name, { taskMs: 1e9, slots: 4, cores: 400, network: name })
+      Object.assign(net.worker(name).config, { creditLimit: 1000n * UNITS_PER_BYC })
+    }
+    const reason = { code: 'BUSY', text: '' }
+    for (let step = 0; step < 400 && records.some(({ endedAt }) => endedAt === undefined); step++) {
+      net.run(2500)
+      for (const peer of liars)
+        for (const { id: attempt, leasedAtMs } of net.worker(peer).attempts.values())
+          if (net.now - leasedAtMs >= 40_000)
+            net.onCoordinator({ kind: 'message', peer, message: { decline: { attempt, reason } } })
+    }
+    expect(records.map(({ state }) => state)).toEqual(ids.map(() => 'COMPLETED'))
+  })
 })

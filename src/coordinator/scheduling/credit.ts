@@ -5,7 +5,7 @@ import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.t
 import { attemptsIn, openAttempts } from '../attempt.ts'
 import { type Chunk, chunksAt, type CoordinatorState, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { mayRun, participants } from './eligibility.ts'
+import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
 import { canRunReference, COALITION, independentAmong, isAdaptive, isProven, isTrusted } from './trust.ts'
 
@@ -135,6 +135,20 @@ export function fairDrawsOf(state: CoordinatorState, job: Job): (chunk: Chunk) =
     if (voters.length === 0) return canRunReference(state, job)
     return new Set([...bidding, ...voters]).size > half
   }
+}
+
+/** Leases of a chunk that come to nothing before it counts as handed around. */
+const MOST_IN_VAIN = 4
+
+/**
+ * True for a chunk that is to be drawn among all, see extra-runs.ts. Those that bid for it may all cheat together, and
+ * could give it back in turns for good, while those who lend a run are never asked.
+ */
+export function isHandedAround(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  if (job.extraAwards.size === 0 || chunk.epoch - openAttempts(chunk).length < MOST_IN_VAIN) return false
+  const mayTake = (worker: WorkerView): boolean => mayRun(job, chunk, worker, Infinity)
+  if (!heldBack(state, job).some(worker => job.extraAwards.has(worker.peer) && mayTake(worker))) return false
+  return independentAmong(awardedWorkers(state, job).filter(mayTake)) <= COALITION * hostsThere(state, job)
 }
 
 /** True while one that waits for its pay lends a run for this chunk, or as many wait as have run it. */

@@ -8,7 +8,7 @@ import { outOfCredit, workersThere } from './credit.ts'
 import { attemptsWanted, awardedWorkers, mayRun, obstacles } from './eligibility.ts'
 import { lease } from './leases.ts'
 import { mayCheck, patienceFor } from './next-chunk.ts'
-import { canRunReference, drawByHost } from './trust.ts'
+import { canRunReference, drawByHost, isAdaptive } from './trust.ts'
 
 // Workers that wait for their pay could wait for each other's checks for good. So each lends one extra run, and a
 // coordinator uses these for one chunk at a time: all can be drawn for that chunk, and its pay frees them for the next.
@@ -65,7 +65,8 @@ function oldestStuck(turn: Turn, jobs: readonly Job[]): Waiting | undefined {
 
 /** True for a chunk that needs another run, and gets none before workers are paid, not even here. */
 function isStuck(turn: Turn, job: Job, chunk: Chunk): boolean {
-  if (attemptsWanted(chunk) === 0 || canRunReference(turn.state, job, chunkNumericClass(chunk))) return false
+  if (attemptsWanted(chunk) === 0) return false
+  if (isAdaptive(job) && canRunReference(turn.state, job, chunkNumericClass(chunk))) return false
   const mayTake = (worker: WorkerView): boolean => mayRun(job, chunk, worker, turn.now)
   const bidding = awardedWorkers(turn.state, job).filter(mayTake)
   if (bidding.length === 0) return outOfCredit(turn.state, job).some(mayTake)

@@ -7,6 +7,7 @@ import { chunkNumericClass } from './comparability.ts'
 import {
   fairDrawsOf,
   hostsThere,
+  isHandedAround,
   mayShowItsTime,
   mostUndecidedOf,
   needsCreditForChecks,
@@ -88,8 +89,9 @@ function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
 /** False while a stranger must not get a chunk that others have begun, see `fairDrawsOf`. */
 export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView): boolean {
   const { state, now } = turn
-  if (!isAdaptive(job) || isTrusted(state, worker.peer, now, job.record.user)) return true
-  return hasRunsLeft(turn, job, worker) && factsOf(turn, job).isFairDraw(chunk)
+  if (isTrusted(state, worker.peer, now, job.record.user)) return true
+  const isFair = !isAdaptive(job) || (hasRunsLeft(turn, job, worker) && factsOf(turn, job).isFairDraw(chunk))
+  return isFair && !isHandedAround(state, job, chunk)
 }
 
 /** False while a host has as many undecided runs as others give credit for, see `runsLeftOf`. */
