@@ -7,6 +7,7 @@ import { SETTLE_AFTER_MS } from '../../src/coordinator/payment/settlement.ts'
 import { loadCoordinator } from '../../src/coordinator/restore.ts'
 import type { Job } from '../../src/coordinator/state.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
+import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -106,6 +107,18 @@ describe('pay', () => {
     network.submit(simulatedJob(ID, { replicas: 2 }), 1)
     network.run(HOUR)
     expect(network.earned('honest')).toBe(UNITS_PER_BYC / 360n)
+  })
+
+  it('is not brought to nothing by three quick hosts of ten', () => {
+    const network = new SimulatedNetwork(1, { unchecked: true })
+    const honest = Array.from({ length: 7 }, (_, i) => `w${i}`)
+    for (const name of honest) network.addWorker(name, { taskMs: 900 })
+    for (let i = 0; i < 3; i++) network.addWorker(`x${i}`, { taskMs: 50, claimsMs: 0 })
+    network.quiet(1000)
+    network.submit(simulatedJob(ID, { replicas: 2 }), 8)
+    network.run(HOUR)
+    expect(honest.some(name => network.earned(name) > 0n)).toBe(true)
+    expect(honest.filter(name => recordOf(network.worker(name), 'coordinator').unpaidLoss > 0n)).toEqual([])
   })
 
   it.runIf(FULL)('does not follow the sleep of a worker that is believed alone', () => {

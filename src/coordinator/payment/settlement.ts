@@ -5,8 +5,9 @@ import { PACE_RANGE } from '../../market/estimate.ts'
 import { payFor, priceFor } from '../../market/pricing.ts'
 import { type Attempt, attemptsIn, become, listSize, type RevealedAttempt } from '../attempt.ts'
 import { setChunkState } from '../scheduling/attempts.ts'
+import { hostsThere } from '../scheduling/credit.ts'
 import { calibrationOf } from '../scheduling/estimates.ts'
-import { isAdaptive } from '../scheduling/trust.ts'
+import { COALITION, isAdaptive } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type CoordinatorState, idOf, type Job } from '../state.ts'
 import { SHORT_LIST } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -72,10 +73,26 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   const released: Transfer[] = []
   for (const attempt of accepted) {
     if (attempt.mostMs === undefined) continue
-    released.push(...lowerPrice(job, chunk, attempt, payFor(attempt, Math.min(ranMs(attempt), mostMs))))
+    const ran = ranMs(attempt)
+    const paidMs = ran <= mostMs ? ran : Math.min(ran, Math.max(mostMs, surelyPaidMs(turn.state, job, ran)))
+    released.push(...lowerPrice(job, chunk, attempt, payFor(attempt, paidMs)))
     delete attempt.mostMs
   }
   if (released.length > 0) turn.book({ key: `pay:${job.record.id}/${chunk.index}`, transfers: released })
+}
+
+/** Paid of a run until enough hosts have shown their time: a worker counts less than a quarter as a loss. */
+const SURE_PART = 1 / 3
+
+/**
+ * The time that is paid whatever a coalition shows. With quick machines it would have the others work for nothing,
+ * until they give the coordinator no more credit.
+ */
+function surelyPaidMs(state: CoordinatorState, job: Job, ran: number): number {
+  const shown = [...job.hostMs.values()].sort((a, b) => a - b)
+  // unlike `usualMsOf` the quicker of two: the other may have slept
+  const usual = shown[Math.floor(Math.max((shown.length - 1) / 2, COALITION * hostsThere(state, job)))]
+  return usual === undefined ? SURE_PART * ran : MOST_MEDIANS * usual
 }
 
 /**
