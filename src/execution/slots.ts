@@ -58,6 +58,24 @@ export class Slots {
   }
 }
 
+/** One turn at a time for each name. */
+export class Turns {
+  readonly #taken = new Set<string>()
+  readonly #line = new WaitingLine()
+
+  /** Resolves with what ends the turn, or with undefined when `signal` aborts first. */
+  async take(name: string, signal: AbortSignal): Promise<(() => void) | undefined> {
+    return await this.#line.wait(() => {
+      if (this.#taken.has(name)) return undefined
+      this.#taken.add(name)
+      return () => {
+        this.#taken.delete(name)
+        this.#line.next()
+      }
+    }, signal)
+  }
+}
+
 /** The tasks of one executor, which end when it closes. */
 export class RunningTasks {
   readonly #closing = new AbortController()

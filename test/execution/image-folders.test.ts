@@ -8,12 +8,15 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import { pack } from 'tar-stream'
 import { expect, it, vi } from 'vitest'
+import { EngineImageStore } from '../../src/execution/containers/engine-image-store.ts'
+import type { ContainerEngine } from '../../src/execution/containers/engine.ts'
 import { FolderImageStore } from '../../src/execution/containers/folder-image-store.ts'
-import { TaskImages } from '../../src/execution/containers/task-images.ts'
+import { type ImageStore, TaskImages } from '../../src/execution/containers/task-images.ts'
 import { ImageTree } from '../../src/images/image-tree.ts'
 import { TarNames } from '../../src/images/tar-names.ts'
 import type { Image, ImagePart } from '../../src/model/machine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
+import { deadline } from '../../src/util/deadline.ts'
 import { scratch } from './support/tasks.ts'
 
 interface Made {
@@ -46,10 +49,11 @@ function partOf(bytes: Buffer): ImagePart {
 
 /** @param has how many of its layers arrive */
 async function load(
-  store: FolderImageStore,
+  store: ImageStore,
   { image, config, layers }: Made,
   has = layers.length,
-  from = 'c'
+  from = 'c',
+  signal = new AbortController().signal
 ): Promise<void> {
   const content = {
     from,
@@ -61,7 +65,7 @@ async function load(
     },
     unpackedBytes: () => 0
   }
-  await store.load(image, content, new AbortController().signal)
+  await store.load(image, content, signal)
 }
 
 it('an image that never arrives whole leaves no layer on the disk, and takes none from others', async () => {
@@ -101,6 +105,52 @@ it('of the images that a coordinator sends at once, only one is in memory', asyn
   const one = ['layer', 'layer', 'image']
   expect(order.sort((a, b) => a.at - b.at).map(({ is }) => is)).toEqual([...one, ...one, ...one])
   vi.restoreAllMocks()
+})
+
+it('an image that waits behind another of its coordinator goes as soon as it is recalled', async () => {
+  const store = await FolderImageStore.open(scratch())
+  const ends: ((bytes: number) => void)[] = []
+  const build = vi.spyOn(ImageTree.prototype, 'build')
+  build.mockImplementationOnce(async () => await new Promise(end => ends.push(end)))
+  const first = load(store, await imageOf(['a']))
+  await vi.waitFor(() => expect(ends).toHaveLength(1))
+  const recalled = load(store, await imageOf(['b']), 1, 'c', deadline(200))
+  const outcome = await Promise.race([recalled.catch(() => 'gone'), delay(1500, 'waits')])
+  ends[0]?.(0)
+  await Promise.allSettled([first, recalled])
+  build.mockRestore()
+  expect(outcome).toBe('gone')
+})
+
+it('an engine gets one whole image of a coordinator at a time, also where that one is recalled', async () => {
+  /** ends of the images that it unpacks */
+  const ends: (() => void)[] = []
+  const loadImage = async (archive: Readable): Promise<Readable> => {
+    await buffer(archive)
+    await new Promise<void>(end => ends.push(end))
+    return Readable.from([])
+  }
+  const store = new EngineImageStore({ api: { loadImage }, info: { dataDir: scratch() } } as unknown as ContainerEngine)
+  const config = Buffer.from(
+    JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [`sha256:${'0'.repeat(64)}`] } })
+  )
+  const made = { ...(await imageOf(['a'])), config }
+  const recall = new AbortController()
+  const loads = [load(store, made, 1, 'c', recall.signal)]
+  await vi.waitFor(() => expect(ends).toHaveLength(1))
+  const waiting = load(store, made, 1, 'c', recall.signal)
+  loads.push(load(store, made), load(store, made, 1, 'other'))
+  await vi.waitFor(() => expect(ends.length).toBeGreaterThan(1))
+  await delay(100)
+  expect(ends).toHaveLength(2)
+  recall.abort()
+  await expect(waiting).rejects.toThrow('aborted')
+  await delay(100)
+  expect(ends).toHaveLength(2)
+  ends[0]?.()
+  await vi.waitFor(() => expect(ends).toHaveLength(3))
+  for (const end of ends) end()
+  await Promise.all(loads)
 })
 
 it('an image that is here serves no coordinator that only knows its hash', async () => {

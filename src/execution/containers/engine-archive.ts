@@ -13,12 +13,14 @@ import type { ImageContent } from './task-images.ts'
  * They make their devices, by which an app reaches the console of the machine or has the engine read a disk, and Podman
  * fills variables without a value from its own environment.
  * @param layers gets the hashes of the layers as they are sent
+ * @param beforeEnd awaited when all has come from the sender, and the engine cannot load it yet
  */
 export async function* engineArchive(
   image: Image,
   name: string,
   content: ImageContent,
-  layers: string[]
+  layers: string[],
+  beforeEnd: () => Promise<void>
 ): AsyncGenerator<PackedFile> {
   const files: string[] = []
   // one that is named twice comes twice: an engine unpacks it twice, and who counts what comes must see that
@@ -39,6 +41,7 @@ export async function* engineArchive(
     files.push(`${i}.plain.tar`)
     layers.push(`sha256:${hash.digest('hex')}`)
   }
+  await beforeEnd()
   const top = await topLayer(settingsOf(content.config).volumes)
   yield wholeFile('top.tar', top)
   layers.push(`sha256:${createHash('sha256').update(top).digest('hex')}`)

@@ -6,6 +6,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { isDiskLow, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
 import { diskFull, TaskFailure } from '../failures.ts'
+import { Turns } from '../slots.ts'
 import { archiveOfKnown, engineArchive } from './engine-archive.ts'
 import { type ContainerEngine, engineIsGone, statusOf } from './engine.ts'
 import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './task-images.ts'
@@ -21,6 +22,8 @@ export class EngineImageStore implements ImageStore {
   readonly #coming = new Set<() => number>()
   /** what images take with all their files: an engine counts what is in files, and a million empty ones as nothing */
   readonly #sizes = new Map<string, number>()
+  /** by sender: no recall stops an engine that unpacks, so it gets the end of one archive of each at a time */
+  readonly #turns = new Turns()
 
   constructor(engine: ContainerEngine) {
     this.#engine = engine
@@ -41,10 +44,16 @@ export class EngineImageStore implements ImageStore {
     }
     this.#coming.add(unpackedBytes)
     const layers: string[] = []
-    const { stream, done } = packFiles(
-      engineArchive(image, `${REPOSITORY}:${image.config.sha256}`, { ...content, layer }, layers)
-    )
     const broken = new AbortController()
+    let turn: Promise<(() => void) | undefined> | undefined
+    const takeTurn = async (): Promise<void> => {
+      turn = this.#turns.take(content.from, broken.signal)
+      await turn
+      broken.signal.throwIfAborted()
+    }
+    const { stream, done } = packFiles(
+      engineArchive(image, `${REPOSITORY}:${image.config.sha256}`, { ...content, layer }, layers, takeTurn)
+    )
     const options = { quiet: true, abortSignal: broken.signal }
     const answer = this.#engine.api
       .loadImage(stream as unknown as NodeJS.ReadableStream, options)
@@ -69,6 +78,10 @@ export class EngineImageStore implements ImageStore {
       throw broken.signal.aborted ? broken.signal.reason : error
     } finally {
       this.#coming.delete(unpackedBytes)
+      // an engine may fail while its archive waits for the turn
+      broken.abort()
+      const endTurn = await turn
+      endTurn?.()
     }
   }
 

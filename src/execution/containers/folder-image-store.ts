@@ -4,12 +4,12 @@ import { chmod, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import pLimit, { type LimitFunction } from 'p-limit'
 import { checkNames, ImageTree } from '../../images/image-tree.ts'
 import { hasLayer, readLayer, unpackLayer } from '../../images/unpack-layer.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { removeTree } from '../../util/files/remove-tree.ts'
+import { Turns } from '../slots.ts'
 import { passableFolder } from '../task-folders.ts'
 import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
 import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './task-images.ts'
@@ -39,7 +39,7 @@ export class FolderImageStore implements ImageStore {
   /** ends of the layers that are being unpacked, by folder */
   readonly #unpacking = new Map<string, Promise<unknown>>()
   /** by the sender of images, see `#inTurn` */
-  readonly #turns = new Map<string, LimitFunction>()
+  readonly #turns = new Turns()
 
   private constructor(dir: string) {
     this.#layers = join(dir, 'layers')
@@ -95,20 +95,21 @@ export class FolderImageStore implements ImageStore {
       else if (!given.has(id)) for await (const _ of layer(part, i)) signal.throwIfAborted()
       checkNames(names)
     }
-    await this.#inTurn(from, async () => await this.#build(image, from, config, layers, signal))
+    await this.#inTurn(from, signal, async () => await this.#build(image, from, config, layers, signal))
   }
 
   /**
    * The names of an image can take half a gigabyte of memory, and a coordinator can send any number of images at once:
-   * so they are unpacked and built one after the other. Nothing in a turn waits for a peer.
+   * so they are unpacked and built one after the other. Nothing in a turn waits for a peer. One that is recalled
+   * leaves the line at once, or any number would wait there with their configs in memory.
    */
-  async #inTurn<T>(from: string, work: () => Promise<T>): Promise<T> {
-    const turn = this.#turns.get(from) ?? pLimit(1)
-    this.#turns.set(from, turn)
+  async #inTurn<T>(from: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
+    const endTurn = await this.#turns.take(from, signal)
     try {
-      return await turn(work)
+      signal.throwIfAborted()
+      return await work()
     } finally {
-      if (turn.activeCount + turn.pendingCount === 0) this.#turns.delete(from)
+      endTurn?.()
     }
   }
 
@@ -119,7 +120,6 @@ export class FolderImageStore implements ImageStore {
     layers: readonly string[],
     signal: AbortSignal
   ): Promise<void> {
-    signal.throwIfAborted()
     const { env, volumes } = settingsOf(config)
     const tree = new ImageTree()
     let bytes = 0
@@ -203,7 +203,7 @@ export class FolderImageStore implements ImageStore {
     const packed = join(this.#layers, `${randomUUID()}.packed`)
     try {
       await pipeline(Readable.from(data), createWriteStream(packed, { mode: 0o600 }), { signal })
-      return await this.#inTurn(from, async () => {
+      return await this.#inTurn(from, signal, async () => {
         while (this.#unpacking.has(dir)) await this.#unpacking.get(dir)
         if (hasLayer(dir)) return 0
         const unpacked = unpackLayer(packed, dir, signal)

@@ -12,7 +12,7 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import { isDiskLow, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
 import { SharedLoad } from '../../util/shared-load.ts'
 import { diskFull, type Failure, TaskFailure } from '../failures.ts'
-import { WaitingLine } from '../slots.ts'
+import { Turns } from '../slots.ts'
 import { engineIsGone } from './engine.ts'
 
 /** An image that containers can start from. */
@@ -95,9 +95,8 @@ export class TaskImages {
   readonly #given = new GivenContent()
   /** when a task last asked for an image since the start, milliseconds */
   readonly #lastUsed = new Map<string, number>()
-  /** senders of which a layer is being checked */
-  readonly #checking = new Set<string>()
-  readonly #line = new WaitingLine()
+  /** by sender, see `#inTurn` */
+  readonly #turns = new Turns()
   #bytes = 0
 
   private constructor({ store, rules, names, dir, log }: ImageOptions) {
@@ -268,7 +267,7 @@ export class TaskImages {
    * What a coordinator sends is here by then, so nothing in a turn waits for a peer.
    */
   async *#inTurn(from: string, data: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    const turn = await this.#line.wait(() => (this.#checking.has(from) ? undefined : this.#checking.add(from)), signal)
+    const endTurn = await this.#turns.take(from, signal)
     try {
       // also without a turn: content is let go only once its reading has begun
       for await (const bytes of data) {
@@ -276,8 +275,7 @@ export class TaskImages {
         yield bytes
       }
     } finally {
-      if (turn !== undefined) this.#checking.delete(from)
-      this.#line.next()
+      endTurn?.()
     }
   }
 
