@@ -17,6 +17,8 @@ const COPIED_LINKS = '.wh..wh.plnk'
 const TAIL_CHARS = Math.max(SPARSE.key.length, COPIED_LINKS.length)
 /** After a link the same name can lead to new folders. So many count as known still, or honest links would be dear. */
 const KNOWN_AFTER_LINK = 8
+/** Long names and attributes of a layer together. They pack to nothing, and an engine keeps them in memory. */
+const MOST_LONG_BYTES = 64 * 1024 * 1024
 
 /**
  * Counts the files and folders that a container engine could make of a tar that passes. Engines do not agree on where
@@ -36,6 +38,9 @@ export class TarNames {
   #tail = ''
   /** bytes of a long name that are still to come */
   #long = 0
+  #longBytes = 0
+  /** whether a long name has come, and its entry has not */
+  #awaitsEntry = false
   /** kind of the header before it, until its first block was read */
   #last = ''
   /** the last path with new folders: what it shares with the next one is counted */
@@ -43,7 +48,7 @@ export class TarNames {
 
   /**
    * @returns the blocks that are whole now, with empty files in the place of devices and pipes
-   * @throws NS_E_IMAGE for what is no tar, or has a sparse file or a link of AUFS
+   * @throws NS_E_IMAGE for what is no tar, or has a sparse file, a link of AUFS, or headers without end
    */
   add(bytes: Uint8Array): Uint8Array {
     const all = Buffer.concat([this.#rest, bytes])
@@ -82,8 +87,12 @@ export class TarNames {
       // one that is not written in digits is none of a name
       this.#long = Math.max(this.#long, Number.isNaN(size) ? Infinity : size)
       this.#last = isInName ? '' : kind
+      // an engine keeps all blocks on its way to an entry, also empty ones
+      if (this.#awaitsEntry) this.#countLong(2 * BLOCK_BYTES)
+      this.#awaitsEntry = true
       return
     }
+    if (!isInName) this.#awaitsEntry = false
     if (Number.isNaN(size) || (kind !== FILE && size > 0)) this.#isPlain = false
     if (this.#isPlain) this.#content = size
     const [name, prefix] = [textAt(block, 0, 100), textAt(block, 345, 500)]
@@ -92,7 +101,14 @@ export class TarNames {
     if (LINKS.includes(kind)) this.#before = this.#before.slice(0, KNOWN_AFTER_LINK)
   }
 
+  #countLong(bytes: number): void {
+    this.#longBytes += bytes
+    if (this.#longBytes > MOST_LONG_BYTES)
+      throw new NightshiftError('NS_E_IMAGE', 'a layer of the image has headers without end')
+  }
+
   #readLong(text: string): void {
+    this.#countLong(Math.min(this.#long, BLOCK_BYTES))
     const joined = this.#tail + text
     this.#tail = text.slice(-TAIL_CHARS)
     if (joined.includes(SPARSE.key)) throw sparse()

@@ -80,6 +80,18 @@ describe('what an engine makes of a layer', () => {
     }
   })
 
+  it('is nothing where its headers would fill the memory of an engine', async () => {
+    const times = (bytes: Uint8Array, n: number): Buffer => Buffer.concat(Array.from({ length: n }, () => bytes))
+    const folder = async (comment: string): Promise<Buffer> =>
+      (await tar([{ name: 'a/', type: 'directory', pax: { comment } }])).subarray(0, -2 * BLOCK)
+    const large = await folder('x'.repeat(1024 ** 2))
+    expect(() => count(times(large, 70))).toThrow(/without end/)
+    const small = await folder('x')
+    expect(() => count(times(small.subarray(0, 2 * BLOCK), 70_000))).toThrow(/without end/)
+    // some programs give each entry a few attributes
+    expect(count(times(small, 70_000))).toBeGreaterThanOrEqual(70_000)
+  })
+
   it('is nothing where a link could become a copy', async () => {
     const link = { name: 'a', type: 'link' as const }
     await expect(read(await tar([{ ...link, linkname: './.wh..wh.plnk/1' }]))).rejects.toThrow(/AUFS/)
