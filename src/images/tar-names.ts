@@ -17,8 +17,11 @@ const COPIED_LINKS = '.wh..wh.plnk'
 const TAIL_CHARS = Math.max(SPARSE.key.length, COPIED_LINKS.length)
 /** After a link the same name can lead to new folders. So many count as known still, or honest links would be dear. */
 const KNOWN_AFTER_LINK = 8
-/** Long names and attributes of a layer together. They pack to nothing, and an engine keeps them in memory. */
-const MOST_LONG_BYTES = 64 * 1024 * 1024
+/** An engine keeps all of a layer in memory that is no content of a file, however well it packs. */
+export const MOST_ENTRIES = 1_000_000
+/** Beside the headers of entries: long names, attributes, and what stands between entries and after them. */
+const MOST_EXTRA_BYTES = 64 * 1024 * 1024
+const ZEROS = Buffer.alloc(BLOCK_BYTES)
 
 /**
  * Counts the files and folders that a container engine could make of a tar that passes. Engines do not agree on where
@@ -38,7 +41,10 @@ export class TarNames {
   #tail = ''
   /** bytes of a long name that are still to come */
   #long = 0
-  #longBytes = 0
+  #entries = 0
+  #extraBytes = 0
+  /** what its attributes say of the size of the next entry; NaN where programs may not agree on it */
+  #nextSize: number | undefined
   /** whether a long name has come, and its entry has not */
   #awaitsEntry = false
   /** kind of the header before it, until its first block was read */
@@ -48,7 +54,7 @@ export class TarNames {
 
   /**
    * @returns the blocks that are whole now, with empty files in the place of devices and pipes
-   * @throws NS_E_IMAGE for what is no tar, or has a sparse file, a link of AUFS, or headers without end
+   * @throws NS_E_IMAGE for what is no tar, or has a sparse file, a link of AUFS, or too much beside its files
    */
   add(bytes: Uint8Array): Uint8Array {
     const all = Buffer.concat([this.#rest, bytes])
@@ -66,14 +72,17 @@ export class TarNames {
     if (this.#isFirst && PACKED.test(block.toString('latin1', 0, 8))) throw noTar()
     this.#isFirst = false
     if (this.#content > 0) {
+      this.#countPadding(block, this.#content)
       this.#content -= BLOCK_BYTES
       return
     }
     const isInName = this.#long > 0
-    if (isInName) this.#readLong(block.toString('latin1'))
+    if (isInName) this.#readLong(block)
     const isEntry = isHeader(block)
     // a header inside a name, or none where one belongs
     if (isEntry === isInName) this.#isPlain = false
+    // an engine may be past the last entry
+    if (!this.#isPlain) this.#countExtra(BLOCK_BYTES)
     if (!isEntry) return
     const kind = textAt(block, 156, 157)
     if (kind === SPARSE.kind) throw sparse()
@@ -82,17 +91,21 @@ export class TarNames {
       this.hasDevices = true
       makeFile(block)
     }
-    const size = Number.parseInt(/^ *([0-7]+)[ \0]*$/.exec(block.toString('latin1', 124, 136))?.[1] ?? '', 8)
+    if (this.#nextSize !== undefined && BEFORE_OTHERS.includes(kind)) this.#isPlain = false
+    const size = (BEFORE_OTHERS.includes(kind) ? undefined : this.#nextSize) ?? sizeOf(block)
+    this.#nextSize = undefined
     if (BEFORE_OTHERS.includes(kind)) {
-      // one that is not written in digits is none of a name
+      // where its size cannot be read, all that follows may be the name
       this.#long = Math.max(this.#long, Number.isNaN(size) ? Infinity : size)
       this.#last = isInName ? '' : kind
       // an engine keeps all blocks on its way to an entry, also empty ones
-      if (this.#awaitsEntry) this.#countLong(2 * BLOCK_BYTES)
+      if (this.#awaitsEntry) this.#countExtra(2 * BLOCK_BYTES)
       this.#awaitsEntry = true
       return
     }
-    if (!isInName) this.#awaitsEntry = false
+    this.#awaitsEntry = false
+    if (++this.#entries > MOST_ENTRIES)
+      throw new NightshiftError('NS_E_IMAGE', `a layer of the image has more than ${MOST_ENTRIES} files`)
     if (Number.isNaN(size) || (kind !== FILE && size > 0)) this.#isPlain = false
     if (this.#isPlain) this.#content = size
     const [name, prefix] = [textAt(block, 0, 100), textAt(block, 345, 500)]
@@ -101,21 +114,32 @@ export class TarNames {
     if (LINKS.includes(kind)) this.#before = this.#before.slice(0, KNOWN_AFTER_LINK)
   }
 
-  #countLong(bytes: number): void {
-    this.#longBytes += bytes
-    if (this.#longBytes > MOST_LONG_BYTES)
-      throw new NightshiftError('NS_E_IMAGE', 'a layer of the image has headers without end')
+  #countExtra(bytes: number): void {
+    this.#extraBytes += bytes
+    if (this.#extraBytes > MOST_EXTRA_BYTES)
+      throw new NightshiftError('NS_E_IMAGE', 'a layer of the image goes on without end beside its files', {
+        remedy: 'build the image again with an engine of today'
+      })
   }
 
-  #readLong(text: string): void {
-    this.#countLong(Math.min(this.#long, BLOCK_BYTES))
+  #countPadding(block: Buffer, from: number): void {
+    if (from < BLOCK_BYTES && !block.subarray(from).equals(ZEROS.subarray(from))) this.#countExtra(BLOCK_BYTES - from)
+  }
+
+  #readLong(block: Buffer): void {
+    this.#countExtra(Math.min(this.#long, BLOCK_BYTES))
+    this.#countPadding(block, this.#long)
+    const text = block.toString('latin1')
     const joined = this.#tail + text
     this.#tail = text.slice(-TAIL_CHARS)
     if (joined.includes(SPARSE.key)) throw sparse()
     if (joined.includes(COPIED_LINKS)) throw copiedLinks()
-    if (joined.includes(' size=')) this.#isPlain = false
     const isStart = this.#last !== ''
     const isPath = this.#last === PAX
+    if (joined.includes(' size=')) {
+      if (isPath && this.#long <= BLOCK_BYTES) this.#nextSize = sizeAmong(text.slice(0, this.#long))
+      else this.#isPlain = false
+    }
     this.#long -= BLOCK_BYTES
     this.#last = ''
     if (!text.includes('/')) return
@@ -151,6 +175,25 @@ function isHeader(block: Buffer): boolean {
   }
   const named = Number.parseInt(`0${told}`, 8)
   return named === sum || named === sum - 0x100 * negative
+}
+
+/** From 8 GiB on it is not written in digits. NaN for what is no size. */
+function sizeOf(header: Buffer): number {
+  if (header.readUIntBE(124, 6) === 0x80 * 256 ** 5) return header.readUIntBE(130, 6)
+  return Number.parseInt(/^ *([0-7]+)[ \0]*$/.exec(header.toString('latin1', 124, 136))?.[1] ?? '', 8)
+}
+
+/** The size among the attributes of an entry, each of which begins with its length; NaN where it is unclear. */
+function sizeAmong(attributes: string): number | undefined {
+  let size: number | undefined
+  for (let rest = attributes; rest !== '';) {
+    const length = Number(/^([1-9]\d*) /.exec(rest)?.[1])
+    if (!(length <= rest.length)) return Number.NaN
+    const [, value] = /^\d+ size=(.*)$/s.exec(rest.slice(0, length)) ?? []
+    if (value !== undefined) size = /^\d{1,15}\n$/.test(value) ? Number(value) : Number.NaN
+    rest = rest.slice(length)
+  }
+  return size
 }
 
 function makeFile(header: Buffer): void {

@@ -8,6 +8,7 @@ import { removeFolder } from '../util/files/remove-tree.ts'
 import { tarReader } from '../util/files/tar-reader.ts'
 import { textLines } from '../util/files/text-lines.ts'
 import { decompressor } from './layers.ts'
+import { MOST_ENTRIES } from './tar-names.ts'
 
 /**
  * One entry of a layer. Contents are in files named by numbers, so that nothing a layer says is ever a path of this
@@ -27,7 +28,6 @@ export interface UnpackedLayer {
   readonly bytes: number
 }
 
-const MOST_ENTRIES = 1_000_000
 /** All names and links of a layer together: they are held in memory. */
 const MOST_NAME_BYTES = 128 * 1024 * 1024
 const PATH_BYTES = 4096

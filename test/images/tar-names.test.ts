@@ -23,6 +23,8 @@ async function read(unpacked: Uint8Array, packed = unpacked, maxBytes = 1024 ** 
   for await (const _ of verifiedLayer(part, `sha256:${sha256(unpacked)}`, data, { bytes: maxBytes }));
 }
 
+const times = (bytes: Uint8Array, n: number): Buffer => Buffer.concat(Array.from({ length: n }, () => bytes))
+
 const file = (name: string, content = 'x'): { name: string; content: string } => ({ name, content })
 
 describe('what an engine makes of a layer', () => {
@@ -81,7 +83,6 @@ describe('what an engine makes of a layer', () => {
   })
 
   it('is nothing where its headers would fill the memory of an engine', async () => {
-    const times = (bytes: Uint8Array, n: number): Buffer => Buffer.concat(Array.from({ length: n }, () => bytes))
     const folder = async (comment: string): Promise<Buffer> =>
       (await tar([{ name: 'a/', type: 'directory', pax: { comment } }])).subarray(0, -2 * BLOCK)
     const large = await folder('x'.repeat(1024 ** 2))
@@ -90,6 +91,27 @@ describe('what an engine makes of a layer', () => {
     expect(() => count(times(small.subarray(0, 2 * BLOCK), 70_000))).toThrow(/without end/)
     // some programs give each entry a few attributes
     expect(count(times(small, 70_000))).toBeGreaterThanOrEqual(70_000)
+  })
+
+  it('is nothing where what follows its files would fill the memory of an engine', async () => {
+    const one = await tar([file('a')])
+    expect(() => count(Buffer.concat([one, Buffer.alloc(65 * 1024 ** 2, 'x')]))).toThrow(/without end/)
+    expect(() => count(times(one.subarray(0, 2 * BLOCK).fill('x', BLOCK), 140_000))).toThrow(/without end/)
+  })
+
+  it('has a file whose size is told in one of the ways for large ones', async () => {
+    const content = Buffer.alloc(65 * 1024 ** 2, 'x')
+    const withSize = (layer: Buffer, at: number, size: Buffer): Buffer => {
+      const header = layer.subarray(at, at + BLOCK).fill(' ', 148, 156)
+      header.set(size, 124)
+      const sum = header.reduce((sum, byte) => sum + byte, 0)
+      header.write(`${sum.toString(8).padStart(6, '0')}\0`, 148)
+      return layer
+    }
+    const inAttributes = await tar([{ name: 'a', content, pax: { size: String(content.length) } }])
+    expect(count(withSize(inAttributes, 2 * BLOCK, Buffer.from('00000000000\0')))).toBe(1)
+    const inBytes = Buffer.from(`80${content.length.toString(16).padStart(22, '0')}`, 'hex')
+    expect(count(withSize(await tar([{ name: 'a', content }]), 0, inBytes))).toBe(1)
   })
 
   it('is nothing where a link could become a copy', async () => {
