@@ -1,5 +1,5 @@
 import dns from 'node:dns'
-import { Agent as HttpAgent } from 'node:http'
+import { type ClientRequest, Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import { BlockList, isIP, isIPv6, type LookupFunction, Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
@@ -145,6 +145,7 @@ export function openConnections(allowInner: boolean): Connections {
   })
   const httpAgent = new HttpAgent(options)
   const httpsAgent = new HttpsAgent(options)
+  for (const agent of [httpAgent, httpsAgent]) refuseUpgrades(agent)
   if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent)
   return {
     allowInner,
@@ -170,5 +171,18 @@ function checkConnections(agent: HttpAgent): void {
       return undefined
     }
     return dial(options, done)
+  }
+}
+
+/** Node would close such a request with neither an answer nor an error: its job would wait for good, past its end. */
+function refuseUpgrades(agent: HttpAgent): void {
+  const inner = agent as HttpAgent & { addRequest: (request: ClientRequest, ...rest: unknown[]) => void }
+  const add = inner.addRequest.bind(agent)
+  inner.addRequest = (request, ...rest) => {
+    request.once('upgrade', (_, socket) => {
+      socket.destroy()
+      request.emit('error', new Error('its server answered with a change to another protocol'))
+    })
+    add(request, ...rest)
   }
 }

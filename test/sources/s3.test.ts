@@ -131,3 +131,12 @@ it('the path of a file does not keep the name of its folder in memory, as its jo
   expect(heapBytes() - before).toBeLessThan(4 * 2 ** 20)
   expect(paths).toHaveLength(2000)
 })
+
+it('a request fails that is answered with a change of protocol, which no signal would end', async () => {
+  const { connections, endpoint } = await startService(({ socket }) =>
+    socket.write('HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: other\r\n\r\n')
+  )
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  await expect(store.list(deadline(2000))).rejects.toThrow(/another protocol/)
+  await expect(store.write('a', streamOf(Buffer.from('a')), 1, deadline(2000))).rejects.toThrow(/another protocol/)
+}, 10_000)
