@@ -2,7 +2,8 @@ import { describe, expect, it, vi } from 'vitest'
 import { handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
 import { exclude } from '../../src/coordinator/scheduling/attempts.ts'
 import { newJob } from '../../src/coordinator/jobs.ts'
-import { newChunk } from '../../src/coordinator/state.ts'
+import { mayCheck } from '../../src/coordinator/scheduling/next-chunk.ts'
+import { type Chunk, type Job, newChunk } from '../../src/coordinator/state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { MINT, peerAccount, userAccount } from '../../src/ledger/accounts.ts'
 import type { Transfer } from '../../src/ledger/journal-entry.ts'
@@ -179,4 +180,24 @@ it('a worker that acknowledges no receipts gets no more work once a whole furthe
   network.run(3000)
   expect(record.verified).toBeLessThan(60)
   expect(record.reason?.text).toContain('has not acknowledged its receipts')
+})
+
+it('chunks that were handed around cost a turn no look at all workers for each idle one', () => {
+  const network = new SimulatedNetwork(1, { unchecked: true })
+  const hosts = 20
+  for (let i = 0; i < hosts; i++) network.addWorker(`w${i}`, { taskMs: 1e6, slots: 1, network: `w${i}` })
+  network.quiet(500)
+  network.submit(simulatedJob(ID, { replicas: undefined }), 1)
+  network.run(500)
+  const { jobs, workers } = network.coordinator
+  const job = jobs.get(ID) as Job
+  const lender = 'lender'
+  network.onCoordinator({ kind: 'peer-up', peer: lender, role: 'worker' })
+  job.explanations.set(lender, [{ code: 'CREDIT_LIMIT', text: '' }])
+  job.extraAwards.set(lender, { worker: lender, price: 1n, estimatedMs: 1, slots: 1, validUntil: Infinity })
+  const chunk = { ...(job.chunks[0] as Chunk), epoch: 10 }
+  const turn = new Turn(network.coordinator, network.now)
+  const looks = vi.spyOn(workers, 'get')
+  for (const worker of workers.values()) expect(mayCheck(turn, job, chunk, worker)).toBe(true)
+  expect(looks.mock.calls.length).toBeLessThan(hosts * hosts)
 })

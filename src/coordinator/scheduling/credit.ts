@@ -141,11 +141,21 @@ export function fairDrawsOf(state: CoordinatorState, job: Job): (chunk: Chunk) =
 const MOST_IN_VAIN = 4
 
 /**
- * True for a chunk that is to be drawn among all, see extra-runs.ts. Those that bid for it may all cheat together, and
+ * Tells whether a chunk is to be drawn among all, see extra-runs.ts. Those that bid for it may all cheat together, and
  * could give it back in turns for good, while those who lend a run are never asked.
  */
-export function isHandedAround(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
-  if (job.extraAwards.size === 0 || chunk.epoch - openAttempts(chunk).length < MOST_IN_VAIN) return false
+export function handedAroundOf(state: CoordinatorState, job: Job): (chunk: Chunk) => boolean {
+  // each idle worker asks about each chunk that waits, and an answer takes a look at all workers
+  const known = new Map<Chunk, boolean>()
+  return chunk => {
+    if (chunk.epoch - openAttempts(chunk).length < MOST_IN_VAIN) return false
+    const isSo = known.get(chunk) ?? areLendersLeftOut(state, job, chunk)
+    known.set(chunk, isSo)
+    return isSo
+  }
+}
+
+function areLendersLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const mayTake = (worker: WorkerView): boolean => mayRun(job, chunk, worker, Infinity)
   if (!heldBack(state, job).some(worker => job.extraAwards.has(worker.peer) && mayTake(worker))) return false
   return independentAmong(awardedWorkers(state, job).filter(mayTake)) <= COALITION * hostsThere(state, job)

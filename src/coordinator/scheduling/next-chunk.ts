@@ -6,8 +6,8 @@ import type { Turn } from '../turn.ts'
 import { chunkNumericClass } from './comparability.ts'
 import {
   fairDrawsOf,
+  handedAroundOf,
   hostsThere,
-  isHandedAround,
   mayShowItsTime,
   mostUndecidedOf,
   needsCreditForChecks,
@@ -91,7 +91,7 @@ export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView)
   const { state, now } = turn
   if (isTrusted(state, worker.peer, now, job.record.user)) return true
   const isFair = !isAdaptive(job) || (hasRunsLeft(turn, job, worker) && factsOf(turn, job).isFairDraw(chunk))
-  return isFair && !isHandedAround(state, job, chunk)
+  return isFair && (job.extraAwards.size === 0 || !factsOf(turn, job).isHandedAround(chunk))
 }
 
 /** False while a host has as many undecided runs as others give credit for, see `runsLeftOf`. */
@@ -131,6 +131,8 @@ interface Facts {
   readonly runsLeft: Map<string, number> | undefined
   /** see `fairDrawsOf` */
   readonly isFairDraw: (chunk: Chunk) => boolean
+  /** see `handedAroundOf` */
+  readonly isHandedAround: (chunk: Chunk) => boolean
   /** see `patienceFor` */
   readonly patienceMs: number
   /** see `areEnoughFree` */
@@ -155,6 +157,7 @@ function newFacts(turn: Turn, job: Job): Facts {
     mostUndecided: mostUndecidedOf(turn, job, each),
     runsLeft: runsLeftOf(turn.state, job, each),
     isFairDraw: fairDrawsOf(turn.state, job),
+    isHandedAround: handedAroundOf(turn.state, job),
     patienceMs: isFree ? patienceOf(turn, job) : longestPatienceOf(job),
     areEnoughFree: isFree
   }
