@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { openAttempts } from '../../src/coordinator/attempt.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
@@ -110,4 +111,35 @@ describe('workers that all wait for their pay', () => {
     }
     expect(records.map(({ state }) => state)).toEqual(ids.map(() => 'COMPLETED'))
   })
+})
+
+it('workers that lend more than is usual are drawn as checks, though a stranger says that it waits for its pay', () => {
+  const net = new SimulatedNetwork(2, { platforms: [], unchecked: true })
+  const config = { replicas: undefined, taskTimeout: 100, estimate: 10 }
+  const record = simulatedJob(ID, config, 900n * UNITS_PER_BYC, { device_requirements: { min_cpu: 400 } })
+  const isLiar = (name: string): boolean => name.startsWith('x')
+  const holders = (chunk: number): string[] =>
+    openAttempts(net.coordinator.jobs.get(ID)?.chunks[chunk] ?? { attempts: [] }).map(({ worker }) => worker)
+  // one of the liars begins chunks, and the others keep themselves free to check these
+  const onWorker = net.onWorker.bind(net)
+  net.onWorker = (peer, event) => {
+    const attempt = event.kind === 'message' && isLiar(peer) ? event.message.lease?.attempt : undefined
+    if (attempt === undefined || holders(attempt.chunk)[0] === 'x0') return onWorker(peer, event)
+    net.onCoordinator({ kind: 'message', peer, message: { decline: { attempt, reason: { code: 'BUSY', text: '' } } } })
+  }
+  const add = (name: string, behaviour: WorkerBehaviour, credit: bigint): void => {
+    const apps = { [appClass(record.spec.app)]: { passes: 20, at: net.now } }
+    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 20, apps })
+    net.addWorker(name, { cores: 400, slots: 1, network: name, ...behaviour })
+    Object.assign(net.worker(name).config, { creditLimit: credit * UNITS_PER_BYC })
+  }
+  const lies = ({ chunk }: { readonly chunk: number }): boolean => holders(chunk).every(isLiar)
+  for (let i = 0; i < 3; i++) add(`x${i}`, { taskMs: i === 0 ? 70_000 : 100, lies, coalition: 'x' }, 1000n)
+  add('waiting', { taskMs: 1, network: 'x0' }, 0n)
+  for (let i = 0; i < 7; i++) add(`w${i}`, { taskMs: 10_000 }, 10n)
+  net.onCoordinator({ kind: 'top-up', user: 'local', amount: 10_000n * UNITS_PER_BYC })
+  net.quiet(1000)
+  net.submit(record, 12)
+  net.run(600_000)
+  expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })

@@ -123,9 +123,16 @@ export function hostsThere(state: CoordinatorState, job: Job): number {
 /**
  * Tells whether a chunk can get another run now. It cannot while no more than half of the hosts bid or have it: those
  * that cheat together never wait for their pay, and would be drawn.
+ * @param runsLeft see `runsLeftOf`: a host without any is not drawn either, even if it bids
  */
-export function fairDrawsOf(state: CoordinatorState, job: Job): (chunk: Chunk) => boolean {
+export function fairDrawsOf(
+  state: CoordinatorState,
+  job: Job,
+  runsLeft?: ReadonlyMap<string, number>
+): (chunk: Chunk) => boolean {
   const waiting = new Set(isAdaptive(job) ? heldBack(state, job) : [])
+  const isSpent = (worker: WorkerView): boolean => (runsLeft?.get(hostOf(worker)) ?? 1) <= 0
+  if (runsLeft !== undefined) for (const worker of participants(state, job).filter(isSpent)) waiting.add(worker)
   if (waiting.size === 0) return () => true
   const bidding = new Set(participants(state, job).flatMap(worker => (waiting.has(worker) ? [] : hostOf(worker))))
   const half = new Set([...bidding, ...[...waiting].map(hostOf)]).size / 2

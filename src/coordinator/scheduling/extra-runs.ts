@@ -4,7 +4,7 @@ import { releaseUnused } from '../payment/settlement.ts'
 import { type Chunk, chunksAt, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { chunkNumericClass } from './comparability.ts'
-import { outOfCredit, workersThere } from './credit.ts'
+import { needsCreditForChecks, outOfCredit, workersThere } from './credit.ts'
 import { attemptsWanted, awardedWorkers, mayRun, obstacles } from './eligibility.ts'
 import { lease } from './leases.ts'
 import { mayCheck, patienceFor } from './next-chunk.ts'
@@ -20,7 +20,7 @@ interface Waiting {
 
 /** At each tick: has a chunk checked that no worker can take within its credit. */
 export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
-  const waiting = jobs.filter(job => isRunning(job) && job.extraAwards.size > 0 && hasMoney(turn, job))
+  const waiting = jobs.filter(job => isRunning(job) && mayNeedThem(turn, job) && hasMoney(turn, job))
   if (waiting.length === 0) return
   const moving = jobs.filter(job => job.record.state === 'RUNNING' || waiting.includes(job))
   const { job, chunk } = withExtraRuns(turn, moving) ?? oldestStuck(turn, waiting) ?? {}
@@ -38,8 +38,14 @@ function isRunning({ record: { state } }: Job): boolean {
   return state === 'RUNNING' || state === 'STALLED'
 }
 
+/** Also without one that lends a run: those who bid are held to the usual credit once anybody says that it waits. */
+function mayNeedThem({ state }: Turn, job: Job): boolean {
+  return job.extraAwards.size > 0 || (needsCreditForChecks(state, job) && outOfCredit(state, job).length > 0)
+}
+
 function hasMoney(turn: Turn, job: Job): boolean {
-  const affordsOne = (): boolean => [...job.extraAwards.values()].some(award => canAfford(turn, job, award))
+  const awards = [...job.extraAwards.values(), ...job.awards.values()]
+  const affordsOne = (): boolean => awards.some(award => canAfford(turn, job, award))
   return affordsOne() || (releaseUnused(turn, job) && affordsOne())
 }
 

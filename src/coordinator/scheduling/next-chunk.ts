@@ -29,10 +29,11 @@ const MAX_WAITING = 256
  * Proven workers that take part: they check the others. Until half of the hosts are proven only trusted ones do: a
  * coalition with quick machines is proven first, and would check itself.
  */
-export function provenAwards({ state, now }: Turn, job: Job): readonly WorkerView[] {
+export function provenAwards(turn: Turn, job: Job): readonly WorkerView[] {
+  const { state, now } = turn
   if (!isAdaptive(job)) return []
   const workers = participants(state, job)
-  const proven = workers.filter(({ peer }) => isProven(state, job, peer, now))
+  const proven = workers.filter(worker => isProven(state, job, worker.peer, now) && hasRunsLeft(turn, job, worker))
   if (2 * independentAmong(proven) >= independentAmong([...new Set([...workers, ...outOfCredit(state, job)])]))
     return proven
   return proven.filter(({ peer }) => isTrusted(state, peer, now, job.record.user))
@@ -151,12 +152,13 @@ function factsOf(turn: Turn, job: Job): Facts {
 function newFacts(turn: Turn, job: Job): Facts {
   const isFree = areEnoughFree(turn, job)
   const each = runsOnCredit(turn, job)
+  const runsLeft = runsLeftOf(turn.state, job, each)
   return {
     begun: begunByHost(job),
     passes: passesByHost(turn, job),
     mostUndecided: mostUndecidedOf(turn, job, each),
-    runsLeft: runsLeftOf(turn.state, job, each),
-    isFairDraw: fairDrawsOf(turn.state, job),
+    runsLeft,
+    isFairDraw: fairDrawsOf(turn.state, job, runsLeft),
     isHandedAround: handedAroundOf(turn.state, job),
     patienceMs: isFree ? patienceOf(turn, job) : longestPatienceOf(job),
     areEnoughFree: isFree
