@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net'
 import { noise } from '@chainsafe/libp2p-noise'
 import type { MessageStream, Stream } from '@libp2p/interface'
 import type { Libp2pOptions } from 'libp2p'
@@ -17,9 +18,10 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
   return {
     connectionProtector: () => ({
       protect: async (connection, options) => {
-        // one through a relay has this property, its type does not
-        const { stream } = connection as { readonly stream?: Stream }
+        // it has one of these properties, its type does not: the first when it leads through a relay
+        const { stream, socket } = connection as { readonly stream?: Stream; readonly socket?: Socket }
         if (stream !== undefined) carriesConnection(stream)
+        if (socket !== undefined) dropUnsent(socket)
         // no stranger has the key of a private network
         return protect === undefined ? opened(connection) : await protect.protect(connection, options)
       }
@@ -40,6 +42,19 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
       }
     ]
   }
+}
+
+/**
+ * libp2p forgets a connection that the peer has closed, while its socket waits until all is sent. If the peer reads no
+ * more that is for good, and a node with enough of those takes no connection.
+ */
+function dropUnsent(socket: Socket): void {
+  socket.once('end', () => {
+    if (socket.writableLength === 0) return
+    // a reset frees what the system keeps as well, but fails on a socket that is ending
+    if (socket.writableEnded) socket.destroy()
+    else socket.resetAndDestroy()
+  })
 }
 
 /** libp2p's classes have this method, their types do not. */
