@@ -102,10 +102,21 @@ const STREAM_BYTES = { dht: 512 * 1024, other: 2 * MOST_BYTES } as const
 const STREAM_MS = 60_000
 const CARRIERS = new WeakSet<Stream>()
 
-/** From now on a stream of a relay is read as a connection, and may last. */
-export function carriesConnection(stream: Stream): void {
+/** For what is still on its way when one end of a relayed connection has closed it. */
+const LAST_MS = 2000
+
+/**
+ * From now on a stream of a relay is read as a connection, and may last until one end closes that. libp2p would then
+ * wait without end for the rest to be read, and no limit counts such a connection.
+ * @param onward at the relay: the stream to the other end
+ */
+export function carriesConnection(stream: Stream, onward: Stream = stream): void {
   CARRIERS.add(stream)
   drainTruly(stream)
+  const end = (): void => {
+    setTimeout(() => onward.abort(new Error('one end has closed the connection')), LAST_MS).unref()
+  }
+  for (const event of ['remoteCloseWrite', 'close'] as const) stream.addEventListener(event, end, { once: true })
 }
 
 /**

@@ -100,3 +100,33 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
     await until(() => atRelay!.readStatus === 'paused', 3000)
   })
 })
+
+describe('a stranger that closes its end and reads no more keeps no relayed connection open', () => {
+  async function relayed(): Promise<{ relay: RawPeer; far: RawPeer; near: RawPeer; from: Stream }> {
+    const { relay, far, address } = await behindRelay()
+    const near = await rawPeer()
+    await near.node.dial(multiaddr(address))
+    await until(() => far.node.getConnections().length === 2)
+    const from = near.node.getConnections()[0]!.streams.find(it => it.protocol.endsWith('/hop'))!
+    return { relay, far, near, from }
+  }
+
+  it('as the relay of a node', async () => {
+    const { relay, near, from } = await relayed()
+    // else it ends when one of its streams is given up
+    await until(() => near.node.getConnections()[1]?.streams.length === 0)
+    const carrying = Object.assign(stifled(relay), { onData: () => undefined })
+    from.send(new Uint8Array(MIB))
+    await carrying.close()
+    await until(() => near.node.getConnections().length === 1, 4000)
+  })
+
+  it('at a relay', async () => {
+    const { far, near, from } = await relayed()
+    const to = Object.assign(stifled(far), { onData: () => undefined })
+    for (let i = 0; i < 8; i++) await write(from, new Uint8Array(64 * 1024))
+    await from.close()
+    await near.node.stop()
+    await until(() => to.status !== 'open', 4000)
+  })
+})

@@ -321,7 +321,7 @@ function holdBack(from: Stream, to: Stream): void {
     if (args[0] !== 'message') return
     from.addEventListener = listen
     listen('message', count)
-    carriesConnection(from)
+    carriesConnection(from, to)
   }
   const send = to.send.bind(to)
   to.send = data => {
