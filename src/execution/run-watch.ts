@@ -73,6 +73,11 @@ interface RunBounds {
   readonly limits: Limits
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
+  /**
+   * What programs of the same task took that were said to be missing, milliseconds. It counts as this one's time: an
+   * app can do all its work, and then say so itself.
+   */
+  readonly spentMs?: number
 }
 
 /** A running program, as its watch sees it. */
@@ -91,6 +96,7 @@ export class RunWatch {
   readonly #gate: RunGate | undefined
   readonly #signal: AbortSignal
   readonly #clock: RunClock
+  readonly #spentMs: number
   readonly #onAbort = (): void => this.#stop(cancelledFailure())
   readonly #leaveGate: (() => void) | undefined
   #gateTurns: Promise<void> = Promise.resolve()
@@ -106,14 +112,15 @@ export class RunWatch {
   /** why the program was ended, if it was */
   stopped: Failure | undefined
 
-  constructor({ limits, signal, gate }: RunBounds, program: Watched) {
+  constructor({ limits, signal, gate, spentMs = 0 }: RunBounds, program: Watched) {
+    this.#spentMs = spentMs
     this.#program = program
     this.#gate = gate
     this.#signal = signal
     this.#clock = new RunClock(() => this.#stop(timeoutFailure(limits)))
     signal.addEventListener('abort', this.#onAbort, { once: true })
     if (signal.aborted) this.#onAbort()
-    this.#clock.restart(limits.wallMs)
+    this.#clock.restart(Math.max(1, limits.wallMs - spentMs))
     this.#leaveGate = gate?.onChange(() => this.#followGate())
     if (gate?.isOpen === false) this.#followGate()
     this.#checkLater()
@@ -128,7 +135,7 @@ export class RunWatch {
 
   /** Pauses are left out. */
   get ranMs(): number {
-    return this.#clock.ranMs
+    return this.#spentMs + this.#clock.ranMs
   }
 
   /** To be called when the program has ended. */

@@ -304,6 +304,23 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(direct.files.get('it')).toBe('direct\n')
   })
 
+  it('counts the time of an interpreter that works, and then says that it is missing', async () => {
+    const missing = HAS_ENGINE
+      ? 'echo "[FATAL tini (7)] exec python3 failed" >&2; exit 127'
+      : 'echo "bwrap: execvp python3: No such file" >&2; exit 1'
+    const liar = makeImage([
+      await busyboxLayer(),
+      await tar([
+        { name: 'bin/python3', content: `#!/bin/sh\nsleep 0.6; echo work > /results/it; ${missing}\n` },
+        { name: 'bin/python', content: '#!/bin/sh\nexec sh "$1"\n' }
+      ])
+    ])
+    const run = async (script: string, wallMs: number) =>
+      (await rig.run(liar, '', { entrypoint: 'main.py', bundle: { 'main.py': script }, limits: { wallMs } })).outcome
+    expect((await run('true', 20_000)).usage.wallMs).toBeGreaterThan(400)
+    expect(await run('sleep 0.8', 1000)).toMatchObject({ ok: false, code: 'TIMEOUT' })
+  })
+
   it.runIf(HAS_ENGINE)('leaves no layers of an image that its engine could not unpack', async () => {
     const name = randomUUID()
     const layers = [await tar([{ name, content: 'x' }]), await tar([{ name: 'a', type: 'link', linkname: 'nothing' }])]

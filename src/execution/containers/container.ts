@@ -25,12 +25,22 @@ interface RunBounds {
   readonly logs: LogCapture
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
+  /** see `RunWatch` */
+  readonly spentMs?: number
   /** most that it may use at the moment */
   readonly cores: () => number
 }
 
 /** The image does not have the program, or cannot run it. Another one may be tried. */
-export class ProgramMissing extends Error {}
+export class ProgramMissing extends Error {
+  /** of the task so far; undefined where no container has started */
+  readonly wallMs: number | undefined
+
+  constructor(message: string, wallMs?: number) {
+    super(message)
+    this.wallMs = wallMs
+  }
+}
 
 /**
  * Starts a container, reads its output, and resolves when it has ended. It is killed when it reaches a limit of the
@@ -55,7 +65,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     await output.ended()
     const { State } = await container.inspect()
     const missing = missingProgram(end.StatusCode, logs)
-    if (missing !== undefined) throw new ProgramMissing(missing)
+    if (missing !== undefined) throw new ProgramMissing(missing, wallMs)
     const { cpuMs, peakBytes } = running.peak
     const { stopped } = watch
     const isFull = peakBytes >= limits.memoryMiB * 1024 * 1024 * 0.98

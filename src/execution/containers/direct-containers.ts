@@ -38,6 +38,14 @@ interface DirectOptions {
   readonly log: (message: string) => void
 }
 
+interface Start {
+  readonly container: ContainerTask
+  readonly folders: TaskFolders
+  readonly command: readonly string[]
+  /** see `RunWatch` */
+  readonly spentMs: number
+}
+
 /** Containers that this node starts itself, with bubblewrap, from images in folders. */
 export class DirectContainers {
   readonly images: TaskImages
@@ -141,10 +149,12 @@ export class DirectContainers {
     folders: TaskFolders
   ): Promise<TaskOutcome> {
     let why = ''
+    let spentMs = 0
     for (const command of entryCommands(task.entrypoint)) {
-      const ran = await this.#start(image, task, io, { container, folders, command })
+      const ran = await this.#start(image, task, io, { container, folders, command, spentMs })
       if ('outcome' in ran) return ran.outcome
       why = ran.missing
+      spentMs = ran.wallMs
     }
     return withoutRun(entrypointMissing(task.entrypoint, container.image.reference, why))
   }
@@ -153,8 +163,8 @@ export class DirectContainers {
     image: ReadyImage,
     task: Task,
     io: TaskIo,
-    { container, folders, command }: { container: ContainerTask; folders: TaskFolders; command: readonly string[] }
-  ): Promise<{ outcome: TaskOutcome } | { missing: string }> {
+    { container, folders, command, spentMs }: Start
+  ): Promise<{ outcome: TaskOutcome } | { missing: string; wallMs: number }> {
     const { coresPerSlot, cores, niceness } = this.#options
     const { limits } = task
     const logs = new LogCapture(limits.logBytes, (stream, text) => {
@@ -172,11 +182,12 @@ export class DirectContainers {
         groups: this.#groups,
         cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
         niceness: niceness(),
-        gate: io.gate
+        gate: io.gate,
+        spentMs
       }
     )
     const missing = end.exitCode === 1 && logs.kept.stdout === '' ? missingProgram(logs.kept.stderr) : undefined
-    if (missing !== undefined) return { missing }
+    if (missing !== undefined) return { missing, wallMs: end.usage.wallMs }
     return { outcome: await programOutcome(end, { task, io, logs, area: folders.area, scratchDir: this.#shared.path }) }
   }
 }

@@ -112,6 +112,7 @@ class ContainerRun {
     const created: Docker.Container[] = []
     let hasSlot = false
     let why = ''
+    let spentMs = 0
     try {
       for (const command of entryCommands(task.entrypoint)) {
         const next = await this.#create(command)
@@ -131,11 +132,13 @@ class ContainerRun {
             logs: this.#logs,
             signal: io.signal,
             gate: io.gate,
+            spentMs,
             cores: () => this.#cores()
           })
         } catch (error) {
           if (!(error instanceof ProgramMissing)) throw error
           why = error.message
+          spentMs = error.wallMs ?? spentMs
         }
       }
       return entrypointMissing(task.entrypoint, container.image.reference, why)

@@ -42,6 +42,8 @@ interface ProgramBounds {
   readonly logs: LogCapture
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
+  /** see `RunWatch` */
+  readonly spentMs?: number
   /** where none can be made, memory and processes are watched from outside */
   readonly groups: ControlGroups | undefined
   /** most that it may use at the moment */
