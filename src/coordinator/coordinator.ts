@@ -3,6 +3,7 @@ import type { Attempt, Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { abortJob, completeJob, failJob, onReceiptMade, takeOutputs } from './job-end.ts'
 import { addChunks, advanceJob, findJob, retryJob, startRunning, submitJob, takeInput } from './jobs.ts'
+import { findMoney } from './payment/agreements.ts'
 import { linkWorker, topUp } from './payment/funds.ts'
 import { limitUser } from './payment/monthly-limit.ts'
 import { chaseReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from './payment/receipts.ts'
@@ -262,6 +263,8 @@ function handleTick(turn: Turn): void {
     expireAttempts(turn, job)
     chaseReveals(turn, job)
     reviewWaitingChunks(turn, job)
+    // also while one that asks nothing has room, and may not have the chunks that wait
+    findMoney(turn, job)
     copyStragglers(turn, job)
     dropOverdueResults(turn, job)
     settleDue(turn, job)

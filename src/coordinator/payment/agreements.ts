@@ -4,7 +4,9 @@ import { MOST_UNITS } from '../../model/bytechip.ts'
 import { attemptsIn } from '../attempt.ts'
 import type { Award } from '../awards.ts'
 import { executionsWanted } from '../scheduling/auction.ts'
+import { workersThere } from '../scheduling/credit.ts'
 import { participants } from '../scheduling/eligibility.ts'
+import { askedPrice, workMs } from '../scheduling/estimates.ts'
 import { COALITION, independentAmong, worksForFree } from '../scheduling/trust.ts'
 import { chunksAt, type Job } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -17,6 +19,23 @@ import { releaseUnused } from './settlement.ts'
 /** True when there is money for another chunk of this worker. The owner's own machines need none. */
 export function canAfford(turn: Turn, job: Job, award: Award): boolean {
   return worksForFree(turn.state, job, award.worker) || moneyFor(turn, job, award) !== undefined
+}
+
+/**
+ * True while there is money for no more than half of the hosts. Those that cheat together can ask nothing, and would be
+ * left to check each other.
+ */
+export function affordsTooFew(turn: Turn, job: Job): boolean {
+  const { state } = turn
+  const all = workersThere(state, job)
+  const afforded = all.filter(worker => {
+    const { peer } = worker
+    const award = job.awards.get(peer) ?? job.extraAwards.get(peer)
+    if (award !== undefined) return canAfford(turn, job, award)
+    const price = job.round?.bids.get(peer)?.price ?? askedPrice(state, job, worker)
+    return canAfford(turn, job, { worker: peer, price, estimatedMs: workMs(job), slots: 1, validUntil: turn.now })
+  })
+  return 2 * independentAmong(afforded) <= independentAmong(all)
 }
 
 /** Frees what can be freed when a worker has to wait for money. True when there was any. */

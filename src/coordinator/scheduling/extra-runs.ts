@@ -1,5 +1,5 @@
 import { attemptsIn, openAttempts } from '../attempt.ts'
-import { canAfford } from '../payment/agreements.ts'
+import { affordsTooFew, canAfford } from '../payment/agreements.ts'
 import { releaseUnused } from '../payment/settlement.ts'
 import { type Chunk, chunksAt, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -45,8 +45,9 @@ function mayNeedThem({ state }: Turn, job: Job): boolean {
 
 function hasMoney(turn: Turn, job: Job): boolean {
   const awards = [...job.extraAwards.values(), ...job.awards.values()]
-  const affordsOne = (): boolean => awards.some(award => canAfford(turn, job, award))
-  return affordsOne() || (releaseUnused(turn, job) && affordsOne())
+  const isEnough = (): boolean =>
+    awards.some(award => canAfford(turn, job, award)) && !(isAdaptive(job) && affordsTooFew(turn, job))
+  return isEnough() || (releaseUnused(turn, job) && isEnough())
 }
 
 /** The chunk that has the extra runs. One for which no worker is left must not keep them from others. */

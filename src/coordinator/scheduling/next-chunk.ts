@@ -1,6 +1,7 @@
 import { STRANGER_SHARE } from '../../verification/worker-reputation.ts'
 import { attemptIsOpen } from '../../model/states.ts'
 import { openAttempts } from '../attempt.ts'
+import { affordsTooFew } from '../payment/agreements.ts'
 import type { Chunk, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { chunkNumericClass } from './comparability.ts'
@@ -95,6 +96,12 @@ export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView)
   return isFair && (job.extraAwards.size === 0 || !factsOf(turn, job).isHandedAround(chunk))
 }
 
+/** True while a stranger must not check a chunk, however little it asks: see `affordsTooFew`. */
+export function waitsForMoney(turn: Turn, job: Job, { peer }: WorkerView): boolean {
+  if (!isAdaptive(job) || isTrusted(turn.state, peer, turn.now, job.record.user)) return false
+  return (factsOf(turn, job).affordsTooFew ??= affordsTooFew(turn, job))
+}
+
 /** False while a host has as many undecided runs as others give credit for, see `runsLeftOf`. */
 function hasRunsLeft(turn: Turn, job: Job, { peer, network = peer }: WorkerView): boolean {
   return !needsCreditForChecks(turn.state, job) || (factsOf(turn, job).runsLeft?.get(network) ?? 1) > 0
@@ -138,6 +145,8 @@ interface Facts {
   readonly patienceMs: number
   /** see `areEnoughFree` */
   readonly areEnoughFree: boolean
+  /** see `affordsTooFew`; unset until it is asked for */
+  affordsTooFew?: boolean
 }
 const factsOfTurns = new WeakMap<Turn, Map<Job, Facts>>()
 
@@ -212,6 +221,7 @@ function isTurnOf(
   proven: (() => readonly WorkerView[]) | undefined
 ): boolean {
   if (!isAdaptive(job) || openAttempts(chunk).length === 0) return true
+  if (waitsForMoney(turn, job, worker)) return false
   const ofProven = proven !== undefined
   const before = job.secondWorkers.get(chunk.index)
   const isWaitedFor =

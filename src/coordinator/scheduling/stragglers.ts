@@ -2,7 +2,7 @@ import { isStraggler, mostCopies } from '../../market/auction.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import { type Attempt, openAttempts } from '../attempt.ts'
 import type { Award } from '../awards.ts'
-import { canAfford, findMoney } from '../payment/agreements.ts'
+import { canAfford } from '../payment/agreements.ts'
 import { type Chunk, idOf, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
@@ -29,7 +29,6 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const idle = free.filter(({ worker }) => !late.has(worker))
   const slots = [...turn.state.workers.values()].reduce((sum, worker) => sum + (worker.offer?.slotsTotal ?? 0), 0)
   let budget = mostCopies(slots)
-  if (late.size > 0) findMoney(turn, job)
   // liars are quick, and could make every honest check of their results look late
   const usualMs = usualMsOf(job, hostsThere(turn.state, job))
   const checkMs = usualMs ?? longestPatienceOf(job)

@@ -1,0 +1,37 @@
+import { expect, it } from 'vitest'
+import { fundsOf } from '../../src/coordinator/payment/funds.ts'
+import type { Job, JobRecord } from '../../src/coordinator/state.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+import type { WorkerBehaviour } from './simulated-worker.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const TASK_MS = 100
+
+/** Seven proven hosts, of which two cheat together, and a coordinator that cannot run the app. */
+function pool(record: JobRecord, liar: (net: SimulatedNetwork, job: () => Job) => Partial<WorkerBehaviour>) {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const job = (): Job => net.coordinator.jobs.get(ID) as Job
+  for (const name of ['x0', 'x1', 'w0', 'w1', 'w2', 'w3', 'w4']) {
+    const apps = { [appClass(record.spec.app)]: { passes: 20, at: net.now } }
+    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 20, apps })
+    const cheats = name.startsWith('x') ? { coalition: 'x', ...liar(net, job) } : {}
+    net.addWorker(name, { taskMs: TASK_MS, network: name, ...cheats })
+  }
+  net.quiet(100)
+  return net
+}
+
+it('those who ask nothing are not left to check each other when the money of a job is spent', () => {
+  const price = 1000n * BigInt(TASK_MS)
+  const record = simulatedJob(ID, { replicas: undefined, taskTimeout: 1, estimate: TASK_MS / 1000 }, 4n * price)
+  const net = pool(record, (net, job) => ({
+    priceLevel: 0,
+    lies: () => fundsOf(new Turn(net.coordinator, net.now), job()) < price
+  }))
+  net.submit(record, 20)
+  net.run(15_000)
+  expect([record.state, record.reason?.code, net.wrong(ID)]).toEqual(['STALLED', 'BUDGET_EXHAUSTED', []])
+})
