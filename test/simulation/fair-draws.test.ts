@@ -35,3 +35,31 @@ it('those who ask nothing are not left to check each other when the money of a j
   net.run(15_000)
   expect([record.state, record.reason?.code, net.wrong(ID)]).toEqual(['STALLED', 'BUDGET_EXHAUSTED', []])
 })
+
+it('a worker that was drawn for a check keeps it while its bid waits for the end of a round', () => {
+  const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000 })
+  const net = pool(record, () => ({ taskMs: 1, lies: true }))
+  // a key of the coalition that never answers keeps each round open to its end
+  const onWorker = net.onWorker.bind(net)
+  net.onWorker = (peer, event) => {
+    if (peer !== 'silent' || event.kind !== 'message' || event.message.announce === undefined) onWorker(peer, event)
+  }
+  net.addWorker('silent', { taskMs: 1, network: 'x0' })
+  net.quiet(100)
+  const config = Object.assign(record.spec.config, { parallel: 0 })
+  net.submit(record, 8)
+  net.run(9000, ({ awards }) => awards.size > 0)
+  // as after a minute of work: the awards of those that came together end together
+  const job = net.coordinator.jobs.get(ID) as Job
+  for (const [peer, award] of job.awards) {
+    job.hostMs.set(peer, 10)
+    if (peer.startsWith('w')) job.awards.set(peer, { ...award, validUntil: 0 })
+  }
+  net.run(9000, ({ round }) => round !== undefined)
+  config.parallel = 8
+  net.quiet(100)
+  const drawn = [...job.secondWorkers].filter(([, { peer }]) => peer.startsWith('w'))
+  expect(drawn.length).toBeGreaterThan(0)
+  net.quiet(1700)
+  expect([...job.secondWorkers]).toEqual(drawn)
+})

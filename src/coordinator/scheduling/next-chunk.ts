@@ -233,8 +233,13 @@ function isTurnOf(
   )
   const drawn = drawByHost(able, turn.state.chance)
   if (drawn === undefined) return true
-  job.secondWorkers.set(chunk.index, { peer: drawn.peer, at: turn.now, ofProven })
+  job.secondWorkers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
   return drawn.peer === worker.peer
+}
+
+/** The time of one that is asked for its bid begins with the end of the round, which any stranger can keep open. */
+function waitedFrom({ now }: Turn, { awards, round }: Job, { peer }: WorkerView): number {
+  return awards.has(peer) || round === undefined ? now : round.endsAt
 }
 
 /** True for a worker that has an award, or is asked for a new bid just now, and can have a chunk soon. */
