@@ -63,3 +63,14 @@ it('a worker that was drawn for a check keeps it while its bid waits for the end
   net.quiet(1700)
   expect([...job.secondWorkers]).toEqual(drawn)
 })
+
+it('those who sleep cannot make the others too dear for a job, and have it to themselves', () => {
+  const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000, maxPrice: 'named' })
+  Object.assign(record, { maxPrice: 1500n * BigInt(TASK_MS) })
+  const net = pool(record, () => ({ priceLevel: 300 }))
+  // with many slots they have shown most of the first times
+  record.runMs.push(100, 100, 100, 160, 160, 160, 160)
+  net.submit(record, 100)
+  net.quiet(50)
+  expect(net.coordinator.jobs.get(ID)?.awards.size).toBe(7)
+})

@@ -17,8 +17,8 @@ import type { Bid, NoBid, RoundResult } from '../../protocol/control.ts'
 import type { CoordinatorState, Job } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { obstacles } from './eligibility.ts'
-import { costTerms, valuePerMs, workMs } from './estimates.ts'
-import { plannedReplicas, worksForFree } from './trust.ts'
+import { costTerms, estimatedMs, valuePerMs, workMs } from './estimates.ts'
+import { COALITION, independentAmong, plannedReplicas, worksForFree } from './trust.ts'
 
 /** Bids hold this long at most, whatever they say. */
 const MAX_BID_MS = 60_000
@@ -41,9 +41,21 @@ export function runAuction(turn: Turn, job: Job): void {
   if (asked.length === 0) return
   job.roundNumber++
   job.askedAt = turn.now
-  job.announcedMs = workMs(job)
+  job.announcedMs = timeToAnnounce(turn.state, job, asked)
   job.round = openRound(job.roundNumber, turn.now, asked)
   for (const peer of asked) turn.send(peer, { announce: announcement(turn.state, job, peer, pending) })
+}
+
+/**
+ * Where the most that a chunk may cost does not grow with its time, a coalition must not say how long that is: it would
+ * sleep until all others are too dear.
+ */
+function timeToAnnounce(state: CoordinatorState, job: Job, asked: readonly string[]): number {
+  if (priceCeiling(job) < job.record.maxPrice) return workMs(job)
+  const hosts = independentAmong([...job.awards.keys(), ...asked].flatMap(peer => state.workers.get(peer) ?? []))
+  const slowest = [...job.hostMs.values()].sort((a, b) => b - a)
+  const honestMs = slowest[Math.floor(COALITION * hosts)] ?? estimatedMs(job)
+  return Math.min(workMs(job), Math.max(1, Math.ceil(honestMs)))
 }
 
 function announcement(state: CoordinatorState, job: Job, peer: string, pending: number) {

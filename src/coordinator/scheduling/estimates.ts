@@ -33,9 +33,12 @@ const MOST_ADVERTISED = 4
 
 /** The time a chunk of this job takes, milliseconds: measured, or the submitter's estimate before there are figures. */
 export function workMs(job: Job): number {
-  return job.durations.count >= ENOUGH_DURATIONS
-    ? Math.max(1, Math.ceil(job.durations.value))
-    : Math.ceil((job.record.spec.config.estimate ?? UNKNOWN_S) * 1000)
+  return job.durations.count >= ENOUGH_DURATIONS ? Math.max(1, Math.ceil(job.durations.value)) : estimatedMs(job)
+}
+
+/** The time a chunk takes by the word of its submitter, milliseconds. */
+export function estimatedMs({ record }: Job): number {
+  return Math.ceil((record.spec.config.estimate ?? UNKNOWN_S) * 1000)
 }
 
 /** The time that nine of ten chunks of this job stay below, milliseconds. */
