@@ -89,6 +89,12 @@ export function boundedMuxer(
       }
       const internals = muxer as unknown as Internals
       for (const { decoder } of [encrypted, internals]) keepFewPieces(decoder.buffer)
+      // timers and the like can keep a connection long after its end, where no limit counts it
+      let hasEnded = false
+      connection.addEventListener('close', () => {
+        hasEnded = true
+        internals.decoder.buffer.consume(internals.decoder.buffer.length)
+      })
       const make = internals._newStream.bind(muxer)
       internals._newStream = (...about) => grantSeldom(make(...about))
       const decrypted = encrypted.onData.bind(encrypted)
@@ -102,6 +108,7 @@ export function boundedMuxer(
       muxer.onData = data => {
         for (const packet of data instanceof Uint8Array ? [data] : data)
           for (const part of frames.cut(packet)) {
+            if (hasEnded) return
             take(part)
             if (part.length < CRUMB_BYTES)
               crumbs.count(muxer.streams.find(({ streamId }) => streamId === frames.stream))

@@ -46,3 +46,13 @@ describe('what a stranger sends byte by byte is not kept that way', () => {
     expect([...packet].length).toBeLessThan(BYTES / 10)
   })
 })
+
+it('the half of a frame is not kept once its connection has ended', async () => {
+  const { a, stranger } = await connected()
+  carrier(stranger).maConn.send(Buffer.concat([frameHead(1001, 2 ** 22), Buffer.alloc(BYTES)]))
+  const frame = gathered(carrier(a))
+  await until(() => frame.length === 12 + BYTES)
+  stranger.node.getConnections()[0]!.abort(new Error('gone'))
+  await until(() => a.node.getConnections().length === 0)
+  expect(frame.length).toBe(0)
+})
