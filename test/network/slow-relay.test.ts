@@ -1,9 +1,11 @@
+import { getEventListeners } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
+import { type CircuitRelayService, RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
-import { framed, write } from '../../src/network/stream-io.ts'
+import { framed, StreamReader, write } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { carrier, FRAME, frameHead } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
@@ -128,5 +130,44 @@ describe('a stranger that closes its end and reads no more keeps no relayed conn
     await from.close()
     await near.node.stop()
     await until(() => to.status !== 'open', 4000)
+  })
+})
+
+const STOP = '/libp2p/circuit/relay/0.2.0/stop'
+/** What a peer says that takes a relayed connection. */
+const TAKEN = Buffer.of(4, 8, 1, 32, 100)
+const RESET = 8
+
+/** Asks a relay for a connection to a peer, and says nothing on it. */
+async function circuit(near: RawPeer, relay: RawPeer, far: RawPeer): Promise<{ stream: Stream; isOpen: boolean }> {
+  const stream = await near.node.dialProtocol(relay.node.getMultiaddrs(), RELAY_V2_HOP_CODEC)
+  const id = far.node.peerId.toMultihash().bytes
+  const reader = new StreamReader(stream)
+  stream.send(framed(Buffer.of(8, 1, 18, id.length + 2, 10, id.length, ...id)))
+  // the answer ends with its status
+  return { stream, isOpen: (await reader.readMessage(100))?.at(-1) === 100 }
+}
+
+async function answerRelay({ node }: RawPeer, answer: (stream: Muxed) => void): Promise<void> {
+  const handler = async (stream: Stream): Promise<void> => {
+    await new StreamReader(stream).readMessage(1000)
+    answer(stream as Muxed)
+  }
+  await node.handle(STOP, handler, { force: true, maxInboundStreams: 100 })
+}
+
+describe('a relay keeps little for a stranger', () => {
+  it('and nothing of a connection that was broken off as it began', async () => {
+    const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
+    await answerRelay(far, ({ streamId }) => {
+      const frames = [frameHead(streamId, TAKEN.length), TAKEN, frameHead(streamId, 0, FRAME.window, RESET)]
+      carrier(far).maConn.send(Buffer.concat(frames))
+    })
+    const { reservations } = relay.node.services['relay'] as CircuitRelayService
+    const kept = (): number => getEventListeners(reservations.get(far.node.peerId)!.signal, 'abort').length
+    const before = kept()
+    await circuit(near, relay, far)
+    await near.node.stop()
+    await until(() => kept() === before, 2500)
   })
 })

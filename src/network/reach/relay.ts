@@ -280,15 +280,21 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     const now = performance.now()
     if (host !== undefined && !asked.of(host, now).tryTake(now))
       return stream.abort(new Error('the peers of one host ask this relay too often'))
+    // libp2p can miss the end of a stream, and then keeps both connections for hours, or until this aborts
+    const over = new AbortController()
     const stopHop: RelayServer['stopHop'] = async (...about) => {
       const other = await server.stopHop(...about)
-      if (other !== undefined) {
-        holdBack(stream, other)
-        holdBack(other, stream)
-      }
+      if (other === undefined) return undefined
+      holdBack(stream, other)
+      holdBack(other, stream)
+      for (const end of [stream, other])
+        end.addEventListener('close', () => {
+          if (stream.status !== 'open' && other.status !== 'open') over.abort()
+        })
       return other
     }
-    await onHop.call(Object.create(server, { stopHop: { value: stopHop } }), stream, connection)
+    const own = { stopHop: { value: stopHop }, shutdownController: { value: over } }
+    await onHop.call(Object.create(server, own), stream, connection)
   }
   return server
 }
