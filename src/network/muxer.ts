@@ -1,4 +1,5 @@
 import { yamux, type YamuxMuxerInit } from '@chainsafe/libp2p-yamux'
+import { RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { MessageStream, Stream } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
@@ -84,6 +85,8 @@ export function boundedMuxer(
       const open = muxer.createStream.bind(muxer)
       muxer.createStream = async options => {
         const stream = await open(options)
+        // a relay opens this one because a stranger asks for it
+        if (options?.protocol === RELAY_V2_STOP_CODEC) keepSmall(stream as unknown as MuxedStream)
         checkMessages(stream, onBytes, options?.protocol)
         return stream
       }
@@ -170,12 +173,16 @@ const ESTABLISHED = 3
  */
 function grantSeldom(stream: MuxedStream): MuxedStream {
   // only what this node asks for is large: a peer that sends more than is read must not fill the memory
-  if (stream.direction === 'inbound') stream.maxStreamWindowSize = stream.recvWindow
+  if (stream.direction === 'inbound') keepSmall(stream)
   const grant = stream.sendWindowUpdate.bind(stream)
   stream.sendWindowUpdate = () => {
     if (stream.state !== ESTABLISHED || 2 * stream.recvWindowCapacity < stream.recvWindow) grant()
   }
   return stream
+}
+
+function keepSmall(stream: MuxedStream): void {
+  stream.maxStreamWindowSize = stream.recvWindow
 }
 
 /** Shorter frames take many times their size while they are unread. */

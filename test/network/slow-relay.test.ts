@@ -126,7 +126,7 @@ describe('a stranger that closes its end and reads no more keeps no relayed conn
   it('at a relay', async () => {
     const { far, near, from } = await relayed()
     const to = Object.assign(stifled(far), { onData: () => undefined })
-    for (let i = 0; i < 8; i++) await write(from, new Uint8Array(64 * 1024))
+    for (let i = 0; i < 5; i++) await write(from, new Uint8Array(64 * 1024))
     await from.close()
     await near.node.stop()
     await until(() => to.status !== 'open', 4000)
@@ -169,5 +169,39 @@ describe('a relay keeps little for a stranger', () => {
     await circuit(near, relay, far)
     await near.node.stop()
     await until(() => kept() === before, 2500)
+  })
+
+  it('whose other end does not read', async () => {
+    const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
+    const taken = Promise.withResolvers<Muxed>()
+    await answerRelay(far, stream => {
+      stream.send(TAKEN)
+      taken.resolve(stream)
+    })
+    // a slow line is given more room
+    Object.assign(carrier(relay), { getRTT: () => 10_000 })
+    Object.assign((await circuit(near, relay, far)).stream, { handleData: () => undefined })
+    const from = await taken.promise
+    let sent = 0
+    for (let i = 0; i < 100; i++) {
+      for (; !from.writableNeedsDrain; sent += 64 * 1024) from.send(new Uint8Array(64 * 1024))
+      await delay(5)
+    }
+    expect(from.status).toBe('open')
+    expect(sent).toBeLessThan(1.5 * MIB)
+  })
+
+  it('with any number of keys', async () => {
+    const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
+    await answerRelay(far, stream => stream.send(TAKEN))
+    await near.node.dial(relay.node.getMultiaddrs())
+    await until(() => relay.node.getConnections().length === 2)
+    const remoteAddr = multiaddr('/ip4/11.22.33.44/tcp/4001')
+    const [other] = relay.node.getConnections().map(connection => Object.assign(connection, { remoteAddr }))
+    // stands for all other connections of that host
+    const streams = Array.from({ length: 63 }, () => ({ protocol: RELAY_V2_HOP_CODEC, direction: 'inbound' }))
+    Object.defineProperty(other, 'streams', { value: streams })
+    expect((await circuit(near, relay, far)).isOpen).toBe(true)
+    expect((await circuit(near, relay, far)).isOpen).toBe(false)
   })
 })

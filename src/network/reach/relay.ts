@@ -216,10 +216,12 @@ const RELAY_LIMITS = {
   /** in both directions */
   connectionBytes: 64 * 1024 * 1024,
   /** of one end, that the other has not read */
-  unreadBytes: 1024 * 1024,
+  unreadBytes: 128 * 1024,
   /** relayed connections at a time from one peer, and to one peer */
   connectionsFrom: 4,
   connectionsTo: 64,
+  /** from nodes that share a public address: a host has more keys here than those that it dials with */
+  connectionsPerHost: 64,
   /** questions of nodes that share a public address: a node takes ten relayed connections a second */
   asked: { perSecond: 2, atOnce: 32 }
 } as const
@@ -283,6 +285,7 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     // libp2p can miss the end of a stream, and then keeps both connections for hours, or until this aborts
     const over = new AbortController()
     const stopHop: RelayServer['stopHop'] = async (...about) => {
+      if (host !== undefined && hopsOf(components, host) > RELAY_LIMITS.connectionsPerHost) return undefined
       const other = await server.stopHop(...about)
       if (other === undefined) return undefined
       holdBack(stream, other)
@@ -297,6 +300,14 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     await onHop.call(Object.create(server, own), stream, connection)
   }
   return server
+}
+
+/** The streams on which the peers of a host ask this relay, or are relayed. */
+function hopsOf({ connectionManager }: CircuitRelayServerComponents, host: string): number {
+  return connectionManager
+    .getConnections()
+    .flatMap(({ remoteAddr, streams }) => (publicNetwork(remoteAddr) === host ? streams : []))
+    .filter(({ protocol, direction }) => protocol === RELAY_V2_HOP_CODEC && direction === 'inbound').length
 }
 
 /** What a piece that waits takes beside its bytes: a peer can send them one by one. */
@@ -320,6 +331,11 @@ function holdBack(from: Stream, to: Stream): void {
     waiting += memoryOf(data)
     if (waiting > RELAY_LIMITS.unreadBytes) adjust()
   }
+  // libp2p's class has this method, its type does not
+  const receiver = from as Stream & { onData: (data: StreamMessageEvent['data']) => void }
+  const take = receiver.onData.bind(receiver)
+  // a copy: a piece keeps the packet that it came in, which can be four times as large
+  receiver.onData = data => take(new Uint8Array(data.subarray()))
   // what comes before somebody listens is kept by the stream: so this listener must not be the first
   const listen = from.addEventListener.bind(from)
   from.addEventListener = (...args: Parameters<typeof listen>) => {
