@@ -1,6 +1,8 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { setTimeout as delay } from 'node:timers/promises'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import wabt from 'wabt'
 import { detectIsolation } from '../../src/execution/sandbox/isolation.ts'
+import { RunnerProcess } from '../../src/execution/sandbox/runner-process.ts'
 import { createWasmExecutor } from '../../src/execution/wasm/wasm-executor.ts'
 import type { Executor } from '../../src/model/task.ts'
 import { fixture, inMemory, MIB, run, wasmTask } from './support/tasks.ts'
@@ -161,6 +163,17 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(
       [...warm, ...behind].every(({ outcome, files }) => outcome.ok && files.get('copy')?.toString() === 'hello')
     ).toBe(true)
+  })
+
+  // V8 goes on compiling the app of the task before meanwhile, which can take gigabytes
+  it.runIf(process.platform === 'linux')('holds a runner to its memory while the input is on its way', async () => {
+    const task = wasmTask(copy)
+    await run(executor, task)
+    const resident = vi.spyOn(RunnerProcess.prototype, 'residentBytes').mockReturnValue(8192 * MIB)
+    onTestFinished(() => resident.mockRestore())
+    const files = [{ path: 'data.bin', size: 1, content: async () => await delay(2000, new Uint8Array(1)) }]
+    const { outcome } = await run(executor, { ...task, input: { directory: 'TASK_DIR', files } })
+    expect(outcome).toMatchObject({ code: 'MEMORY_EXCEEDED', usage: { wallMs: 0 } })
   })
 
   it.each(['another app', 'the same app'])('counts no memory that %s had before a task', async before => {

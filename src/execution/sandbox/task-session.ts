@@ -100,9 +100,14 @@ export class TaskSession {
     if (this.#ended || this.#isStarted) return
     this.#isStarted = true
     this.#clock.restart(this.task.limits.wallMs)
-    this.#watch = setInterval(() => this.#checkMemory(), WATCH_MS)
+    this.watchMemory()
     this.#leaveGate = this.#io.gate?.onChange(() => this.#followPauses()) ?? this.#leaveGate
     if (this.#io.gate?.isOpen === false) this.#followPauses()
+  }
+
+  /** From now on all memory of the runner counts as this task's. `start` does this at the latest. */
+  watchMemory(): void {
+    if (!this.#ended) this.#watch ??= setInterval(() => this.#checkMemory(), WATCH_MS)
   }
 
   /** Returns true for the last frame of the task. */

@@ -89,6 +89,7 @@ export class WasmProcess {
       active.isSent = true
       this.#startFirst()
     })
+    this.#startFirst()
   }
 
   async close(): Promise<void> {
@@ -99,7 +100,10 @@ export class WasmProcess {
 
   #startFirst(): void {
     const first = this.#active[0]
-    if (first?.isSent === true && this.#isReady) first.session.start()
+    if (first === undefined || !this.#isReady) return
+    // a large input takes seconds, in which V8 goes on compiling for the task before
+    first.session.watchMemory()
+    if (first.isSent) first.session.start()
   }
 
   #onFrame(kind: number, payload: Buffer): void {
