@@ -96,7 +96,7 @@ export class RegistryClient {
     const response = await this.#get(repository, `${repository}/blobs/${digest}`, signal)
     if (response.body === null)
       throw new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} sent nothing for ${digest}`)
-    return response.body
+    return bodyOf(response)
   }
 
   async #get(repository: string, path: string, signal: AbortSignal): Promise<Response> {
@@ -250,8 +250,18 @@ export function isLoopback(host: string): boolean {
   return name === 'localhost' || name === '[::1]' || /^127\.\d{1,3}\.\d{1,3}\.\d{1,3}$/.test(name)
 }
 
-function bodyOf(response: Response): AsyncIterable<Uint8Array> {
-  return response.body as unknown as AsyncIterable<Uint8Array>
+let received = 0
+
+/** What registries have sent to this process so far, bytes. A stranger can have gigabytes fetched by naming them. */
+export function registryTraffic(): number {
+  return received
+}
+
+async function* bodyOf(response: Response): AsyncGenerator<Uint8Array> {
+  for await (const bytes of response.body as unknown as AsyncIterable<Uint8Array>) {
+    received += bytes.byteLength
+    yield bytes
+  }
 }
 
 /** Reads a short document. Throws NS_E_IMAGE as soon as it is longer. */

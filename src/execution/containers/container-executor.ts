@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs'
 import type { LocalImage } from '../../images/library.ts'
+import { registryTraffic } from '../../images/registry.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { type Image, imageArchitecture } from '../../model/machine.ts'
 import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
@@ -93,9 +94,9 @@ export class ContainerExecutor implements Executor {
     return this.#used.cpuMs
   }
 
-  /** Traffic that was measured of all containers so far, bytes. */
+  /** Traffic that was measured of all containers so far, with that for images from registries, bytes. */
   get trafficBytes(): number {
-    return this.#used.trafficBytes
+    return this.#used.trafficBytes + registryTraffic()
   }
 
   /** Room that the images of tasks take, bytes. */
