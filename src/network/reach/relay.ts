@@ -355,10 +355,11 @@ function holdBack(from: Stream, to: Stream): void {
 
 /** libp2p's classes have these properties, their types do not. */
 interface WithReservations {
-  readonly reservationStore: { getReservation: (peer: PeerId) => { readonly expire: bigint } | undefined }
+  readonly reservationStore: EventTarget & { getReservation: (peer: PeerId) => { readonly expire: bigint } | undefined }
   onStop: StreamHandler
 }
 interface AtRelay {
+  readonly _onAddRelayPeer: () => void
   addedRelay: (relay: {
     readonly relay: PeerId
     readonly details: { readonly reservation: { addrs: readonly Uint8Array[] } }
@@ -403,7 +404,11 @@ export class RelayTransport {
         add(relay)
       }
       this.#listeners.add(listener)
-      listener.addEventListener('close', () => this.#listeners.delete(listener))
+      listener.addEventListener('close', () => {
+        this.#listeners.delete(listener)
+        // libp2p would keep it for good, and a stranger can have two made each second
+        transport.reservationStore.removeEventListener('relay:created-reservation', listener._onAddRelayPeer)
+      })
       return listener
     }
     this.#transport = transport

@@ -1,0 +1,40 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { describe, expect, it } from 'vitest'
+import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+
+/** libp2p's classes have these properties, their types do not. */
+interface Inside {
+  readonly components: {
+    readonly addressManager: { readonly transportAddresses: { readonly addresses: ReadonlyMap<string, unknown> } }
+    readonly transportManager: {
+      readonly getTransports: () => { readonly reservationStore?: { listenerCount: (name: string) => number } }[]
+    }
+  }
+}
+
+function inside({ node }: RawPeer): Inside['components'] {
+  return (node as unknown as Inside).components
+}
+
+/** Has a peer listen at a new relay, which seems to be at this host and names the other one as well. */
+async function listenAt(peer: RawPeer, host: string, named = host): Promise<RawPeer> {
+  const relay = await rawPeer({ serveRelay: true })
+  const [address] = relay.node.getMultiaddrs()
+  const at = (ip: string) => multiaddr(`/ip4/${ip}/tcp/4001/p2p/${relay.peerId}`)
+  Object.assign(await peer.node.dial(address!), { remoteAddr: at(host) })
+  Object.assign(inside(relay).addressManager, { getAddresses: () => [at(named)] })
+  await peer.node.services.own.listen(`${String(address)}/p2p-circuit`)
+  return relay
+}
+
+describe('a stranger that serves as a relay, and leaves', () => {
+  it('leaves no listener behind', async () => {
+    const peer = await rawPeer()
+    await listenAt(peer, '11.22.33.44')
+    await peer.node.services.relays.closeListeners()
+    const [store] = inside(peer)
+      .transportManager.getTransports()
+      .flatMap(({ reservationStore }) => reservationStore ?? [])
+    expect(store?.listenerCount('relay:created-reservation')).toBe(0)
+  })
+})
