@@ -1,5 +1,6 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it } from 'vitest'
+import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 /** libp2p's classes have these properties, their types do not. */
@@ -36,5 +37,15 @@ describe('a stranger that serves as a relay, and leaves', () => {
       .transportManager.getTransports()
       .flatMap(({ reservationStore }) => reservationStore ?? [])
     expect(store?.listenerCount('relay:created-reservation')).toBe(0)
+  })
+
+  it('takes no address of another relay with it, and leaves none behind', async () => {
+    const peer = await rawPeer()
+    const honest = await listenAt(peer, '11.22.33.44')
+    const stranger = await listenAt(peer, '55.66.77.88', '11.22.33.44')
+    await stranger.node.stop()
+    await until(() => peer.node.services.own.relayed().length === 1)
+    expect(peer.node.getMultiaddrs().join()).toContain(`/ip4/11.22.33.44/tcp/4001/p2p/${honest.peerId}/p2p-circuit`)
+    expect(inside(peer).addressManager.transportAddresses.addresses.size).toBe(0)
   })
 })

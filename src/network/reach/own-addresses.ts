@@ -1,5 +1,5 @@
 import type { PeerId } from '@libp2p/interface'
-import type { AddressManager, TransportManager } from '@libp2p/interface-internal'
+import type { AddressManager, NodeAddress, TransportManager } from '@libp2p/interface-internal'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { endpointOf, isRelayed, dialTargetOf, scopeOf } from '../addresses.ts'
 
@@ -9,8 +9,9 @@ interface Components {
   readonly transportManager: TransportManager
 }
 
-/** libp2p's class has this method, its type does not. */
+/** libp2p's class has these properties, its type does not. */
 interface Announcing {
+  readonly transportAddresses: { get: (address: Multiaddr, ttl: number) => NodeAddress }
   readonly _updatePeerStoreAddresses: () => void
 }
 
@@ -26,6 +27,14 @@ export class OwnAddresses {
 
   constructor(components: Components) {
     this.#components = components
+    const { transportAddresses } = components.addressManager as AddressManager & Announcing
+    const get = transportAddresses.get.bind(transportAddresses)
+    // one at a relay counts while it is listened on. libp2p would note that for good, and by host and port alone: a
+    // relay could name those of another, or of this node, and take them with it when it leaves
+    transportAddresses.get = (address, ttl) =>
+      isRelayed(address)
+        ? { multiaddr: address, verified: true, type: 'transport', expires: Date.now() + ttl }
+        : get(address, ttl)
   }
 
   /**

@@ -366,6 +366,8 @@ interface AtRelay {
   }) => void
 }
 
+const nothing = (): void => undefined
+
 /** Dials through relays, and knows which listeners are theirs. */
 export class RelayTransport {
   readonly #listeners = new Set<Listener>()
@@ -394,6 +396,8 @@ export class RelayTransport {
     const createListener = transport.createListener.bind(transport)
     transport.createListener = options => {
       const listener = createListener(options) as Listener & AtRelay
+      // see `OwnAddresses`
+      Object.assign(listener, { addressManager: { confirmObservedAddr: nothing, removeObservedAddr: nothing } })
       const add = listener.addedRelay.bind(listener)
       listener.addedRelay = relay => {
         const { reservation } = relay.details
