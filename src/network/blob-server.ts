@@ -6,7 +6,7 @@ import type { BlobStore } from '../model/services.ts'
 import { BlobReply, BlobRequest, BlobStatus } from '../protocol/blob.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
-import { HostRates, Throttle } from './host-rates.ts'
+import { HostRates, type Share, Throttle } from './host-rates.ts'
 import { PeerFault } from './peer-faults.ts'
 import { finish, framed, StreamReader, toError, write } from './stream-io.ts'
 
@@ -48,6 +48,7 @@ export class BlobServer {
   readonly #stop = new AbortController()
   readonly #memory = new ReadAheadMemory()
   readonly #rates: HostRates
+  readonly #shares = new WeakMap<Connection, Share>()
 
   constructor(init: BlobServerInit) {
     this.#init = init
@@ -71,8 +72,7 @@ export class BlobServer {
     const reader = new StreamReader(stream, 64 * 1024)
     const peer = connection.remotePeer.toString()
     const cursor = new BlobCursor(this.#init.blobs, this.#memory)
-    const share = this.#rates.shareAt(connection.remoteAddr)
-    const throttle = new Throttle(share.take)
+    const throttle = new Throttle(this.#shareOf(connection).take)
     try {
       for (;;) {
         const request = await this.#request(reader)
@@ -87,9 +87,19 @@ export class BlobServer {
       if (why instanceof PeerFault && why.offence) this.#init.onFault(peer, why)
       else this.#init.log.debug({ peer, why: errorMessage(why) }, 'a blob stream ended')
     } finally {
-      share.end()
       await cursor.close()
     }
+  }
+
+  /** One for all its streams: with one for each, a host could ask four times as often as it may. */
+  #shareOf(connection: Connection): Share {
+    const known = this.#shares.get(connection)
+    if (known !== undefined) return known
+    const share = this.#rates.shareAt(connection.remoteAddr)
+    this.#shares.set(connection, share)
+    if (connection.status === 'open') connection.addEventListener('close', share.end, { once: true })
+    else share.end()
+    return share
   }
 
   async #request(reader: StreamReader): Promise<Piece | undefined> {

@@ -1,6 +1,8 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { HostRates } from '../../src/network/host-rates.ts'
-import { framed } from '../../src/network/stream-io.ts'
+import { framed, StreamReader } from '../../src/network/stream-io.ts'
+import { BlobRequest } from '../../src/protocol/blob.ts'
 import { Frame } from '../../src/protocol/control.ts'
 import { startNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
@@ -42,5 +44,25 @@ describe('a stranger with costly frames', () => {
     await until(() => a.frames.length === 1 || a.downs.length === 2)
     // its bytes alone count as 400 messages
     expect(Math.max(0, ...taken)).toBeGreaterThan(600)
+  })
+})
+
+describe('a stranger that asks for content on many streams', () => {
+  it('has one part of the rate of its host for them all', async () => {
+    const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
+    await greet(peer, a)
+    await until(() => a.ups.length === 1)
+    const end = vi.fn<() => void>()
+    const shares = vi.spyOn(HostRates.prototype, 'shareAt').mockReturnValue({ take: () => 0, end })
+    onTestFinished(() => shares.mockRestore())
+    for (let i = 0; i < 3; i++) {
+      const stream = await peer.node.getConnections()[0]!.newStream(BLOB_PROTOCOL)
+      const reader = new StreamReader(stream)
+      stream.send(framed(BlobRequest.encode({ sha256: new Uint8Array(32).fill(1), offset: 0, length: 1 })))
+      await reader.readMessage(100)
+    }
+    expect(shares).toHaveBeenCalledOnce()
+    await peer.node.stop()
+    await until(() => end.mock.calls.length === 1)
   })
 })
