@@ -88,10 +88,14 @@ export class Directory {
     if (!this.#reachable) return
     const { dht, log } = this.#init
     let told = 0
-    for await (const event of dht.provide(await coordinatorCid(), { signal: this.#deadline() }))
-      if (event.name === 'PEER_RESPONSE') told++
-    log.debug({ told }, 'said in the DHT that this node is a coordinator')
-    this.#provideIn((told === 0 ? PROVIDE_MS.alone : PROVIDE_MS.known) * this.#jitter())
+    try {
+      for await (const event of dht.provide(await coordinatorCid(), { signal: this.#deadline() }))
+        if (event.name === 'PEER_RESPONSE') told++
+    } finally {
+      // also after a failure, which a silent stranger can bring about
+      log.debug({ told }, 'said in the DHT that this node is a coordinator')
+      this.#provideIn((told === 0 ? PROVIDE_MS.alone : PROVIDE_MS.known) * this.#jitter())
+    }
   }
 
   #seekIn(ms: number): void {
