@@ -4,6 +4,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { BlobStore } from '../model/services.ts'
 import { BlobReply, BlobRequest, BlobStatus } from '../protocol/blob.ts'
+import { Breaks } from '../util/breaks.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { HostRates, type Share, Throttle } from './host-rates.ts'
@@ -48,6 +49,8 @@ export class BlobServer {
   readonly #stop = new AbortController()
   readonly #memory = new ReadAheadMemory()
   readonly #rates: HostRates
+  /** of all streams: with a turn for each, those of one host would keep all else waiting for most of a second */
+  readonly #breaks = new Breaks()
   readonly #shares = new WeakMap<Connection, Share>()
 
   constructor(init: BlobServerInit) {
@@ -72,7 +75,7 @@ export class BlobServer {
     const reader = new StreamReader(stream, 64 * 1024)
     const peer = connection.remotePeer.toString()
     const cursor = new BlobCursor(this.#init.blobs, this.#memory)
-    const throttle = new Throttle(this.#shareOf(connection).take)
+    const throttle = new Throttle(this.#shareOf(connection).take, this.#breaks)
     try {
       for (;;) {
         const request = await this.#request(reader)

@@ -85,10 +85,11 @@ export class HostRates {
 /** Keeps a peer to a rate by reading on later, and lets other work in between. */
 export class Throttle {
   readonly #take: Share['take']
-  readonly #breaks = new Breaks()
+  readonly #breaks: Breaks
 
-  constructor(take: Share['take']) {
+  constructor(take: Share['take'], breaks = new Breaks()) {
     this.#take = take
+    this.#breaks = breaks
   }
 
   /** Resolves when more may be read after so much. */

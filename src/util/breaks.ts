@@ -14,11 +14,16 @@ const TURN_MS = 5
  */
 export class Breaks {
   #turnStart = performance.now()
+  /** loops that share these breaks share their turns, too */
+  #break: Promise<void> | undefined
 
   /** To be called at each step. */
   async take(): Promise<void> {
     if (performance.now() - this.#turnStart < TURN_MS) return
-    await setImmediate()
-    this.#turnStart = performance.now()
+    this.#break ??= setImmediate().then(() => {
+      this.#break = undefined
+      this.#turnStart = performance.now()
+    })
+    await this.#break
   }
 }

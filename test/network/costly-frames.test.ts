@@ -65,4 +65,29 @@ describe('a stranger that asks for content on many streams', () => {
     await peer.node.stop()
     await until(() => end.mock.calls.length === 1)
   })
+
+  it('has one turn for them all, and then other work goes on', async () => {
+    let [asked, most] = [0, 0]
+    const authorize = (): boolean => {
+      if (asked === 0) setImmediate(() => (asked = 0))
+      most = Math.max(most, ++asked)
+      const end = performance.now() + 1
+      while (performance.now() < end);
+      return false
+    }
+    const [a, peer] = [await startNode({ authorize }), await rawPeer()]
+    await greet(peer, a)
+    const [connection] = peer.node.getConnections()
+    const streams = await Promise.all(Array.from({ length: 8 }, async () => await connection!.newStream(BLOB_PROTOCOL)))
+    const request = framed(BlobRequest.encode({ sha256: new Uint8Array(32).fill(1), offset: 0, length: 1 })).subarray()
+    await Promise.all(
+      streams.map(async stream => {
+        const reader = new StreamReader(stream)
+        stream.send(Buffer.alloc(50 * request.length, request))
+        for (let i = 0; i < 50; i++) await reader.readMessage(100)
+      })
+    )
+    // five fit into a turn, and each stream may have begun one more
+    expect(most).toBeLessThan(22)
+  })
 })
