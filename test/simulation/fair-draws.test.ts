@@ -74,3 +74,21 @@ it('those who sleep cannot make the others too dear for a job, and have it to th
   net.quiet(50)
   expect(net.coordinator.jobs.get(ID)?.awards.size).toBe(7)
 })
+
+it.each([
+  [9, 1],
+  [10, 2]
+])('among %i hosts that are not proven, a result needs %i checks drawn after it was shown', (hosts, checks) => {
+  const net = new SimulatedNetwork(1, { platforms: [] })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000 })
+  // enough to make three credible; keys that cheat together earn as many, and leave after their first lie
+  const apps = { [appClass(record.spec.app)]: { passes: 3, at: net.now } }
+  for (let i = 0; i < hosts; i++) {
+    net.coordinator.reputations.set(`w${i}`, { ...newWorkerReputation(`w${i}`), passes: 3, apps })
+    net.addWorker(`w${i}`, { taskMs: TASK_MS, network: `w${i}` })
+  }
+  net.quiet(100)
+  net.submit(record, 1)
+  net.run(9000)
+  expect([record.state, record.executions]).toEqual(['COMPLETED', 2 + checks])
+})

@@ -23,10 +23,11 @@ import {
   revealedAttempts
 } from '../attempt.ts'
 import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
-import { isLeftToFew } from '../scheduling/credit.ts'
+import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
 import { attemptsWanted, canBeTaken } from '../scheduling/eligibility.ts'
 import {
   canRunReference,
+  COALITION,
   independentAmong,
   isAdaptive,
   isProven,
@@ -250,10 +251,25 @@ const NEWCOMERS = 3
 function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
   if (voters.length < 2) return false
-  const isChecked = voters.some(voter => voter.isCheck === true && countedValue(voter) === value)
+  const checks = voters.filter(voter => voter.isCheck === true && countedValue(voter) === value).length
   const areProven = voters.every(voter => countedValue(voter) === value && isProven(state, job, voter.worker, now))
-  if (isChecked && (areProven || outvotes(state, job, chunk, value, now))) return true
+  if (checks > 0 && areProven) return true
+  if (checks >= checksOfNewcomers(state, job, voters) && outvotes(state, job, chunk, value, now)) return true
   return !othersMayCome(state, job, chunk, now)
+}
+
+/**
+ * One chunk of forty is more than a job accepts, and a key that leaves after its lie is never caught. So a second check
+ * is drawn where there are so many hosts that three may cheat together.
+ */
+function checksOfNewcomers(state: CoordinatorState, job: Job, voters: readonly Attempt[]): number {
+  if (job.policy.epsilon >= COALITION ** NEWCOMERS) return 1
+  // those that voted may have left, to make the hosts look few
+  const hosts = new Set([
+    ...workersThere(state, job).map(({ peer, network = peer }) => network),
+    ...voters.map(({ worker, network = worker }) => network)
+  ])
+  return COALITION * hosts.size >= NEWCOMERS ? 2 : 1
 }
 
 /**
