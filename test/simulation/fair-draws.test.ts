@@ -92,3 +92,16 @@ it.each([
   net.run(9000)
   expect([record.state, record.executions]).toEqual(['COMPLETED', 2 + checks])
 })
+
+it('a chunk on which many have lied runs until they are outvoted', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000 })
+  for (let i = 0; i < 7; i++) net.addWorker(`x${i}`, { taskMs: TASK_MS, lies: true, network: `x${i}` })
+  net.quiet(100)
+  net.submit(record, 1)
+  net.run(9000, () => record.executions === 7)
+  for (let i = 0; i < 17; i++) net.addWorker(`w${i}`, { taskMs: TASK_MS, network: `w${i}` })
+  net.run(60_000)
+  expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+  expect(record.executions).toBeGreaterThan(14)
+})

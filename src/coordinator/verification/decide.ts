@@ -254,7 +254,12 @@ function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
   const checks = voters.filter(voter => voter.isCheck === true && countedValue(voter) === value).length
   const areProven = voters.every(voter => countedValue(voter) === value && isProven(state, job, voter.worker, now))
   if (checks > 0 && areProven) return true
-  if (checks >= checksOfNewcomers(state, job, voters) && outvotes(state, job, chunk, value, now)) return true
+  // those that voted may have left, to make the hosts look few
+  const hosts = new Set([
+    ...workersThere(state, job).map(({ peer, network = peer }) => network),
+    ...voters.map(({ worker, network = worker }) => network)
+  ])
+  if (checks >= checksOfNewcomers(job, hosts.size) && outvotes(state, job, chunk, value, now)) return true
   return !othersMayCome(state, job, chunk, now)
 }
 
@@ -262,14 +267,8 @@ function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
  * One chunk of forty is more than a job accepts, and a key that leaves after its lie is never caught. So a second check
  * is drawn where there are so many hosts that three may cheat together.
  */
-function checksOfNewcomers(state: CoordinatorState, job: Job, voters: readonly Attempt[]): number {
-  if (job.policy.epsilon >= COALITION ** NEWCOMERS) return 1
-  // those that voted may have left, to make the hosts look few
-  const hosts = new Set([
-    ...workersThere(state, job).map(({ peer, network = peer }) => network),
-    ...voters.map(({ worker, network = worker }) => network)
-  ])
-  return COALITION * hosts.size >= NEWCOMERS ? 2 : 1
+function checksOfNewcomers({ policy }: Job, hosts: number): number {
+  return policy.epsilon < COALITION ** NEWCOMERS && COALITION * hosts >= NEWCOMERS ? 2 : 1
 }
 
 /**
@@ -297,7 +296,8 @@ function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: num
 /** How many workers run a chunk that a worker on probation has, when there are only these. */
 export function votersAmong(state: CoordinatorState, job: Job, workers: readonly WorkerView[], now: number): number {
   if (workers.some(({ peer }) => isProven(state, job, peer, now))) return 2
-  return Math.min(NEWCOMERS, Math.max(2, independentAmong(workers)))
+  const hosts = independentAmong(workers)
+  return Math.min(2 + checksOfNewcomers(job, hosts), Math.max(2, hosts))
 }
 
 /** The results are not credible enough: one more run is needed, unless one is under way. */
@@ -312,7 +312,7 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
     return { kind: 'recall', attempts: overtaken }
   if (revealed.length === 0 || !needsAnotherRun(chunk, missing)) return { kind: 'ask-for-reveals' }
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
-  const isWide = chunk.quorum >= (chunk.disputed ? MOST_DIFFERING : MOST_REPLICAS)
+  const isWide = chunk.quorum >= mostRunsOf(chunk)
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
   if (hasReference && (isWide || mayRunReference(state, job))) return { kind: 'run-reference' }
   if (!isWide) return { kind: 'run-again' }
@@ -323,6 +323,16 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
       `${chunk.quorum} workers ran it, and no result is credible enough: ` +
       'ask for less with --confidence, or trust a worker'
   }
+}
+
+/** Runs of a chunk on which several agree: the lot may fall on the same few liars for a long while. */
+const MOST_CONTESTED = 5 * MOST_REPLICAS
+
+function mostRunsOf(chunk: Chunk): number {
+  if (!chunk.disputed) return MOST_REPLICAS
+  const values = revealedAttempts(chunk).map(countedValue)
+  const isContested = values.some(value => values.filter(other => other === value).length >= NEWCOMERS)
+  return isContested ? MOST_CONTESTED : MOST_DIFFERING
 }
 
 /** True when another result is needed, and none is on its way. */
