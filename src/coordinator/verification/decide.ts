@@ -10,42 +10,21 @@ import {
   riskOfBatch,
   riskOfOne,
   riskOfVotes,
-  type Vote,
-  type WeighedVote
+  type Vote
 } from '../../verification/credibility.ts'
-import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
-import {
-  type Attempt,
-  attemptsIn,
-  countedValue,
-  openAttempts,
-  type RevealedAttempt,
-  revealedAttempts
-} from '../attempt.ts'
+import { type Attempt, attemptsIn, countedValue, type RevealedAttempt, revealedAttempts } from '../attempt.ts'
 import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
-import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
-import { attemptsWanted, canBeTaken } from '../scheduling/eligibility.ts'
+import { attemptsWanted } from '../scheduling/eligibility.ts'
 import {
   canRunReference,
-  COALITION,
-  independentAmong,
   isAdaptive,
-  isProven,
   isStruck,
   isTrusted,
   mayRunReference,
   passesFor,
   weighedVote
 } from '../scheduling/trust.ts'
-import {
-  type Chunk,
-  type CoordinatorState,
-  isStored,
-  type Job,
-  type JobRecord,
-  RETURN_MS,
-  type WorkerView
-} from '../state.ts'
+import { type Chunk, type CoordinatorState, isStored, type Job, type JobRecord } from '../state.ts'
 import {
   checksEachResult,
   equalValue,
@@ -54,6 +33,7 @@ import {
   resultCheckerIsBroken,
   verdictAbout
 } from './checker-verdicts.ts'
+import { areEnough, MOST_DIFFERING, mostRunsOf, NEWCOMERS, othersMayCome, outvotes, weighVotes } from './votes.ts'
 
 /** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
 export type Plan =
@@ -116,9 +96,6 @@ export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now
     ? { kind: 'run-again' }
     : { kind: 'fail', code: 'NO_AGREEMENT', text: `${shown} workers ran it, and no result has more votes than others` }
 }
-
-/** Results of a chunk that nothing but more of them can decide: all are kept, with the lists of their files. */
-const MOST_DIFFERING = 2 * MOST_REPLICAS
 
 /**
  * True while a worker that was asked for its result is about to show it, where that counts only before the decision.
@@ -201,14 +178,6 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
     : { kind: 'wait', missing: 1 }
 }
 
-/** Those who are outvoted weigh as much as newcomers: else a few that have long behaved would outweigh all others. */
-function weighVotes(state: CoordinatorState, job: Job, voters: readonly Attempt[], now: number): WeighedVote[] {
-  const votes = voters.map(voter => weighedVote(state, job, voter, now))
-  const countOf = ({ value }: WeighedVote): number => votes.filter(vote => vote.value === value).length
-  const most = Math.max(...votes.map(countOf))
-  return votes.map(vote => (countOf(vote) < most ? { ...vote, bad: BAD_SHARE } : vote))
-}
-
 /** True while the result of a trusted peer is to be compared with the reference run. */
 export function isAuditedHere(chunk: Chunk): boolean {
   return (
@@ -238,68 +207,6 @@ function votesOf(attempts: readonly Attempt[]): Vote[] {
   return attempts.map(attempt => ({ value: countedValue(attempt), trusted: attempt.trusted }))
 }
 
-/** Independent workers that must agree where none of them is proven. */
-const NEWCOMERS = 3
-
-/**
- * True when enough independent workers stand behind a result, however credible they are. Two members of a coalition
- * that behaves until they meet on a chunk meet in one chunk of eleven while it is 30 % of the workers, three in one of
- * forty. So a third has to agree, where there is one that could, unless both are proven. And one of them must have been
- * drawn after a result was shown: until then a liar can wait for its accomplices, and give the chunk back if others
- * come, even one that is bound to its result.
- */
-function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
-  const voters = revealedAttempts(chunk)
-  if (voters.length < 2) return false
-  const checks = voters.filter(voter => voter.isCheck === true && countedValue(voter) === value).length
-  const areProven = voters.every(voter => countedValue(voter) === value && isProven(state, job, voter.worker, now))
-  if (checks > 0 && areProven) return true
-  // those that voted may have left, to make the hosts look few
-  const hosts = new Set([
-    ...workersThere(state, job).map(({ peer, network = peer }) => network),
-    ...voters.map(({ worker, network = worker }) => network)
-  ])
-  if (checks >= checksOfNewcomers(job, hosts.size) && outvotes(state, job, chunk, value, now)) return true
-  return !othersMayCome(state, job, chunk, now)
-}
-
-/**
- * One chunk of forty is more than a job accepts, and a key that leaves after its lie is never caught. So a second check
- * is drawn where there are so many hosts that three may cheat together.
- */
-function checksOfNewcomers({ policy }: Job, hosts: number): number {
-  return policy.epsilon < COALITION ** NEWCOMERS && COALITION * hosts >= NEWCOMERS ? 2 : 1
-}
-
-/**
- * True when three more workers agree on a value than do not, or two more where no other is left to ask. What they have
- * done before does not count here: a coalition that behaves until two of its members meet would soon be more credible
- * than a newcomer that contradicts them, have it struck, and so all others one by one.
- */
-function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
-  const voters = revealedAttempts(chunk)
-  const agreeing = voters.filter(voter => countedValue(voter) === value).length
-  const lead = agreeing - (voters.length - agreeing)
-  return agreeing >= NEWCOMERS && lead >= (othersMayCome(state, job, chunk, now) ? NEWCOMERS : 2)
-}
-
-/**
- * True while another worker could run a chunk, or may soon: all are asked for bids again from time to time, and find
- * their way back after a break of the coordinator. Else two that cheat together would wait for such a moment.
- */
-function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
-  const { heardSince } = state
-  const wasBreak = now < heardSince + RETURN_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < heardSince)
-  return job.round !== undefined || wasBreak || canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk)
-}
-
-/** How many workers run a chunk that a worker on probation has, when there are only these. */
-export function votersAmong(state: CoordinatorState, job: Job, workers: readonly WorkerView[], now: number): number {
-  if (workers.some(({ peer }) => isProven(state, job, peer, now))) return 2
-  const hosts = independentAmong(workers)
-  return Math.min(2 + checksOfNewcomers(job, hosts), Math.max(2, hosts))
-}
-
 /** The results are not credible enough: one more run is needed, unless one is under way. */
 function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missing: number): Plan {
   const revealed = attemptsIn(chunk, 'REVEALED')
@@ -323,16 +230,6 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
       `${chunk.quorum} workers ran it, and no result is credible enough: ` +
       'ask for less with --confidence, or trust a worker'
   }
-}
-
-/** Runs of a chunk on which several agree: the lot may fall on the same few liars for a long while. */
-const MOST_CONTESTED = 5 * MOST_REPLICAS
-
-function mostRunsOf(chunk: Chunk): number {
-  if (!chunk.disputed) return MOST_REPLICAS
-  const values = revealedAttempts(chunk).map(countedValue)
-  const isContested = values.some(value => values.filter(other => other === value).length >= NEWCOMERS)
-  return isContested ? MOST_CONTESTED : MOST_DIFFERING
 }
 
 /** True when another result is needed, and none is on its way. */

@@ -1,0 +1,92 @@
+import type { WeighedVote } from '../../verification/credibility.ts'
+import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
+import { type Attempt, countedValue, openAttempts, revealedAttempts } from '../attempt.ts'
+import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
+import { canBeTaken } from '../scheduling/eligibility.ts'
+import { COALITION, independentAmong, isProven, weighedVote } from '../scheduling/trust.ts'
+import { type Chunk, type CoordinatorState, type Job, RETURN_MS, type WorkerView } from '../state.ts'
+
+// How many strangers have to agree on a result, where nothing but their word can decide.
+
+/** Independent workers that must agree where none of them is proven. */
+export const NEWCOMERS = 3
+
+/**
+ * True when enough independent workers stand behind a result, however credible they are. Two members of a coalition
+ * that behaves until they meet on a chunk meet in one chunk of eleven while it is 30 % of the workers, three in one of
+ * forty. So a third has to agree, where there is one that could, unless both are proven. And one of them must have been
+ * drawn after a result was shown: until then a liar can wait for its accomplices, and give the chunk back if others
+ * come, even one that is bound to its result.
+ */
+export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
+  const voters = revealedAttempts(chunk)
+  if (voters.length < 2) return false
+  const checks = voters.filter(voter => voter.isCheck === true && countedValue(voter) === value).length
+  const areProven = voters.every(voter => countedValue(voter) === value && isProven(state, job, voter.worker, now))
+  if (checks > 0 && areProven) return true
+  // those that voted may have left, to make the hosts look few
+  const hosts = new Set([
+    ...workersThere(state, job).map(({ peer, network = peer }) => network),
+    ...voters.map(({ worker, network = worker }) => network)
+  ])
+  if (checks >= checksOfNewcomers(job, hosts.size) && outvotes(state, job, chunk, value, now)) return true
+  return !othersMayCome(state, job, chunk, now)
+}
+
+/**
+ * One chunk of forty is more than a job accepts, and a key that leaves after its lie is never caught. So a second check
+ * is drawn where there are so many hosts that three may cheat together.
+ */
+function checksOfNewcomers({ policy }: Job, hosts: number): number {
+  return policy.epsilon < COALITION ** NEWCOMERS && COALITION * hosts >= NEWCOMERS ? 2 : 1
+}
+
+/**
+ * True when three more workers agree on a value than do not, or two more where no other is left to ask. What they have
+ * done before does not count here: a coalition that behaves until two of its members meet would soon be more credible
+ * than a newcomer that contradicts them, have it struck, and so all others one by one.
+ */
+export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
+  const voters = revealedAttempts(chunk)
+  const agreeing = voters.filter(voter => countedValue(voter) === value).length
+  const lead = agreeing - (voters.length - agreeing)
+  return agreeing >= NEWCOMERS && lead >= (othersMayCome(state, job, chunk, now) ? NEWCOMERS : 2)
+}
+
+/**
+ * True while another worker could run a chunk, or may soon: all are asked for bids again from time to time, and find
+ * their way back after a break of the coordinator. Else two that cheat together would wait for such a moment.
+ */
+export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
+  const { heardSince } = state
+  const wasBreak = now < heardSince + RETURN_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < heardSince)
+  return job.round !== undefined || wasBreak || canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk)
+}
+
+/** How many workers run a chunk that a worker on probation has, when there are only these. */
+export function votersAmong(state: CoordinatorState, job: Job, workers: readonly WorkerView[], now: number): number {
+  if (workers.some(({ peer }) => isProven(state, job, peer, now))) return 2
+  const hosts = independentAmong(workers)
+  return Math.min(2 + checksOfNewcomers(job, hosts), Math.max(2, hosts))
+}
+
+/** Those who are outvoted weigh as much as newcomers: else a few that have long behaved would outweigh all others. */
+export function weighVotes(state: CoordinatorState, job: Job, voters: readonly Attempt[], now: number): WeighedVote[] {
+  const votes = voters.map(voter => weighedVote(state, job, voter, now))
+  const countOf = ({ value }: WeighedVote): number => votes.filter(vote => vote.value === value).length
+  const most = Math.max(...votes.map(countOf))
+  return votes.map(vote => (countOf(vote) < most ? { ...vote, bad: BAD_SHARE } : vote))
+}
+
+/** Results of a chunk that nothing but more of them can decide: all are kept, with the lists of their files. */
+export const MOST_DIFFERING = 2 * MOST_REPLICAS
+
+/** Runs of a chunk on which several agree: the lot may fall on the same few liars for a long while. */
+const MOST_CONTESTED = 5 * MOST_REPLICAS
+
+export function mostRunsOf(chunk: Chunk): number {
+  if (!chunk.disputed) return MOST_REPLICAS
+  const values = revealedAttempts(chunk).map(countedValue)
+  const isContested = values.some(value => values.filter(other => other === value).length >= NEWCOMERS)
+  return isContested ? MOST_CONTESTED : MOST_DIFFERING
+}
