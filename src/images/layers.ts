@@ -102,9 +102,8 @@ class Unpacking {
     this.#input?.end()
     await this.#done
     if (this.#error !== undefined) throw this.#error
-    // Node stops after the first frame of zstd, and an engine would unpack the others uncounted
-    const { bytesWritten = packedBytes } = (this.#input ?? {}) as { bytesWritten?: number }
-    if (bytesWritten < packedBytes) throw goesOn()
+    // an engine would unpack the rest uncounted
+    requireAllRead(this.#input, packedBytes)
     this.names.end()
     if (`sha256:${this.#hash.digest('hex')}` !== this.#diffId)
       throw new NightshiftError('NS_E_IMAGE', 'a layer of the image does not match its config when it is unpacked')
@@ -161,6 +160,15 @@ export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writab
     })
   const { ZSTD_d_windowLogMax: mostWindow } = zlib.constants as unknown as { ZSTD_d_windowLogMax: number }
   return make({ params: { [mostWindow]: WINDOW_BITS } }) as never
+}
+
+/**
+ * Node may stop without an error at the end of a frame of zstd. Whether it does depends on the pieces that it is given.
+ * @throws NS_E_IMAGE when a `decompressor` that has ended did not read all bytes of its layer
+ */
+export function requireAllRead(inflate: Writable | undefined, packedBytes: number): void {
+  const { bytesWritten = packedBytes } = (inflate ?? {}) as { bytesWritten?: number }
+  if (bytesWritten < packedBytes) throw goesOn()
 }
 
 function corrupt(part: ImagePart, why: string): NightshiftError {

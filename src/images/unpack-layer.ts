@@ -1,5 +1,5 @@
 import { createReadStream, existsSync } from 'node:fs'
-import { mkdir, open, rename, writeFile } from 'node:fs/promises'
+import { mkdir, open, rename, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -7,7 +7,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { removeFolder } from '../util/files/remove-tree.ts'
 import { tarReader } from '../util/files/tar-reader.ts'
 import { textLines } from '../util/files/text-lines.ts'
-import { decompressor } from './layers.ts'
+import { decompressor, requireAllRead } from './layers.ts'
 import { MOST_ENTRIES } from './tar-names.ts'
 
 /**
@@ -96,6 +96,8 @@ export async function unpackLayer(packed: string, dir: string, signal: AbortSign
     } finally {
       file.destroy()
     }
+    // its check may have read on where this reader stopped, and all images with this layer would lack the rest
+    requireAllRead(inflate, (await stat(packed)).size)
     const layer = { entries: reader.entries, bytes: reader.bytes }
     await writeFile(join(building, INDEX), linesOf(layer))
     await removeFolder(dir)

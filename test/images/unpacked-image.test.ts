@@ -55,6 +55,14 @@ describe('an image that is unpacked into a folder', () => {
     return root
   }
 
+  test('has no layer of which only the start was read, as other images would share it', async () => {
+    const [packed, folder] = [join(dir, 'layer.tar'), join(dir, 'layer')]
+    // zeros end gzip in every Node, as the end of a frame can end zstd in Node 22
+    writeFileSync(packed, Buffer.concat([await layer([['a', 'x']]), Buffer.alloc(9), await layer([['b', 'x']])]))
+    await expect(unpackLayer(packed, folder, new AbortController().signal)).rejects.toThrow(/after its end/)
+    expect(existsSync(folder)).toBe(false)
+  })
+
   test('stops in the middle of a folder when it is told to, as at the last space of the disk', async () => {
     const entries = Array.from({ length: 1000 }, (_, n): LayerEntry => ({ kind: 'link', path: `${n}`, to: 'x' }))
     const tree = new ImageTree()
