@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { existsSync, readdirSync } from 'node:fs'
+import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
@@ -78,6 +78,20 @@ it('an image that never arrives whole leaves no layer on the disk, and takes non
   expect(readdirSync(join(dir, 'layers')).sort()).toEqual(kept)
   await store.remove(good.image.config.sha256)
   expect(readdirSync(join(dir, 'layers'))).toEqual([])
+})
+
+it('an image is loaded or given up without reading the settings of all others, which may be megabytes', async () => {
+  const dir = scratch()
+  const kept = await imageOf(['shared'])
+  await load(await FolderImageStore.open(dir), kept)
+  const store = await FolderImageStore.open(dir)
+  writeFileSync(join(dir, 'images', kept.image.config.sha256, 'image.json'), 'who reads this fails')
+  await expect(load(store, await imageOf(['shared', 'missing']), 1)).rejects.toThrow('sends no more')
+  const other = await imageOf(['shared', 'own'])
+  await load(store, other)
+  await store.remove(other.image.config.sha256)
+  expect(await store.list()).toMatchObject([{ key: kept.image.config.sha256 }])
+  expect(readdirSync(join(dir, 'layers'))).toEqual(kept.image.layers.map(({ sha256 }) => sha256))
 })
 
 it('images that come at the same time share their layers, also one that comes twice', async () => {

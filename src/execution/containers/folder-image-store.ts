@@ -25,6 +25,12 @@ interface Kept extends ReadyImage {
   readonly madeAtMs: number
 }
 
+/** What is in memory of each image. */
+interface Listed extends KeptImage {
+  readonly from: string
+  readonly layers: ReadonlySet<string>
+}
+
 const RECORD = 'image.json'
 
 /**
@@ -34,6 +40,8 @@ const RECORD = 'image.json'
 export class FolderImageStore implements ImageStore {
   readonly #layers: string
   readonly #images: string
+  /** by key; their records can have megabytes each, too much to read them all for each image that is asked for */
+  readonly #listed = new Map<string, Listed>()
   /** layers of each image that is being made */
   readonly #making = new Set<readonly string[]>()
   /** ends of the layers that are being unpacked, by folder */
@@ -54,7 +62,11 @@ export class FolderImageStore implements ImageStore {
       await passableFolder(folder)
       for (const name of await readdir(folder)) if (!HASH.test(name)) await removeTree(join(folder, name))
     }
-    await store.#removeUnusedLayers()
+    for (const key of await readdir(store.#images)) {
+      const kept = await store.#read(key)
+      if (kept !== undefined) store.#note(key, kept)
+    }
+    await store.#removeUnused(await readdir(store.#layers))
     return store
   }
 
@@ -72,7 +84,7 @@ export class FolderImageStore implements ImageStore {
     } catch (error) {
       this.#making.delete(layers)
       // images that are never whole would fill the disk with the layers that came
-      await this.#removeUnusedLayers()
+      await this.#removeUnused(layers)
       throw error
     }
   }
@@ -83,7 +95,7 @@ export class FolderImageStore implements ImageStore {
     layers: readonly string[],
     signal: AbortSignal
   ): Promise<void> {
-    const given = new Set((await this.#all()).filter(kept => kept.from === from).flatMap(kept => kept.layers))
+    const given = [...this.#listed.values()].filter(kept => kept.from === from)
     let names = 0
     for (const [i, id] of layers.entries()) {
       const part = image.layers[i]
@@ -92,7 +104,7 @@ export class FolderImageStore implements ImageStore {
       const dir = join(this.#layers, id)
       if (!hasLayer(dir)) names += await this.#unpack(layer(part, i), dir, from, signal)
       // it may be here for others: who can send it has it, and who only knows its hash has no right to it
-      else if (!given.has(id)) for await (const _ of layer(part, i)) signal.throwIfAborted()
+      else if (!given.some(kept => kept.layers.has(id))) for await (const _ of layer(part, i)) signal.throwIfAborted()
       checkNames(names)
     }
     await this.#inTurn(from, signal, async () => await this.#build(image, from, config, layers, signal))
@@ -150,7 +162,10 @@ export class FolderImageStore implements ImageStore {
       const place = join(this.#images, image.config.sha256)
       // another coordinator may have given it meanwhile
       if (existsSync(place)) await removeTree(building)
-      else renameSync(building, place)
+      else {
+        renameSync(building, place)
+        this.#note(image.config.sha256, kept)
+      }
     } catch (error) {
       await removeTree(building)
       throw error
@@ -167,14 +182,12 @@ export class FolderImageStore implements ImageStore {
     return path
   }
 
-  async list(): Promise<readonly KeptImage[]> {
-    return (await this.#all()).map(({ key, bytes, madeAtMs }) => ({ key, bytes, madeAtMs }))
+  list(): Promise<readonly KeptImage[]> {
+    return Promise.resolve([...this.#listed.values()].map(({ key, bytes, madeAtMs }) => ({ key, bytes, madeAtMs })))
   }
 
-  async #all(): Promise<readonly (Kept & { readonly key: string })[]> {
-    const keys = (await readdir(this.#images)).filter(name => HASH.test(name))
-    const all = await Promise.all(keys.map(async key => ({ key, kept: await this.#read(key) })))
-    return all.flatMap(({ key, kept }) => (kept === undefined ? [] : [{ ...kept, key }]))
+  #note(key: string, { from, layers, bytes, madeAtMs }: Kept): void {
+    this.#listed.set(key, { key, from, layers: new Set(layers), bytes, madeAtMs })
   }
 
   /** A layer goes with the last image that has it. */
@@ -182,16 +195,18 @@ export class FolderImageStore implements ImageStore {
     const [place, gone] = [join(this.#images, key), join(this.#images, `${key}.${randomUUID()}`)]
     // at once: a container that starts meanwhile would run with half of its files
     if (existsSync(place)) renameSync(place, gone)
+    const layers = this.#listed.get(key)?.layers ?? []
+    this.#listed.delete(key)
     await removeTree(gone)
-    await this.#removeUnusedLayers()
+    await this.#removeUnused(layers)
     return true
   }
 
-  async #removeUnusedLayers(): Promise<void> {
-    const needed = new Set((await this.#all()).flatMap(({ layers }) => layers))
-    for (const name of await readdir(this.#layers)) {
-      const isUsed = needed.has(name) || [...this.#making].some(layers => layers.includes(name))
-      if (HASH.test(name) && !isUsed) await removeTree(join(this.#layers, name))
+  async #removeUnused(layers: Iterable<string>): Promise<void> {
+    for (const id of layers) {
+      const dir = join(this.#layers, id)
+      if (!existsSync(dir) || [...this.#listed.values()].some(kept => kept.layers.has(id))) continue
+      if (![...this.#making].some(others => others.includes(id))) await removeTree(dir)
     }
   }
 
