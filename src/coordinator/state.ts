@@ -175,7 +175,7 @@ export interface JobRecord {
   readonly checks: { -readonly [key in keyof JobChecks]: JobChecks[key] }
   /** sum over the verified chunks of the chance that each is wrong, millionths */
   risk: number
-  /** workers that were caught, until their paid results have been looked at again */
+  /** workers that were caught, and their hosts, until their paid results have been looked at again */
   doubted?: readonly string[]
 
   // what came of it
@@ -254,7 +254,7 @@ export interface Job {
   /** by worker: results that wait to become a batch, as epoch by chunk */
   readonly openBatches: Map<string, { readonly since: number; readonly members: Map<number, number> }>
   readonly batches: Map<string, Batch>
-  /** by worker: chunks that were paid on its word and may be decided again, oldest first */
+  /** by worker, and by host: chunks that were paid on its word and may be decided again, oldest first */
   readonly paidChunks: Map<string, number[]>
   /** paid chunks of the workers in `record.doubted` that are still to be looked at */
   readonly doubtedChunks: Set<number>

@@ -15,7 +15,10 @@ import { weighSupport } from './decide.ts'
 /** Chunks that one effect reads at most. */
 const READ_AT_ONCE = 256
 
-/** A worker was caught: the job does not end before it has looked at the paid results of that worker. */
+/**
+ * A worker was caught: the job does not end before it has looked at the paid results of that worker.
+ * @param worker or the host of all its keys
+ */
 export function doubtPaidResults(turn: Turn, job: Job, worker: string): void {
   const { record } = job
   const paid = job.paidChunks.get(worker)
@@ -56,13 +59,16 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly PaidChunk[]): vo
     const known = job.chunks[chunk.index]
     if (known?.state !== 'DECIDED' || known.epoch !== chunk.epoch) continue
     const supporters = attemptsIn(chunk, 'SETTLED')
-    if (!supporters.some(({ worker }) => record.doubted?.includes(worker))) continue
+    const isDoubted = (name = ''): boolean => record.doubted?.includes(name) === true
+    if (!supporters.some(({ worker, network }) => isDoubted(worker) || isDoubted(network))) continue
     const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
     const isAlone = supporters.length === 1
     // a worker that failed an audit without a strike is believed where another agrees with it
     if (!isAlone && believed.length === supporters.length) continue
     record.risk -= chunk.risk ?? 0
-    if (isAlone || !isEnough) beginAgain(turn, job, paid, believed)
+    // another key of a caught host may still be proven, and must not be paid again for its word alone
+    if (isAlone && !isDoubted(supporters[0]?.worker)) beginAgain(turn, job, paid, [])
+    else if (isAlone || !isEnough) beginAgain(turn, job, paid, believed)
     else {
       record.risk += risk
       chunk.risk = risk

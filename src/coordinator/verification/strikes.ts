@@ -61,12 +61,37 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
 export function doubtWorker(turn: Turn, { job, attempt: { worker, commitment } }: Found): void {
   if (commitment?.batch === undefined) return
   turn.saveReputation(withoutPasses(reputationOf(turn.state, worker), job.appClass))
-  for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
-    const [first, second] = attemptsIn(chunk, 'VERIFIED')
-    if (chunk.state === 'VERIFIED' && first?.worker === worker && second === undefined)
-      reviewResult(turn, job, chunk, undefined)
-  }
+  doubtHost(turn, job, worker)
+  for (const chunk of chunksAt(job, [...job.unpaid, ...job.active]))
+    if (onlySupporter(chunk)?.worker === worker) reviewResult(turn, job, chunk, undefined)
   doubtPaidResults(turn, job, worker)
+}
+
+/**
+ * Has the results checked that rest alone on other keys of a host, one of whose keys was caught while it had a batch.
+ * Else each key would lie until it got some results through, and leave the host to the next before it is caught.
+ */
+function doubtHost(turn: Turn, job: Job, worker: string): void {
+  const ofWorker = ({ attempts }: Chunk) => attempts.filter(attempt => attempt.worker === worker)
+  const inBatches = chunksAt(job, job.active)
+    .flatMap(ofWorker)
+    .filter(({ commitment }) => commitment?.batch !== undefined)
+  for (const host of new Set(inBatches.flatMap(({ network }) => network ?? []))) {
+    for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
+      const other = onlySupporter(chunk)
+      // a chunk that the worker had itself may be in the middle of its decision
+      if (other?.network !== host || ofWorker(chunk).length > 0) continue
+      turn.saveReputation(withoutPasses(reputationOf(turn.state, other.worker), job.appClass))
+      reviewResult(turn, job, chunk, undefined)
+    }
+    doubtPaidResults(turn, job, host)
+  }
+}
+
+/** The attempt on whose word alone the result of a chunk was accepted. */
+function onlySupporter(chunk: Chunk): RevealedAttempt | undefined {
+  const [first, second] = attemptsIn(chunk, 'VERIFIED')
+  return chunk.state === 'VERIFIED' && second === undefined ? first : undefined
 }
 
 const ERRATIC = 'the app itself seems to give different results each time'
@@ -116,7 +141,9 @@ export function strike(turn: Turn, incident: Incident): void {
     if ((!isNews && accuserIn(turn.state, job) !== accuser) || isTrusted(turn.state, worker, turn.now, job.record.user))
       continue
     distrustLeases(turn, job, worker)
-    if (isAdaptive(job)) reviewResults(turn, job, worker, evidence)
+    if (!isAdaptive(job)) continue
+    if (isStruckFor(reputation, turn.now, job.record.user)) doubtHost(turn, job, worker)
+    reviewResults(turn, job, worker, evidence)
   }
   // a job that has failed may be retried
   for (const job of turn.state.jobs.values())
