@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import { runCell } from './verification/cell.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
@@ -30,4 +31,9 @@ describe('a coalition that lies at once has at most one chunk of a hundred', () 
   it('where one chunk uses up the credit of all others', () => {
     expect(lies({ hosts: 20, cores: 48, ms: 300_000 })).toBeLessThanOrEqual(3)
   })
+
+  it('where those that are banned come back from other hosts, until they have shown most times', () => {
+    const cell = { attack: 'quick coalition', share: 0.3, workers: 20, chunksEach: 3, proven: false } as const
+    expect(runCell({ ...cell, coreHours: 1.1 }, 1)).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0 })
+  }, 120_000)
 })

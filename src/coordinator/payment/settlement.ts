@@ -5,9 +5,9 @@ import { PACE_RANGE } from '../../market/estimate.ts'
 import { payFor, priceFor } from '../../market/pricing.ts'
 import { type Attempt, attemptsIn, become, listSize, type RevealedAttempt } from '../attempt.ts'
 import { setChunkState } from '../scheduling/attempts.ts'
-import { hostsThere } from '../scheduling/credit.ts'
-import { calibrationOf } from '../scheduling/estimates.ts'
-import { COALITION, isAdaptive } from '../scheduling/trust.ts'
+import { workersThere } from '../scheduling/credit.ts'
+import { calibrationOf, timesShown } from '../scheduling/estimates.ts'
+import { COALITION, independentAmong, isAdaptive } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type CoordinatorState, idOf, type Job } from '../state.ts'
 import { SHORT_LIST } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -89,9 +89,10 @@ const SURE_PART = 1 / 3
  * until they give the coordinator no more credit.
  */
 function surelyPaidMs(state: CoordinatorState, job: Job, ran: number): number {
-  const shown = [...job.hostMs.values()].sort((a, b) => a - b)
+  const all = workersThere(state, job)
+  const shown = timesShown(job, all)
   // unlike `usualMsOf` the quicker of two: the other may have slept
-  const usual = shown[Math.floor(Math.max((shown.length - 1) / 2, COALITION * hostsThere(state, job)))]
+  const usual = shown[Math.floor(Math.max((shown.length - 1) / 2, COALITION * independentAmong(all)))]
   return usual === undefined ? SURE_PART * ran : MOST_MEDIANS * usual
 }
 

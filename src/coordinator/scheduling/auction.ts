@@ -17,7 +17,7 @@ import type { Bid, NoBid, RoundResult } from '../../protocol/control.ts'
 import type { CoordinatorState, Job } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { obstacles } from './eligibility.ts'
-import { costTerms, estimatedMs, valuePerMs, workMs } from './estimates.ts'
+import { costTerms, estimatedMs, timesShown, valuePerMs, workMs } from './estimates.ts'
 import { COALITION, independentAmong, plannedReplicas, worksForFree } from './trust.ts'
 
 /** Bids hold this long at most, whatever they say. */
@@ -52,9 +52,9 @@ export function runAuction(turn: Turn, job: Job): void {
  */
 function timeToAnnounce(state: CoordinatorState, job: Job, asked: readonly string[]): number {
   if (priceCeiling(job) < job.record.maxPrice) return workMs(job)
-  const hosts = independentAmong([...job.awards.keys(), ...asked].flatMap(peer => state.workers.get(peer) ?? []))
-  const slowest = [...job.hostMs.values()].sort((a, b) => b - a)
-  const honestMs = slowest[Math.floor(COALITION * hosts)] ?? estimatedMs(job)
+  const workers = [...job.awards.keys(), ...asked].flatMap(peer => state.workers.get(peer) ?? [])
+  const honestMs =
+    timesShown(job, workers).at(-1 - Math.floor(COALITION * independentAmong(workers))) ?? estimatedMs(job)
   return Math.min(workMs(job), Math.max(1, Math.ceil(honestMs)))
 }
 

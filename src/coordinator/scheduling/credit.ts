@@ -24,7 +24,7 @@ export function runsOnCredit({ state, now }: Turn, job: Job): number {
   if (participants(state, job).some(({ peer }) => isTrusted(state, peer, now, record.user))) return Infinity
   const all = workersThere(state, job)
   // an estimate may be wrong, and liars are quick
-  const price = chunkPrice(needs, usualMsOf(job, independentAmong(all)) ?? record.spec.config.taskTimeout * 1000, 1000)
+  const price = chunkPrice(needs, usualMsOf(job, all) ?? record.spec.config.taskTimeout * 1000, 1000)
   const credits = all.map(({ peer }) => creditAt(state, peer)).sort((a, b) => Number(a - b))
   return Math.max(1, Number((credits[Math.floor((credits.length - 1) / 2)] ?? 0n) / price))
 }
@@ -54,8 +54,8 @@ const HELD_BACK_TIMES = 8
 export function mayShowItsTime({ state, now }: Turn, job: Job, worker: WorkerView, beyond: number): boolean {
   const { durations, hostMs, active } = job
   if (durations.count === 0 || hostMs.has(hostOf(worker)) || worker.inFlight.ofJob(job.record.id) > 0) return false
-  const hosts = hostsThere(state, job)
-  if (beyond > COALITION * hosts + 1 || usualMsOf(job, hosts) !== undefined) return false
+  const all = workersThere(state, job)
+  if (beyond > COALITION * independentAmong(all) + 1 || usualMsOf(job, all) !== undefined) return false
   const runs = chunksAt(job, active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
   return runs.some(({ leasedAt }) => now - leasedAt > HELD_BACK_TIMES * durations.value)
 }

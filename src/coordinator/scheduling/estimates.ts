@@ -17,6 +17,7 @@ import type { Turn } from '../turn.ts'
 import {
   COALITION,
   fixedReplicas,
+  independentAmong,
   passesFor,
   plannedReplicas,
   reputationLevelOf,
@@ -46,11 +47,20 @@ export function p90Ms(job: Job): number {
   return job.durations.count >= ENOUGH_DURATIONS ? Math.max(1, Math.ceil(job.durations.quantile(0.9))) : workMs(job)
 }
 
-/** How long a chunk takes, as far as that is not for a coalition among so many hosts to say. */
-export function usualMsOf({ hostMs }: Job, hosts: number): number | undefined {
-  const shown = [...hostMs.values()].sort((a, b) => a - b)
+/**
+ * The last time of a chunk at the hosts of these workers, quickest first. Those that have left do not count: liars that
+ * come back from other hosts would soon be most.
+ */
+export function timesShown({ hostMs }: Job, workers: readonly WorkerView[]): readonly number[] {
+  const hosts = new Set(workers.map(({ peer, network = peer }) => network))
+  return [...hosts].flatMap(host => hostMs.get(host) ?? []).sort((a, b) => a - b)
+}
+
+/** How long a chunk takes, as far as that is not for a coalition among these workers to say. */
+export function usualMsOf(job: Job, workers: readonly WorkerView[]): number | undefined {
+  const shown = timesShown(job, workers)
   // the quickest may all be of a coalition; the next one took no less than an honest host
-  return shown[Math.floor(Math.max(shown.length / 2, COALITION * hosts))]
+  return shown[Math.floor(Math.max(shown.length / 2, COALITION * independentAmong(workers)))]
 }
 
 export function calibrationOf(state: CoordinatorState, job: Job, worker: string): Calibration {

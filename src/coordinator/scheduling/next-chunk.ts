@@ -14,7 +14,8 @@ import {
   needsCreditForChecks,
   outOfCredit,
   runsLeftOf,
-  runsOnCredit
+  runsOnCredit,
+  workersThere
 } from './credit.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
@@ -277,8 +278,9 @@ export function longestPatienceOf({ record }: Job): number {
 
 function patienceOf({ state }: Turn, job: Job): number {
   const { wanting } = job
-  const hosts = Math.max(1, hostsThere(state, job))
-  const usualMs = usualMsOf(job, hosts)
+  const all = workersThere(state, job)
+  const hosts = Math.max(1, independentAmong(all))
+  const usualMs = usualMsOf(job, all)
   if (usualMs === undefined) return longestPatienceOf(job)
   // others wait for the same worker
   return Math.max(LEAST_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))

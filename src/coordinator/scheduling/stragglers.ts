@@ -7,7 +7,7 @@ import { type Chunk, idOf, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
-import { hostsThere, runsOnCredit } from './credit.ts'
+import { hostsThere, runsOnCredit, workersThere } from './credit.ts'
 import { mayRun, participants } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
 import { lease } from './leases.ts'
@@ -30,7 +30,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const slots = [...turn.state.workers.values()].reduce((sum, worker) => sum + (worker.offer?.slotsTotal ?? 0), 0)
   let budget = mostCopies(slots)
   // liars are quick, and could make every honest check of their results look late
-  const usualMs = usualMsOf(job, hostsThere(turn.state, job))
+  const usualMs = usualMsOf(job, workersThere(turn.state, job))
   const checkMs = usualMs ?? longestPatienceOf(job)
   // and have the credit of the others used up by copies
   const runMs = runsOnCredit(turn, job) === Infinity || usualMs === undefined ? job.durations.value : usualMs
