@@ -132,6 +132,42 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect([await answer(10), await answer(2000)]).toEqual(['PEER_RESPONSE', 'QUERY_ERROR'])
   })
 
+  it('by many answers of the DHT, whose peers each take milliseconds to store', async () => {
+    const [node, peer] = [await amongStrangers(), await rawPeer()]
+    const named = Array.from({ length: 100 }, (_, i) => field(8 + (i % 2), Buffer.concat(provider(peer, [])))).flat()
+    await peer.node.handle('/nightshift/kad/1.0.0', stream => {
+      stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...named])))
+    })
+    await node.dial(peer.node.getMultiaddrs())
+    const { network } = node.services.dht as unknown as { network: Asking & EventTarget }
+    let stored = 0
+    network.addEventListener('peer', () => stored++)
+    const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
+    const providers: number[] = []
+    for (let i = 0; i < 5; i++)
+      for await (const event of network.sendRequest(peer.node.peerId, question, {}))
+        if ('providers' in event) providers.push((event.providers as unknown[]).length)
+    expect(providers).toHaveLength(5)
+    expect(providers[0]).toBe(50)
+    expect(providers[4]).toBe(0)
+    expect(stored).toBeLessThan(250)
+  })
+
+  it('by many long answers of the DHT, whose addresses are all read', async () => {
+    const [node, peer] = [await amongStrangers(), await rawPeer()]
+    // a field that nobody knows
+    const answer = Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(15, Buffer.alloc(200_000))])
+    await peer.node.handle('/nightshift/kad/1.0.0', stream => void stream.send(framed(answer)))
+    await node.dial(peer.node.getMultiaddrs())
+    const { network } = node.services.dht as unknown as { network: Asking }
+    const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
+    const events: string[] = []
+    for (let i = 0; i < 4; i++)
+      for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) events.push(name)
+    expect(events).toContain('PEER_RESPONSE')
+    expect(events.at(-1)).toBe('QUERY_ERROR')
+  })
+
   it.each([
     ['an id of thousands of bytes', () => field(1, LONG_ID)],
     ['such an id in an address', (peer: RawPeer) => [...provider(peer, []), ...field(2, longPart(P2P, 2000))]],

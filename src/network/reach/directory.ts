@@ -1,4 +1,4 @@
-import type { Libp2p, PeerId, PeerInfo, PeerStore, Stream, StreamHandler } from '@libp2p/interface'
+import type { Libp2p, PeerId, PeerInfo, Stream, StreamHandler } from '@libp2p/interface'
 import {
   type KadDHT,
   kadDHT,
@@ -178,8 +178,8 @@ export function directoryService(local: boolean): (components: KadDHTComponents)
           get: (all, name) => (name === 'datastore' ? datastore : (Reflect.get(all, name) as unknown))
         })
       ),
-      components.peerStore,
-      new HostRates(QUESTIONS, { local })
+      components,
+      local
     )
 }
 
@@ -190,6 +190,13 @@ const ANSWER_BYTES = 256 * 1024
 const ANSWERED = { closer: 64, providers: 64 } as const
 /** Of an answer. libp2p asks of each address whether it can be dialled, which takes seconds for thousands. */
 const FOLLOWED = { peers: 16, addresses: 8, ofProvider: 32 } as const
+/**
+ * Peers in the answers of one host; the rest is left out. Each takes milliseconds to store and to dial, and a stranger
+ * can have a worker search every second. An honest answer has 41 at most.
+ */
+const NAMED = { perSecond: 10, atOnce: 128 } as const
+/** So many bytes count as one more: all addresses are read, also those left out. Far over the rate, none are. */
+const LONG_ANSWER = { bytes: 4096, overMs: 1000 } as const
 /** Honest ones are hashes. */
 const KEY_BYTES = 64
 /** peers in one answer that can do something */
@@ -236,7 +243,8 @@ interface Internals {
  * Bounds what a stranger can ask and answer. The library alone would read hundreds of thousands of addresses at once,
  * or answer thousands of questions, and nothing else runs meanwhile.
  */
-function withBounds(dht: KadDHT, peerStore: PeerStore, questions: HostRates): KadDHT {
+function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTComponents, local: boolean): KadDHT {
+  const [questions, named] = [new HostRates(QUESTIONS, { local }), new HostRates(NAMED, { local })]
   const { rpc, network, providers } = dht as KadDHT & Internals
   const serve = rpc.onIncomingStream
   rpc.onIncomingStream = async (stream, connection) => {
@@ -263,19 +271,33 @@ function withBounds(dht: KadDHT, peerStore: PeerStore, questions: HostRates): Ka
     }
     await serve.call(Object.create(rpc, { handleMessage: { value: handleMessage } }), stream, connection)
   }
-  // each peer of an answer is told in this way, before anything else is done with it
-  const tell: typeof network.safeDispatchEvent = (name, event) => {
-    if (!isOfKey(event.detail.id)) throw new PeerFault('MESSAGE_INVALID', 'an answer of the DHT names no real peer')
-    return network.safeDispatchEvent(name, { detail: withFirst(event.detail, FOLLOWED.addresses) })
-  }
-  const ask = network._writeReadMessage.bind(Object.create(network, { safeDispatchEvent: { value: tell } }))
+  const ask = network._writeReadMessage
   network._writeReadMessage = async (stream, question, options) => {
     endAfter(stream, ANSWER_BYTES)
-    const answer = await ask(stream, question, { ...options, limits: ANSWERED })
+    const connection = connectionManager.getConnections().find(({ streams }) => streams.includes(stream))
+    if (connection === undefined) throw new Error('the peer is gone')
+    const rate = named.of(hostAt(connection.remoteAddr), performance.now())
+    stream.addEventListener('message', event => {
+      if (rate.take(event.data.byteLength / LONG_ANSWER.bytes, performance.now()) < LONG_ANSWER.overMs) return
+      event.stopImmediatePropagation()
+      stream.abort(new Error('the peers of one host answer too much in the DHT'))
+    })
+    let [taken, isCut] = [0, false]
+    // each peer of an answer is told in this way, before anything else is done with it: first the closer ones
+    const tell: typeof network.safeDispatchEvent = (name, { detail }) => {
+      if (!isOfKey(detail.id)) throw new PeerFault('MESSAGE_INVALID', 'an answer of the DHT names no real peer')
+      isCut ||= !rate.tryTake(performance.now())
+      if (isCut) return false
+      taken++
+      return network.safeDispatchEvent(name, { detail: withFirst(detail, FOLLOWED.addresses) })
+    }
+    const asker: unknown = Object.create(network, { safeDispatchEvent: { value: tell } })
+    const answer = await ask.call(asker, stream, question, { ...options, limits: ANSWERED })
+    const closer = answer.closer.slice(0, taken)
     return {
       ...answer,
-      closer: answer.closer.slice(0, FOLLOWED.peers).map(peer => withFirst(peer, FOLLOWED.addresses)),
-      providers: answer.providers.map(peer => withFirst(peer, FOLLOWED.ofProvider))
+      closer: closer.slice(0, FOLLOWED.peers).map(peer => withFirst(peer, FOLLOWED.addresses)),
+      providers: answer.providers.slice(0, taken - closer.length).map(peer => withFirst(peer, FOLLOWED.ofProvider))
     }
   }
   const { datastore } = providers
