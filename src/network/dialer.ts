@@ -29,7 +29,7 @@ const MAX_FOUND_PER_HOST = 4
 const ATTEMPTS = { found: 3, seen: 11 } as const
 
 /** The priority of dials to addresses that the owner named. It is passed on to that of a relay on their way. */
-const TOLD = 100
+export const TOLD = 100
 
 /** libp2p's class has this property, its type does not. */
 interface Dialing {

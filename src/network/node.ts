@@ -5,6 +5,7 @@ import type { Libp2p, PeerInfo, PrivateKey } from '@libp2p/interface'
 import type { KadDHT } from '@libp2p/kad-dht'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
+import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import type { DialPolicy } from './dial-policy.ts'
 import { dialToldApart } from './dialer.ts'
@@ -69,7 +70,7 @@ interface NodeInit {
 export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const { bans } = init
   const local = init.profile === 'local'
-  const relays = new RelayTransport()
+  const relays = new RelayTransport(async address => await countDial(init.policy, address))
   const dials = new HostRates(DIALS, { local })
   const node: NetworkNode = await createLibp2p<NodeServices>({
     start: false,
@@ -123,16 +124,21 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   return node
 }
 
-/** Dials are counted here: the gater is also asked about addresses that are never dialled. */
+/** Dials are counted by the transports: the gater is also asked about addresses that are never dialled. */
+async function countDial(policy: DialPolicy | undefined, address: Multiaddr): Promise<void> {
+  if (policy?.takeDial(address, performance.now()) !== false) return
+  // libp2p stores each failure and tries the next address: without a wait nothing else would run meanwhile
+  await delay(REFUSAL_MS)
+  throw new Error('its host was dialled too often')
+}
+
 function boundedTcp(local: boolean, policy: DialPolicy | undefined): ReturnType<typeof tcp> {
   return components => {
     const transport = tcp({ maxConnections: local ? 4000 : 2000, backlog: local ? 1024 : 128 })(components)
     const dial = transport.dial.bind(transport)
     transport.dial = async (address, options) => {
-      if (policy?.takeDial(address, performance.now()) !== false) return await dial(address, options)
-      // libp2p stores each failure and tries the next address: without a wait nothing else would run meanwhile
-      await delay(REFUSAL_MS)
-      throw new Error('its host was dialled too often')
+      await countDial(policy, address)
+      return await dial(address, options)
     }
     return transport
   }

@@ -4,6 +4,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { ConnectionPlaces } from '../../src/network/connection-places.ts'
 import { DialPolicy } from '../../src/network/dial-policy.ts'
+import { TOLD } from '../../src/network/dialer.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
@@ -66,6 +67,19 @@ it('a node dials no relay whose address does not say who it is', async () => {
   const place = String(other.node.getMultiaddrs()[0]).replace(/\/p2p\/\w+$/, '')
   await expect(node.dial(multiaddr(`${place}/p2p-circuit/p2p/${RELAY}`))).rejects.toThrow()
   expect(node.getConnections().length).toBe(0)
+})
+
+it('a node counts its dials through a relay, but for those that its owner named', async () => {
+  const policy = new DialPolicy(true)
+  const [{ node }, relay] = [await rawPeer({ policy }), await rawPeer({ serveRelay: true })]
+  await relay.node.dial(node.getMultiaddrs())
+  await vi.waitFor(() => expect(node.getConnections()).toHaveLength(1))
+  const takeDial = vi.spyOn(policy, 'takeDial').mockReturnValue(false)
+  const address = multiaddr(`/ip4/192.0.2.1/tcp/1/p2p/${relay.peerId}/p2p-circuit/p2p/${RELAY}`)
+  await expect(node.dial(address)).rejects.toThrow('too often')
+  // where the relay is, not where a stranger says
+  expect(String(takeDial.mock.lastCall?.[0])).toMatch(/^\/ip4\/127\.0\.0\.1\/.*p2p-circuit/)
+  await expect(node.dial(address, { priority: TOLD } as object)).rejects.toThrow('NO_RESERVATION')
 })
 
 it('no part of a node floods a host with dials, but what its owner named is always dialled', async () => {

@@ -24,6 +24,7 @@ import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, publicNetwork, relayOf, scopeOf } from '../addresses.ts'
+import { TOLD } from '../dialer.ts'
 import { HostRates } from '../host-rates.ts'
 import { isOfKey } from '../library-bounds.ts'
 import { carriesConnection } from '../openings.ts'
@@ -371,7 +372,13 @@ const nothing = (): void => undefined
 /** Dials through relays, and knows which listeners are theirs. */
 export class RelayTransport {
   readonly #listeners = new Set<Listener>()
+  readonly #countDial: (address: Multiaddr) => Promise<void>
   #transport: (Transport & WithReservations) | undefined
+
+  /** @param countDial rejects when there were too many through the host of a relay */
+  constructor(countDial: (address: Multiaddr) => Promise<void>) {
+    this.#countDial = countDial
+  }
 
   readonly create = (components: CircuitRelayTransportComponents): Transport => {
     const transport = circuitRelayTransport({ maxInboundStopStreams: RELAY_LIMITS.connectionsTo })(
@@ -391,7 +398,10 @@ export class RelayTransport {
       if (!/\/p2p\/\w+$/.test(relay)) throw new Error('the address does not say who the relay is')
       const { remoteAddr, remotePeer } = await components.connectionManager.openConnection(multiaddr(relay), options)
       // libp2p uses any connection to the relay, and would believe what a stranger says of where that is
-      return await dial(multiaddr(`${withId(remoteAddr, remotePeer)}/p2p-circuit${peer}`), options)
+      const through = multiaddr(`${withId(remoteAddr, remotePeer)}/p2p-circuit${peer}`)
+      // libp2p dials a neighbour in the DHT again as soon as it hangs up, and each time costs a handshake
+      if (!('priority' in options) || options.priority !== TOLD) await this.#countDial(through)
+      return await dial(through, options)
     }
     const createListener = transport.createListener.bind(transport)
     transport.createListener = options => {
