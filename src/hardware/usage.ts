@@ -92,8 +92,11 @@ function text(path: string): string | undefined {
   }
 }
 
-/** Size of all files below a folder. Files that are removed meanwhile do not count. */
-export async function folderSize(folder: string, signal: AbortSignal): Promise<number> {
+/**
+ * Size of all files below a folder, without their holes. Files that are removed meanwhile do not count.
+ * @param leftOut a folder below it
+ */
+export async function folderSize(folder: string, leftOut: string, signal: AbortSignal): Promise<number> {
   let bytes = 0
   const left = [folder]
   for (let next = left.pop(); next !== undefined; next = left.pop()) {
@@ -101,8 +104,10 @@ export async function folderSize(folder: string, signal: AbortSignal): Promise<n
     try {
       for await (const entry of await opendir(next)) {
         const path = join(next, entry.name)
-        if (entry.isDirectory()) left.push(path)
-        else if (entry.isFile()) bytes += (await lstat(path)).size
+        if (entry.isDirectory() && path !== leftOut) left.push(path)
+        if (!entry.isFile()) continue
+        const { size, blocks } = await lstat(path)
+        bytes += Math.min(size, blocks * 512)
       }
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error

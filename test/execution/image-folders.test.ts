@@ -1,13 +1,13 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { existsSync, readdirSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import { pack } from 'tar-stream'
-import { expect, it, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { EngineImageStore } from '../../src/execution/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../src/execution/containers/engine.ts'
 import { FolderImageStore } from '../../src/execution/containers/folder-image-store.ts'
@@ -16,8 +16,10 @@ import { ImageTree } from '../../src/images/image-tree.ts'
 import { TarNames } from '../../src/images/tar-names.ts'
 import type { Image, ImagePart } from '../../src/model/machine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
+import { OwnerWatch, readOwnerSettings } from '../../src/node/owner-watch.ts'
 import { deadline } from '../../src/util/deadline.ts'
-import { scratch } from './support/tasks.ts'
+import { makeImage } from '../containers/support/image.ts'
+import { MIB, scratch } from './support/tasks.ts'
 
 interface Made {
   readonly image: Image
@@ -285,4 +287,38 @@ it('of the layers that a coordinator sends at once, only one is checked at a tim
   await vi.waitFor(() => expect(ends).toHaveLength(3))
   for (const end of ends) end()
   await Promise.all(fetches)
+})
+
+it('links of an image and holes in a result do not use up the disk space that the owner gives', async () => {
+  const dataDir = scratch()
+  const store = await FolderImageStore.open(join(dataDir, 'containers', 'unpacked'))
+  const images = await TaskImages.open({
+    store,
+    rules: DEFAULT_IMAGE_RULES,
+    names: undefined,
+    dir: dataDir,
+    log: vi.fn()
+  })
+  const tar = pack()
+  tar.entry({ name: 'file' }, Buffer.alloc(8 * MIB))
+  for (let n = 0; n < 1300; n++) tar.entry({ name: `${n}`, type: 'link', linkname: 'file' })
+  tar.finalize()
+  const { image, imagePart } = makeImage([await buffer(tar)])
+  await images.acquire(image, imagePart, new AbortController().signal)
+  writeFileSync(join(dataDir, 'containers', 'result'), '')
+  truncateSync(join(dataDir, 'containers', 'result'), 100 * MIB)
+  let diskBytes = 0
+  const watch = await OwnerWatch.start({
+    dataDir,
+    settings: await readOwnerSettings(dataDir, {}),
+    traffic: () => 0,
+    imageBytes: () => images.bytes,
+    containersCpuMs: () => 0,
+    log: { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() },
+    post: ({ seen }) => (diskBytes = seen?.diskBytes ?? 0)
+  })
+  onTestFinished(async () => await watch.close())
+  await vi.waitUntil(() => diskBytes > 0, 10_000)
+  expect(diskBytes).toBeGreaterThan(8 * MIB)
+  expect(diskBytes).toBeLessThan(16 * MIB)
 })

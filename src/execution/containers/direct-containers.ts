@@ -17,7 +17,7 @@ import type { Slots } from '../slots.ts'
 import { AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { directCommand } from './direct-sandbox.ts'
-import { FolderImageStore } from './folder-image-store.ts'
+import { FolderImageStore, IMAGES_FOLDER } from './folder-image-store.ts'
 import { type ReadyImage, TaskImages } from './task-images.ts'
 import { openScratch } from './workspace.ts'
 import { failureOf } from './engine.ts'
@@ -86,7 +86,7 @@ export class DirectContainers {
     const shared = await openSharedFolder(scratchDir)
     try {
       const areas = await openScratch(shared.path, OWNER)
-      const store = await FolderImageStore.open(join(shared.path, 'unpacked'))
+      const store = await FolderImageStore.open(join(shared.path, IMAGES_FOLDER))
       return new DirectContainers(options, {
         shared,
         store,

@@ -4,6 +4,7 @@ import { type Gpu, isLendable } from '../../model/machine.ts'
 import { DEFAULT_IMAGE_RULES, type ImageRules, type OwnerRules } from '../../model/owner-rules.ts'
 import type { Logger } from '../../util/logger.ts'
 import { ContainerExecutor } from './container-executor.ts'
+import { IMAGES_FOLDER } from './folder-image-store.ts'
 
 /** The settings of a machine's owner for containers. */
 export interface ContainerOptions {
@@ -55,6 +56,13 @@ interface ContainerHost {
   readonly log: Logger
 }
 
+const SCRATCH_FOLDER = 'containers'
+
+/** Where a node keeps images that no engine has. */
+export function imagesFolder(dataDir: string): string {
+  return join(dataDir, SCRATCH_FOLDER, IMAGES_FOLDER)
+}
+
 export function createContainerExecutor(
   options: ContainerOptions,
   { dataDir, cores, gpus, log, ...host }: ContainerHost
@@ -62,7 +70,7 @@ export function createContainerExecutor(
   return new ContainerExecutor({
     ...options,
     ...host,
-    scratchDir: join(dataDir, 'containers'),
+    scratchDir: join(dataDir, SCRATCH_FOLDER),
     cores,
     coresPerSlot: host.coresPerSlot ?? cores / host.slots,
     gpus: gpuDevices(gpus),

@@ -9,6 +9,7 @@ import { AppFolders, passableFolder } from '../task-folders.ts'
 import { EngineImageStore } from './engine-image-store.ts'
 import { connectEngine, type ContainerEngine, guardContainers, removeLeftovers } from './engine.ts'
 import { closeEgress, openEgress } from './egress-network.ts'
+import { IMAGES_FOLDER } from './folder-image-store.ts'
 import { NETWORK_FILES } from './image-setup.ts'
 import { TaskImages } from './task-images.ts'
 import { UsageReader } from './usage.ts'
@@ -17,7 +18,7 @@ import { removeLeftSelfTests } from './self-test.ts'
 /** Removes what an earlier process left in the folder of containers, except images. Makes one for results in it. */
 export async function openScratch(dir: string, owner: Owner): Promise<ResultAreas> {
   await passableFolder(dir)
-  for (const name of await readdir(dir)) if (name !== 'unpacked') await removeTree(join(dir, name))
+  for (const name of await readdir(dir)) if (name !== IMAGES_FOLDER) await removeTree(join(dir, name))
   const results = join(dir, 'results')
   await passableFolder(results)
   return new ResultAreas(results, owner)
