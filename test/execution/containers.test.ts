@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import fc from 'fast-check'
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { Demux } from '../../src/execution/containers/container.ts'
 import { ContainerExecutor, NO_ENGINE } from '../../src/execution/containers/container-executor.ts'
 import { connectEngine, type EngineInfo, socketCandidates } from '../../src/execution/containers/engine.ts'
@@ -263,6 +263,29 @@ describe('an image', () => {
     })
     expect(kept.size).toBe(256)
     expect(kept.has('299')).toBe(true)
+  })
+
+  it('goes soon after its last task where it takes too much room, though no other comes', async () => {
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'Date'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const { image, imagePart } = makeImage([await tar([{ name: 'file', content: 'x' }])])
+    const kept = new Set<string>()
+    const rules = DEFAULT_IMAGE_RULES
+    const store: ImageStore = {
+      find: key => Promise.resolve(kept.has(key) ? { id: 'whole', volumes: [] } : undefined),
+      load: ({ config }) => Promise.resolve(void kept.add(config.sha256)),
+      list: () => Promise.resolve([...kept].map(key => ({ key, bytes: rules.quotaBytes + 1, madeAtMs: 0 }))),
+      remove: key => Promise.resolve(kept.delete(key))
+    }
+    const images = await TaskImages.open({ store, rules, names: undefined, dir: tmpdir(), log: () => undefined })
+    await images.acquire(image, imagePart, new AbortController().signal)
+    await vi.advanceTimersByTimeAsync(170_000)
+    images.release(image)
+    // the next task of its job may come
+    await vi.advanceTimersByTimeAsync(20_000)
+    expect(kept.size).toBe(1)
+    await vi.advanceTimersByTimeAsync(60_000)
+    expect([kept.size, images.bytes]).toEqual([0, 0])
   })
 })
 

@@ -138,6 +138,7 @@ export class DirectContainers {
   }
 
   async close(): Promise<void> {
+    this.images.close()
     await this.#shared.close()
   }
 

@@ -62,6 +62,9 @@ const MOST_CONFIRMED = 1000
 /** Images that are kept, however small: the settings of each are in memory, and all are looked at when one comes. */
 const MOST_KEPT = 256
 
+/** Images that take too much room stay for this long after a task, as the next of its job may come, milliseconds. */
+const UNUSED_MS = 60_000
+
 /** Time between two looks at the disk while an image is unpacked, milliseconds. */
 const DISK_MS = 50
 
@@ -93,11 +96,14 @@ export class TaskImages {
   /** names with the ids that their registries have confirmed */
   readonly #confirmed = new BoundedMap<string, true>(MOST_CONFIRMED)
   readonly #given = new GivenContent()
-  /** when a task last asked for an image since the start, milliseconds */
+  /** when a task last had an image since the start, milliseconds */
   readonly #lastUsed = new Map<string, number>()
   /** by sender, see `#inTurn` */
   readonly #turns = new Turns()
   #bytes = 0
+  /** whether more had to stay than is allowed */
+  #isOver = false
+  #timer: NodeJS.Timeout | undefined
 
   private constructor({ store, rules, names, dir, log }: ImageOptions) {
     this.#store = store
@@ -110,7 +116,16 @@ export class TaskImages {
   static async open(options: ImageOptions): Promise<TaskImages> {
     const images = new TaskImages(options)
     await images.#evict()
+    // the next image would make room, but a worker whose disk space is used up takes no task that brings one
+    images.#timer = setInterval(() => {
+      if (images.#isOver)
+        images.#evict(Date.now() - UNUSED_MS).catch((error: unknown) => images.#log(errorMessage(error)))
+    }, UNUSED_MS).unref()
     return images
+  }
+
+  close(): void {
+    clearInterval(this.#timer)
   }
 
   /** Room that these images took when they were last counted. */
@@ -191,6 +206,7 @@ export class TaskImages {
   release(image: Image): void {
     const key = image.config.sha256
     const users = (this.#users.get(key) ?? 1) - 1
+    if (this.#ready.has(key)) this.#lastUsed.set(key, Date.now())
     if (users > 0) this.#users.set(key, users)
     else this.#users.delete(key)
   }
@@ -324,16 +340,16 @@ export class TaskImages {
   }
 
   /** Removes the least recently used images until the rest fits. The engine keeps an image that a container uses. */
-  async #evict(): Promise<void> {
+  async #evict(usedBeforeMs = Infinity): Promise<void> {
     const all = (await this.#store.list()).map(image => ({
       ...image,
       used: this.#lastUsed.get(image.key) ?? image.madeAtMs
     }))
     let total = all.reduce((sum, { bytes }) => sum + bytes, 0)
     let count = all.length
-    for (const { key, bytes } of all.sort((a, b) => a.used - b.used)) {
+    for (const { key, bytes, used } of all.sort((a, b) => a.used - b.used)) {
       if (total <= this.#rules.quotaBytes && count <= MOST_KEPT) break
-      if (this.#users.has(key)) continue
+      if (this.#users.has(key) || used > usedBeforeMs) continue
       // a task that comes now must not get what is being removed
       this.#ready.delete(key)
       if (!(await this.#store.remove(key))) continue
@@ -346,6 +362,7 @@ export class TaskImages {
       this.#lastUsed.delete(key)
     }
     this.#bytes = total
+    this.#isOver = total > this.#rules.quotaBytes || count > MOST_KEPT
   }
 }
 

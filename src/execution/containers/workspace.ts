@@ -104,6 +104,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
 
 /** Releases the machine's resources. An engine that is away keeps its network until a node finds it again. */
 export async function closeWorkspace(workspace: Workspace): Promise<void> {
+  workspace.images.close()
   workspace.unguard()
   if (workspace.egressNetwork !== undefined) await closeEgress(workspace.engine).catch(() => undefined)
 }
