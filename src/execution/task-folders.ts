@@ -87,9 +87,10 @@ const MAX_APP_BYTES = 1024 ** 3
  * Writes files below a folder, readable and executable for every user.
  *
  * @param share a stored file may be linked instead of copied
+ * @returns how many files and folders it made
  * @throws NS_E_PATH_UNSAFE for a path that leaves the folder
  */
-async function placeFiles(dir: string, files: readonly InputFile[], options: { share: boolean }): Promise<void> {
+async function placeFiles(dir: string, files: readonly InputFile[], options: { share: boolean }): Promise<number> {
   await mkdir(dir, { recursive: true, mode: 0o755 })
   await chmod(dir, 0o755)
   const made = new Set([dir])
@@ -105,6 +106,7 @@ async function placeFiles(dir: string, files: readonly InputFile[], options: { s
     await makeReadable(folder, made)
     await placeFile(path, file, options.share)
   }
+  return files.length + made.size
 }
 
 /** Makes a folder and those above it up to one in `made`. The umask of a node would close them to containers. */
@@ -156,14 +158,21 @@ async function withinDisk(path: string, bytes: number, copy: () => Promise<void>
   }
 }
 
+interface KeptApp {
+  readonly path: Promise<string>
+  bytes: number
+}
+
 /** App folders by the key of their bundle. All tasks of an app mount the same folder, read-only. */
 export class AppFolders {
   readonly #dir: string
-  readonly #ready = new Map<string, { readonly path: Promise<string>; readonly bytes: number }>()
+  readonly #mostBytes: number
+  readonly #ready = new Map<string, KeptApp>()
   readonly #users = new Map<string, number>()
 
-  constructor(dir: string) {
+  constructor(dir: string, mostBytes = MAX_APP_BYTES) {
     this.#dir = dir
+    this.#mostBytes = mostBytes
   }
 
   /** Returns the folder. It stays until the caller calls `release`. */
@@ -176,10 +185,12 @@ export class AppFolders {
         this.#ready.set(key, known)
         return await known.path
       }
-      const making = this.#make(bundle)
-      this.#ready.set(key, { path: making, bytes: bundle.reduce((sum, { size }) => sum + size, 0) })
-      making.catch(() => this.#ready.delete(key))
-      return await making
+      // files without a byte can have gigabytes of folders
+      const path = this.#make(bundle, names => (app.bytes += names * FOLDER_BYTES))
+      const app: KeptApp = { path, bytes: bundle.reduce((sum, { size }) => sum + size, 0) }
+      this.#ready.set(key, app)
+      path.catch(() => this.#ready.delete(key))
+      return await path
     } catch (error) {
       await this.release(key)
       throw error
@@ -193,7 +204,7 @@ export class AppFolders {
     let total = 0
     for (const { bytes } of this.#ready.values()) total += bytes
     for (const [oldest, { path, bytes }] of this.#ready) {
-      if (this.#ready.size <= MAX_APPS && total <= MAX_APP_BYTES) return
+      if (this.#ready.size <= MAX_APPS && total <= this.#mostBytes) return
       if (this.#users.has(oldest)) continue
       this.#ready.delete(oldest)
       total -= bytes
@@ -201,12 +212,12 @@ export class AppFolders {
     }
   }
 
-  async #make(bundle: readonly InputFile[]): Promise<string> {
+  async #make(bundle: readonly InputFile[], onPlaced: (names: number) => void): Promise<string> {
     const path = join(this.#dir, randomUUID())
     const building = `${path}.new`
     await passableFolder(this.#dir)
     try {
-      await placeFiles(building, bundle, { share: false })
+      onPlaced(await placeFiles(building, bundle, { share: false }))
       await rename(building, path)
     } catch (error) {
       await removeFolder(building)

@@ -92,3 +92,16 @@ test('the folder of an app is not made where it would take the last space of the
   })
   expect(readdirSync(join(dir, 'apps'))).toEqual([])
 })
+
+test('the folder of an app is not kept where its folders take too much room, however small its files are', async () => {
+  const dir = join(scratch(), 'apps')
+  const apps = new AppFolders(dir, 2 * MIB)
+  const files = ['a', 'b', 'c'].map(name => ({
+    path: `${name}/`.repeat(200) + name,
+    size: 0,
+    content: new Uint8Array()
+  }))
+  await apps.acquire('a', files)
+  await apps.release('a')
+  expect(readdirSync(dir)).toEqual([])
+})
