@@ -1,8 +1,10 @@
 import { StoredValue } from '../kernel/collection.ts'
 import { type Reason, reason } from '../model/reasons.ts'
-import { isFinished, removeAttempt } from './attempts.ts'
+import { type FinishedAttempt, isFinished, localKey, removeAttempt } from './attempts.ts'
 import { sendOffers } from './bidding.ts'
 import { greetAfterRejection, rejectCoordinator } from './coordinator-session.ts'
+import { countLoss } from './credit.ts'
+import { Shares } from './leases.ts'
 import {
   type Allowance,
   allowanceOf,
@@ -22,6 +24,7 @@ export function onOwnerNews(turn: WorkerTurn, { rules, seen, command }: OwnerNew
   const { owner } = turn.state
   if (rules !== undefined) owner.rules = rules
   if (seen !== undefined) owner.seen = seen
+  freeDisk(turn)
   if (command === null) {
     delete owner.command
     turn.write(OWNER_COMMAND.delete())
@@ -32,6 +35,35 @@ export function onOwnerNews(turn: WorkerTurn, { rules, seen, command }: OwnerNew
   }
   updateAllowance(turn)
   if (rules !== undefined) applyCoordinatorLists(turn)
+}
+
+/** With less than this part of its disk space left, a worker keeps no more than that of old results for strangers. */
+const LAST_PART = 1 / 8
+/** Until then an honest coordinator may be about to ask for a result, milliseconds. */
+const OLD_MS = 600_000
+
+/**
+ * Leases that came at once can leave more results than there is room for, and those that are never decided on would
+ * keep all others out for a day. The host that has most loses them first.
+ */
+function freeDisk(turn: WorkerTurn): void {
+  const { attempts, owner } = turn.state
+  if (owner.rules === undefined) return
+  const room = owner.rules.diskGib * 1024 ** 3
+  if (room - owner.seen.diskBytes >= room * LAST_PART) return
+  const bytesOf = ({ outcome }: FinishedAttempt): number => outcome.usage.outputBytes ?? 0
+  const results = [...attempts.values()]
+    .filter(isFinished)
+    .filter(it => it.charged !== it.coordinator && turn.now - it.finishedAtMs >= OLD_MS)
+  const hosts = new Shares()
+  for (const result of results) hosts.add(result.charged, bytesOf(result))
+  let kept = results.reduce((sum, result) => sum + bytesOf(result), 0)
+  for (const result of results.sort((a, b) => hosts.of(b.charged) - hosts.of(a.charged) || bytesOf(b) - bytesOf(a))) {
+    if (kept <= room * LAST_PART) return
+    kept -= bytesOf(result)
+    countLoss(turn, result)
+    removeAttempt(turn, localKey(result.coordinator, result.id), result)
+  }
 }
 
 /**
