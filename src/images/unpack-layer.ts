@@ -136,7 +136,8 @@ interface TarEntry extends AsyncIterable<Uint8Array> {
 class LayerReader {
   readonly #dir: string
   readonly entries: LayerEntry[] = []
-  bytes = 0
+  /** on the disk; from the start those of its three folders and its index */
+  bytes = 4 * ENTRY_BYTES
   #contents = 0
   #nameBytes = 0
   /** bytes since the last entry began, and how many of them may be its content */
@@ -159,9 +160,10 @@ class LayerReader {
     this.#since = 0
     this.#expected = header.size ?? 0
     if (this.entries.length >= MOST_ENTRIES) throw malformed(`has more than ${MOST_ENTRIES} files`)
-    this.bytes += ENTRY_BYTES
     // as it is kept: some characters take six times as much there
-    this.#nameBytes += Buffer.byteLength(JSON.stringify([header.name, header.linkname]))
+    const nameBytes = Buffer.byteLength(JSON.stringify([header.name, header.linkname]))
+    this.bytes += ENTRY_BYTES + nameBytes
+    this.#nameBytes += nameBytes
     if (this.#nameBytes > MOST_NAME_BYTES) throw malformed('has names without end')
     const path = safePath(header.name)
     const name = path.slice(path.lastIndexOf('/') + 1)

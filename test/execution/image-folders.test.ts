@@ -322,3 +322,25 @@ it('links of an image and holes in a result do not use up the disk space that th
   expect(diskBytes).toBeGreaterThan(8 * MIB)
   expect(diskBytes).toBeLessThan(16 * MIB)
 })
+
+it.each([
+  { what: 'names that take six times as much where they are kept', count: 2, names: 200, variable: 0 },
+  { what: 'layers that have nothing', count: 20, names: 0, variable: 0 },
+  { what: 'its variables', count: 1, names: 0, variable: 500_000 }
+])('an image counts with $what', async ({ count, names, variable }) => {
+  const dir = scratch()
+  const store = await FolderImageStore.open(dir)
+  const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: vi.fn() })
+  const long = `${'\x01'.repeat(250)}/`.repeat(12)
+  const config = { Env: [`A=${'a'.repeat(variable)}`] }
+  const layers = Array.from({ length: count }, async (_, i) => {
+    const tar = pack()
+    for (let n = 0; n < names; n++) tar.entry({ name: `${long}${i}-${n}`, type: 'link', linkname: long })
+    tar.finalize()
+    return Buffer.concat([await buffer(tar), Buffer.alloc(i * 512)])
+  })
+  const { image, imagePart } = makeImage(await Promise.all(layers), { config })
+  await images.acquire(image, imagePart, new AbortController().signal)
+  const taken = execFileSync('du', ['-sk', dir], { encoding: 'utf8' })
+  expect(images.bytes).toBeGreaterThan(Number.parseInt(taken) * 1024 * 0.8)
+})

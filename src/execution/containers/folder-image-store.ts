@@ -137,7 +137,8 @@ export class FolderImageStore implements ImageStore {
   ): Promise<void> {
     const { env, volumes } = settingsOf(config)
     const tree = new ImageTree()
-    let bytes = 0
+    // its record has these
+    let bytes = Buffer.byteLength(JSON.stringify([env, volumes, layers]))
     for (const id of layers) {
       const dir = join(this.#layers, id)
       const unpacked = await readLayer(dir)
