@@ -21,11 +21,13 @@ export function keepFewAddresses(store: PeerStore): void {
   store.merge = async (peer, data, options) => {
     const { multiaddrs } = data
     const merged = await merge(peer, data, options).catch((error: unknown) => {
-      if (!(error instanceof RecordTooLong) || multiaddrs === undefined) throw error
+      if (!(error instanceof RecordTooLong)) throw error
     })
     if (merged !== undefined && (multiaddrs === undefined || merged.addresses.length <= KEPT_ADDRESSES)) return merged
     // strangers say where others are: the latest addresses replace what they have piled up
-    return await store.patch(peer, { multiaddrs }, options)
+    const patched = await store.patch(peer, { multiaddrs: multiaddrs ?? [] }, options)
+    // those must not leave the rest without room: libp2p ends a stream whose protocol it cannot note
+    return multiaddrs === undefined ? await merge(peer, data, options) : patched
   }
 }
 

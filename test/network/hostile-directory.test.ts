@@ -153,6 +153,22 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(stored).toBeLessThan(250)
   })
 
+  it('by addresses of another peer that leave no room in its record, which each new stream adds to', async () => {
+    const [node, other] = [await amongStrangers(), await rawPeer()]
+    const { peerId } = other.node
+    const say = async (...lengths: readonly number[]): Promise<number> => {
+      const multiaddrs = lengths.map((length, i) => multiaddr(`/dns4/${'a'.repeat(length)}/tcp/${i + 1}`))
+      return (await node.peerStore.merge(peerId, { multiaddrs })).addresses.length
+    }
+    // the longest that still fits; one that does not replaces all others
+    for (let last = 220, kept = 0; kept < 61; last -= 4) {
+      await node.peerStore.delete(peerId)
+      for (const length of [247, 249]) await say(...Array.from({ length: 30 }, () => length))
+      kept = await say(last)
+    }
+    await expect(other.node.services.ping.ping(node.getMultiaddrs())).resolves.toBeTypeOf('number')
+  })
+
   it('by many long answers of the DHT, whose addresses are all read', async () => {
     const [node, peer] = [await amongStrangers(), await rawPeer()]
     // a field that nobody knows
