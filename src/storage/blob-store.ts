@@ -107,6 +107,8 @@ class FolderBlobStore implements FolderStore {
   async keepOnly(needed: ReadonlySet<string>): Promise<void> {
     for await (const sha256 of this.#small.keys()) if (!needed.has(sha256)) await this.#small.delete(sha256)
     for (const sha256 of await this.#large.keys()) if (!needed.has(sha256)) await this.#large.delete(sha256)
+    // how much an earlier process has deleted is not known
+    this.#small.freeRoom(Infinity)
   }
 
   /** Large blobs survive power loss as soon as they are stored. */
@@ -362,11 +364,26 @@ function writeError(error: unknown, dir: string): unknown {
   return noSpace(dir, error)
 }
 
+/** Room of deleted blobs is won back from this on, bytes, once it is this part of the database: all is written anew. */
+const LEAST_DELETED_BYTES = 16 * 1024 * 1024
+const DELETED_PART = 1 / 4
+/** All keys lie between these. */
+const ALL_KEYS = ['', 'g'] as const
+
+/** What LevelDB can do in Node, and the types of `Level` do not know. */
+interface Compactable {
+  approximateSize: (start: string, end: string) => Promise<number>
+  compactRange: (start: string, end: string) => Promise<void>
+}
+
 /** Blobs small enough for a database. */
 class SmallBlobs {
   readonly #level: Level<string, Uint8Array>
   readonly #dir: string
   readonly #puts = new GroupCommit<readonly [string, Uint8Array]>(async blobs => await this.#write(blobs))
+  /** of blobs that were deleted, and may still be on the disk */
+  #deletedBytes = 0
+  #compacting: Promise<void> | undefined
 
   private constructor(level: Level<string, Uint8Array>, dir: string) {
     this.#level = level
@@ -390,7 +407,33 @@ class SmallBlobs {
   }
 
   async delete(key: string): Promise<void> {
+    const value = await this.#level.get(key).catch(() => undefined)
     await this.#level.del(key)
+    this.#deletedBytes += key.length + (value?.length ?? 0)
+    if (this.#deletedBytes >= LEAST_DELETED_BYTES) this.freeRoom()
+  }
+
+  /**
+   * Begins to take what was deleted off the disk. LevelDB does so only while more is written, and a worker whose disk
+   * space is used up writes nothing.
+   */
+  freeRoom(deletedBytes = 0): void {
+    this.#deletedBytes += deletedBytes
+    this.#compacting ??= this.#compact()
+      // the next read or write tells what is wrong
+      .catch(() => undefined)
+      .finally(() => (this.#compacting = undefined))
+  }
+
+  async #compact(): Promise<void> {
+    const level = this.#level as unknown as Compactable
+    for (;;) {
+      const bytes = await level.approximateSize(...ALL_KEYS)
+      if (this.#deletedBytes < Math.max(LEAST_DELETED_BYTES, bytes * DELETED_PART)) return
+      this.#deletedBytes = 0
+      if (bytes < LEAST_DELETED_BYTES / 2) return
+      await level.compactRange(...ALL_KEYS)
+    }
   }
 
   async *keys(): AsyncGenerator<string> {
@@ -407,6 +450,7 @@ class SmallBlobs {
 
   async close(): Promise<void> {
     await this.#puts.idle()
+    await this.#compacting
     await this.#level.close()
   }
 

@@ -1,0 +1,27 @@
+import { randomBytes } from 'node:crypto'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { folderSize } from '../../src/hardware/usage.ts'
+import { openBlobStore, SMALL_BLOB_BYTES } from '../../src/storage/blob-store.ts'
+
+it.each([
+  { when: 'at once', count: 1040, restarts: false },
+  { when: 'at the next start, where the process ended before', count: 900, restarts: true }
+])('small results that were deleted leave the disk $when', async ({ count, restarts }) => {
+  const dir = await mkdtemp(join(tmpdir(), 'nightshift-deleted-'))
+  onTestFinished(async () => await rm(dir, { recursive: true }))
+  const store = await openBlobStore(dir)
+  const refs = await Promise.all(
+    Array.from({ length: count }, async () => await store.put(randomBytes(SMALL_BLOB_BYTES)))
+  )
+  const kept = await store.put(randomBytes(100))
+  for (const { sha256 } of refs) await store.delete(sha256)
+  await store.close()
+  const again = await openBlobStore(dir)
+  if (restarts) await again.keepOnly(new Set([kept.sha256]))
+  expect(await again.has(kept.sha256)).toBe(true)
+  await again.close()
+  expect(await folderSize(dir, '', new AbortController().signal)).toBeLessThan(2 * 1024 ** 2)
+})
