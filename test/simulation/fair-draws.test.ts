@@ -105,3 +105,14 @@ it('a chunk on which many have lied runs until they are outvoted', () => {
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
   expect(record.executions).toBeGreaterThan(14)
 })
+
+it('a chunk that has a result does not fail because three say that it ends their sandbox', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000 })
+  for (let i = 0; i < 10; i++)
+    net.addWorker(`w${i}`, { taskMs: TASK_MS, network: `w${i}`, breaks: ({ epoch }) => epoch >= 3 && epoch <= 5 })
+  net.quiet(100)
+  net.submit(record, 1)
+  net.run(60_000)
+  expect([record.state, record.executions]).toEqual(['COMPLETED', 7])
+})

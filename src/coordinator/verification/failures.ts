@@ -59,6 +59,8 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   if (isHopeless && !attempt.trusted) {
     if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
     if (runHereInstead(turn, job, chunk)) return
+    // one has a result: a few that say it fails must not end the chunk while others can tell who is right
+    if (!isWornOut && attemptsIn(chunk, 'REVEALED').length > 0 && canBeTaken(turn.state, job, chunk)) return
   }
   if (isAppsFault || (attempt.trusted && failure.failureClass === 'app')) {
     failChunk(turn, job, chunk, failure.reason.code, detail)
