@@ -58,10 +58,10 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
  * back, or has the app or the comparator blamed. So the worker has to prove itself again, and others check the
  * results that rest on it alone. It is paid for those that are right.
  */
-export function doubtWorker(turn: Turn, { job, attempt: { worker, commitment } }: Found): void {
+export function doubtWorker(turn: Turn, { job, chunk: audited, attempt: { worker, commitment } }: Found): void {
   if (commitment?.batch === undefined) return
   turn.saveReputation(withoutPasses(reputationOf(turn.state, worker), job.appClass))
-  doubtHost(turn, job, worker)
+  doubtHost(turn, job, worker, audited.index)
   for (const chunk of chunksAt(job, [...job.unpaid, ...job.active]))
     if (onlySupporter(chunk)?.worker === worker) reviewResult(turn, job, chunk, undefined)
   doubtPaidResults(turn, job, worker)
@@ -70,17 +70,16 @@ export function doubtWorker(turn: Turn, { job, attempt: { worker, commitment } }
 /**
  * Has the results checked that rest alone on other keys of a host, one of whose keys was caught while it had a batch.
  * Else each key would lie until it got some results through, and leave the host to the next before it is caught.
+ * @param caughtAt the chunk that is in the middle of its decision, if it is of this job
  */
-function doubtHost(turn: Turn, job: Job, worker: string): void {
-  const ofWorker = ({ attempts }: Chunk) => attempts.filter(attempt => attempt.worker === worker)
+function doubtHost(turn: Turn, job: Job, worker: string, caughtAt: number | undefined): void {
   const inBatches = chunksAt(job, job.active)
-    .flatMap(ofWorker)
+    .flatMap(({ attempts }) => attempts.filter(attempt => attempt.worker === worker))
     .filter(({ commitment }) => commitment?.batch !== undefined)
   for (const host of new Set(inBatches.flatMap(({ network }) => network ?? []))) {
     for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
       const other = onlySupporter(chunk)
-      // a chunk that the worker had itself may be in the middle of its decision
-      if (other?.network !== host || ofWorker(chunk).length > 0) continue
+      if (other?.network !== host || other.worker === worker || chunk.index === caughtAt) continue
       turn.saveReputation(withoutPasses(reputationOf(turn.state, other.worker), job.appClass))
       reviewResult(turn, job, chunk, undefined)
     }
@@ -142,7 +141,8 @@ export function strike(turn: Turn, incident: Incident): void {
       continue
     distrustLeases(turn, job, worker)
     if (!isAdaptive(job)) continue
-    if (isStruckFor(reputation, turn.now, job.record.user)) doubtHost(turn, job, worker)
+    if (isStruckFor(reputation, turn.now, job.record.user))
+      doubtHost(turn, job, worker, job.record.id === jobId ? chunk : undefined)
     reviewResults(turn, job, worker, evidence)
   }
   // a job that has failed may be retried

@@ -1,0 +1,48 @@
+import { expect, it } from 'vitest'
+import { reason } from '../../src/model/reasons.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+
+/** Two honest workers, and these names, all proven. */
+function provenPool(...names: readonly string[]) {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
+  const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
+  for (const name of ['w0', 'w1', ...names])
+    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 100, apps })
+  for (const name of ['w0', 'w1']) net.addWorker(name, { taskMs: id => (id === ID ? 2000 : 10), slots: 1 })
+  return { net, record }
+}
+
+/** A worker declines the leases of the first job that it wants to. */
+function declines(net: SimulatedNetwork, worker: string, wants: (chunk: number) => boolean): void {
+  const handle = net.onWorker.bind(net)
+  net.onWorker = (name, event) => {
+    const attempt = event.kind === 'message' ? event.message.lease?.attempt : undefined
+    if (name !== worker || attempt?.jobId !== ID || !wants(attempt.chunk)) return handle(name, event)
+    const decline = { attempt, reason: reason('SPEC_INVALID', 'no') }
+    net.onCoordinator({ kind: 'message', peer: name, message: { decline } })
+  }
+}
+
+it('a lie is found when another key of its host is caught that had declined its chunk', () => {
+  const { net, record } = provenPool('first', 'next')
+  net.addWorker('first', { taskMs: 2000, network: 'one', lies: ({ ran }) => ran === 3 })
+  let lies = false
+  net.addWorker('next', { taskMs: 2000, network: 'one', lies: ({ epoch }) => lies && epoch === 1 })
+  declines(net, 'next', chunk => chunk < 20)
+  net.quiet(500)
+  net.submit(record, 160)
+  net.run(25_000)
+  net.onWorker('first', { kind: 'drain' })
+  net.run(20_000)
+  const [lie] = net.wrong(ID).map(index => net.coordinator.jobs.get(ID)?.chunks[index])
+  expect(lie?.attempts.map(({ state }) => state)).toEqual(['DECLINED', 'VERIFIED'])
+  lies = true
+  net.run(600_000)
+  expect(record.strikes).toBeGreaterThan(0)
+  expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+})
