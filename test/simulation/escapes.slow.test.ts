@@ -1,10 +1,12 @@
 import { expect, it } from 'vitest'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { reason } from '../../src/model/reasons.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
+const OTHER = 'j-bbbbbbbbbbbbbbbb'
 
 /** Two honest workers, and these names, all proven. */
 function provenPool(...names: readonly string[]) {
@@ -44,5 +46,39 @@ it('a lie is found when another key of its host is caught that had declined its 
   lies = true
   net.run(600_000)
   expect(record.strikes).toBeGreaterThan(0)
+  expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+})
+
+it('a liar does not get away from an audit by a strike in the job of a member', () => {
+  const { net, record } = provenPool('liar')
+  const lies = ({ ran }: { readonly ran: number }) => ran === 3 || ran > 20
+  net.addWorker('liar', { taskMs: id => (id === ID ? 2000 : 10), slots: 1, network: 'one', asksForPay: true, lies })
+  net.quiet(500)
+  net.submit(record, 160)
+  net.run(45_000)
+  expect(net.wrong(ID).map(index => net.coordinator.jobs.get(ID)?.chunks[index]?.state)).toEqual(['DECIDED'])
+  // its lie in the other job is shown once a batch is, whose audit then waits for a busy worker
+  const handle = net.onCoordinator.bind(net)
+  const held: CoordinatorEvent[] = []
+  net.onCoordinator = event => {
+    const isHeld = event.kind === 'message' && event.peer === 'liar' && event.message.reveal?.attempt?.jobId === OTHER
+    if (isHeld) held.push(event)
+    else handle(event)
+  }
+  net.onCoordinator({ kind: 'top-up', user: 'member', amount: 90_000_000_000n })
+  const other = { ...simulatedJob(OTHER, { replicas: 3, priority: 5 }), user: 'member' }
+  net.submit(other, 1)
+  const chunks = net.coordinator.jobs.get(ID)?.chunks ?? []
+  net.run(60_000, () =>
+    chunks.some(
+      ({ state, audit, attempts: [first] }) => state === 'ACTIVE' && audit !== undefined && first?.worker === 'liar'
+    )
+  )
+  for (const event of held) handle(event)
+  net.run(60_000, () => other.strikes > 0)
+  Object.assign(net.workers.get('liar') ?? {}, { alive: false })
+  net.onCoordinator({ kind: 'peer-down', peer: 'liar' })
+  net.run(600_000)
+  expect(other.strikes).toBe(1)
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })

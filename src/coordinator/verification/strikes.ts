@@ -171,7 +171,10 @@ function distrustLeases(turn: Turn, job: Job, worker: string): void {
  */
 function reviewResults(turn: Turn, job: Job, worker: string, evidence: Evidence | undefined): void {
   emptyOpenBatch(turn, job, worker)
-  for (const found of uncheckedResults(job, worker)) revokeAttempt(turn, found, evidence)
+  const unchecked = uncheckedResults(job, worker)
+  // where the strike leaves paid results alone the audits go on: else a liar would get one to be rid of them
+  if (isStruckFor(reputationOf(turn.state, worker), turn.now, job.record.user))
+    for (const found of unchecked) revokeAttempt(turn, found, evidence)
   for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
     if (chunk.state === 'VERIFIED' && attemptsIn(chunk, 'VERIFIED').some(attempt => attempt.worker === worker))
       reviewResult(turn, job, chunk, evidence)
