@@ -1,8 +1,9 @@
 import type { PeerId } from '@libp2p/interface'
-import { RecordEnvelope } from '@libp2p/peer-record'
 import { LengthPrefixedDecoder } from '@libp2p/utils'
 import { CODE_P2P, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
+// the package does not export this file
+import { KeyType, PublicKey } from '../../node_modules/@libp2p/crypto/dist/src/keys/keys.js'
 import { PeerFault } from './peer-faults.ts'
 
 // libp2p takes ids and addresses of any length from strangers, and turning them into text takes time by the square of
@@ -31,13 +32,16 @@ for (const codec of protocolsByCode.values()) {
   }
 }
 
-// a stranger's key for RSA can make each check of its signature take ten milliseconds
-const readEnvelope = RecordEnvelope.createFromProtobuf
-RecordEnvelope.createFromProtobuf = bytes => {
-  const envelope = readEnvelope(bytes)
-  if (envelope.publicKey.type === 'Ed25519') return envelope
-  throw new PeerFault('IDENTITY_UNSUPPORTED', 'a record of a peer is not signed with an Ed25519 key')
-}
+// All keys of strangers pass here: those in handshakes, ids and records. libp2p's reader of keys for RSA can be sent
+// far beyond the end of one, so that thirty bytes take gigabytes and stop a node for long. Nodes use only Ed25519.
+const readKey = PublicKey.decode
+Object.assign(PublicKey, {
+  decode: (...about: Parameters<typeof readKey>) => {
+    const key = readKey(...about)
+    if (key.Type === KeyType.Ed25519) return key
+    throw new PeerFault('IDENTITY_UNSUPPORTED', 'the key of a peer is no Ed25519 key')
+  }
+})
 
 // libp2p reads an id that is no key as a URL, before anybody can look at it. A host with letters of other scripts takes
 // time by the square of its length, too: a second for 64 KB.

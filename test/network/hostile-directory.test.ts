@@ -338,6 +338,33 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     await expect(RecordEnvelope.openAndCertify(record.marshal(), PeerRecord.DOMAIN)).rejects.toThrow('Ed25519')
   })
 
+  it('with a key for RSA in a handshake, which can have it read far beyond its end', async () => {
+    const [node, privateKey] = [await amongStrangers(), await generateKeyPair('Ed25519')]
+    const stranger = await createNode({
+      privateKey,
+      listen: [],
+      announce: [],
+      profile: 'local',
+      bans: { isBanned: () => false },
+      traffic: new Traffic()
+    })
+    await stranger.start()
+    onTestFinished(async () => await stranger.stop())
+    // a list in place of the bytes of the key. Its numbers say "an integer of 0x999999 bytes"
+    const raw = Buffer.from(`30000201013000020102020183${'020163'.repeat(3)}`, 'hex')
+    Object.defineProperty(privateKey, 'publicKey', { value: { type: 'RSA', raw } })
+    const from = Uint8Array.from.bind(Uint8Array)
+    let longest = 0
+    const spy = vi.spyOn(Uint8Array, 'from').mockImplementation((list: Iterable<unknown>) => {
+      if (Array.isArray(list)) longest = Math.max(longest, list.length)
+      return from(list as number[])
+    })
+    onTestFinished(() => spy.mockRestore())
+    const connection = await stranger.dial(node.getMultiaddrs()).catch(() => undefined)
+    await until(() => connection?.status !== 'open')
+    expect(longest).toBeLessThan(65_536)
+  })
+
   it('by what it says in the DHT before it is forgotten', async () => {
     const [server, gone, here] = [await dhtServer(), await rawPeer(), await rawPeer()]
     // an answer repeats the key
