@@ -1,7 +1,7 @@
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
-import { encodeBody } from '../protocol/codec.ts'
-import { Frame, Message } from '../protocol/control.ts'
+import { encodeBody, frameDecoder } from '../protocol/codec.ts'
+import { Frame, type Message } from '../protocol/control.ts'
 import type { ReceivedFrame } from '../protocol/transport.ts'
 import { validateMessage } from '../protocol/validate.ts'
 import { PeerFault } from './peer-faults.ts'
@@ -35,8 +35,9 @@ export function encodeMessage(message: Message): Uint8Array<ArrayBuffer> {
  */
 export function openFrame(bytes: Uint8Array, from: string): ReceivedFrame {
   const frame = decoded(() => Frame.decode(bytes, { limits: { messages: LIMITS.frameMessages } }))
+  const decode = frameDecoder(bytes.length)
   // copies, so that a message that is kept does not keep its whole frame in memory
-  const messages = frame.messages.map(message => decoded(() => Message.decode(new Uint8Array(message))))
+  const messages = frame.messages.map(message => decoded(() => decode(new Uint8Array(message))))
   for (const message of messages) check(message)
   if (weightOf(messages) > MOST_WEIGHT) throw new PeerFault('MISBEHAVED', 'the peer greets or pays too often at once')
   return { peer: from, messages }

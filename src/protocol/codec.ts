@@ -1,30 +1,34 @@
+import { type Codec, reader } from 'protons-runtime'
 import * as varint from 'uint8-varint'
 import { type Reason, reason, type ReasonCode } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import { fromHex, hex } from '../util/hex.ts'
 import {
   Announce,
+  Attested,
   Bid,
   Commit,
   CommitAck,
   Decline,
   Drain,
   Draw,
+  Evidence,
   Failed,
   Heartbeat,
   HeartbeatAck,
   Hello,
+  Incarnation,
   Lease,
   LeaseAck,
   Log,
-  type Message,
+  Message,
   NoBid,
   Offer,
   Recall,
   type Reason as WireReason,
   Receipt,
   ReceiptAck,
-  type Ref,
+  Ref,
   Refusal,
   Resume,
   ResumeReply,
@@ -93,6 +97,56 @@ function encodeAs<K extends Body>(kind: K, message: Message): Uint8Array<ArrayBu
   varint.encodeUint8Array(body.length, bytes, tagBytes)
   bytes.set(body, prefix)
   return bytes
+}
+
+/** For each of these the generated code first makes empty arrays of bytes, which takes microseconds. */
+const WITH_BYTES = [
+  Attested,
+  Commit,
+  Draw,
+  Evidence,
+  Incarnation,
+  Lease,
+  Receipt,
+  ReceiptAck,
+  Ref,
+  ResumeReply,
+  Reveal,
+  RevealRequest
+]
+/** A valid one has a hash or a signature. */
+const PART_BYTES = 32
+const FREE_PARTS = 256
+
+for (const part of WITH_BYTES) {
+  const codec = part.codec() as Codec<object>
+  const { decode } = codec
+  codec.decode = (from, length, options) => {
+    const counting = from as typeof from & { readonly countPart?: () => void }
+    counting.countPart?.()
+    return decode(from, length, options)
+  }
+}
+
+/**
+ * Makes what decodes the messages of one frame. That throws when they have more costly parts than valid ones of this
+ * size can: a hundred thousand empty ones take most of a second, and a host can send that on each of its connections.
+ */
+export function frameDecoder(frameBytes: number): (message: Uint8Array) => Message {
+  let left = FREE_PARTS + frameBytes / PART_BYTES
+  const countPart = (): void => {
+    if (--left < 0) throw new Error('it has more parts than its size explains')
+  }
+  return message => {
+    const from = reader(message)
+    const read = from.bytes.bind(from)
+    const bytes: typeof read = () => {
+      const found = read()
+      if (found.length === 0) countPart()
+      return found
+    }
+    return Message.codec().decode(Object.assign(from, { countPart, bytes }))
+  }
 }
 
 export function refToWire({ sha256, size }: BlobRef): Ref {

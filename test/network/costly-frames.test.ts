@@ -1,11 +1,15 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
+import { encodeMessage, openFrame } from '../../src/network/control-frames.ts'
 import { HostRates } from '../../src/network/host-rates.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
+import { refToWire } from '../../src/protocol/codec.ts'
 import { Frame } from '../../src/protocol/control.ts'
+import { hex } from '../../src/util/hex.ts'
 import { startNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
+import { field } from './support/wire.ts'
 
 describe('a stranger with costly frames', () => {
   it('is gone with its connection, although it was told to wait', async () => {
@@ -21,11 +25,31 @@ describe('a stranger with costly frames', () => {
     await until(() => a.downs.length === 1, 4000)
   })
 
-  const EMPTY_REVEAL = Buffer.of(0x7a, 0)
+  const [DRAIN, EMPTY_REVEAL] = [Buffer.of(0xa2, 1, 0), Buffer.of(0x7a, 0)]
+  const often = (id: number): Buffer => Buffer.alloc(260_000, Buffer.of((id << 3) | 2, 0))
   it.each([
-    ['valid', Buffer.of(0xa2, 1, 0)],
+    ['results', [often(15)]],
+    ['proofs', field(17, often(5))],
+    ['contents', field(6, often(3))],
+    ['lots', field(27, often(3))]
+  ])('is refused early with a hundred thousand empty %s', (_, parts) => {
+    const frame = Frame.encode({ messages: [Buffer.concat([...parts, DRAIN])] })
+    expect(() => openFrame(frame, 'a peer')).toThrow('more parts')
+  })
+
+  it('is not one that shows as many files as fit into a frame', () => {
+    const hash = new Uint8Array(32)
+    const files = Array.from({ length: 100 }, () => ({ path: 'a', content: refToWire({ sha256: hex(hash), size: 0 }) }))
+    const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 0, epoch: 0 }
+    const reveal = { attempt, resultHash: hash, nonce: hash, exitCode: 0, files, attestation: new Uint8Array() }
+    const frame = Frame.encode({ messages: Array.from({ length: 60 }, () => encodeMessage({ reveal })) })
+    expect(openFrame(frame, 'a peer').messages).toHaveLength(60)
+  })
+
+  it.each([
+    ['valid', DRAIN],
     ['invalid', EMPTY_REVEAL]
-  ])('pays for a message that has a hundred thousand bodies, of which the last is %s', async (_, last) => {
+  ])('pays for a message that has eighty thousand bodies, of which the last is %s', async (_, last) => {
     const taken: number[] = []
     const take = (amount: number): number => {
       taken.push(amount)
@@ -40,7 +64,12 @@ describe('a stranger with costly frames', () => {
     const stream = await greet(peer, a)
     await until(() => a.ups.length === 2)
     taken.length = 0
-    stream.send(framed(Frame.encode({ messages: [Buffer.concat([Buffer.alloc(260_000, EMPTY_REVEAL), last])] })))
+    // so that it takes time on any machine
+    const now = performance.now.bind(performance)
+    let late = 0
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + (late += 10))
+    onTestFinished(() => clock.mockRestore())
+    stream.send(framed(Frame.encode({ messages: [Buffer.concat([Buffer.alloc(240_000, DRAIN), last])] })))
     await until(() => a.frames.length === 1 || a.downs.length === 2)
     // its bytes alone count as 400 messages
     expect(Math.max(0, ...taken)).toBeGreaterThan(600)
