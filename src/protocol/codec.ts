@@ -145,7 +145,14 @@ export function frameDecoder(frameBytes: number): (message: Uint8Array) => Messa
       if (found.length === 0) countPart()
       return found
     }
-    return Message.codec().decode(Object.assign(from, { countPart, bytes }))
+    const readText = from.string.bind(from)
+    // a list may have empty texts, such as the GPUs of a user's app: they are no parts, and need no bytes made
+    const string = (): string => {
+      if (message[from.pos] !== 0) return readText()
+      from.pos++
+      return ''
+    }
+    return Message.codec().decode(Object.assign(from, { countPart, bytes, string }))
   }
 }
 

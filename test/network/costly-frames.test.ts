@@ -5,7 +5,7 @@ import { HostRates } from '../../src/network/host-rates.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { refToWire } from '../../src/protocol/codec.ts'
-import { Frame } from '../../src/protocol/control.ts'
+import { Announce, Frame, Requirements } from '../../src/protocol/control.ts'
 import { hex } from '../../src/util/hex.ts'
 import { startNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
@@ -44,6 +44,13 @@ describe('a stranger with costly frames', () => {
     const reveal = { attempt, resultHash: hash, nonce: hash, exitCode: 0, files, attestation: new Uint8Array() }
     const frame = Frame.encode({ messages: Array.from({ length: 60 }, () => encodeMessage({ reveal })) })
     expect(openFrame(frame, 'a peer').messages).toHaveLength(60)
+  })
+
+  it('is not a coordinator whose users ask for GPUs without a name', () => {
+    const requirements = { ...Requirements.decode(new Uint8Array()), gpus: Array.from({ length: 16 }, () => '') }
+    const announce = { ...Announce.decode(new Uint8Array()), jobId: 'j-aaaaaaaaaaaaaaaa', requirements }
+    const frame = Frame.encode({ messages: Array.from({ length: 100 }, () => encodeMessage({ announce })) })
+    expect(openFrame(frame, 'a peer').messages.at(-1)).toEqual({ announce })
   })
 
   it.each([
