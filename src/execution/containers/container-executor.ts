@@ -70,6 +70,8 @@ export class ContainerExecutor implements Executor {
   readonly #gpus: GpuPool
   readonly #tasks = new RunningTasks()
   readonly #used = { cpuMs: 0, trafficBytes: 0 }
+  /** the count is of the whole process */
+  readonly #registryBytesBefore = registryTraffic()
   #workspace: Workspace | undefined
   /** containers without an engine */
   #direct: DirectContainers | undefined
@@ -96,7 +98,7 @@ export class ContainerExecutor implements Executor {
 
   /** Traffic that was measured of all containers so far, with that for images from registries, bytes. */
   get trafficBytes(): number {
-    return this.#used.trafficBytes + registryTraffic()
+    return this.#used.trafficBytes + registryTraffic() - this.#registryBytesBefore
   }
 
   /** Room that the images of tasks take, bytes. */
