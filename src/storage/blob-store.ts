@@ -2,19 +2,16 @@ import { createHash, randomUUID } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { type FileHandle, link, lstat, mkdir, open, readdir, rm, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import type { Level } from 'level'
 import { NightshiftError } from '../model/errors.ts'
 import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../model/services.ts'
 import { DiskReserve, noSpace } from '../util/files/disk-reserve.ts'
 import { flushFolder, moveFile } from '../util/files/replace-file.ts'
-import { accessError, GroupCommit, openLevel, writeBatch } from './leveldb.ts'
+import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 
 /** Blobs up to this size live in the database, larger ones are files. Bytes. */
 export const SMALL_BLOB_BYTES = 16 * 1024
 /** What the records that name a blob take of the same disk: a million tiny chunks fill it with little else. */
 const RECORD_BYTES = 1024
-
-const SHA256 = /^[0-9a-f]{64}$/
 
 /** A blob store that owns files and must be closed. */
 export interface OpenBlobStore extends DurableBlobStore {
@@ -66,7 +63,7 @@ class FolderBlobStore implements FolderStore {
   }
 
   async size(sha256: string): Promise<number | undefined> {
-    if (!SHA256.test(sha256)) return undefined
+    if (!BLOB_KEY.test(sha256)) return undefined
     return (await this.#small.get(sha256))?.length ?? (await this.#large.size(sha256))
   }
 
@@ -76,7 +73,7 @@ class FolderBlobStore implements FolderStore {
   }
 
   async *open(sha256: string, range: { start?: number; end?: number } = {}): AsyncIterable<Uint8Array> {
-    const bytes = SHA256.test(sha256) ? await this.#small.get(sha256) : undefined
+    const bytes = BLOB_KEY.test(sha256) ? await this.#small.get(sha256) : undefined
     const size = bytes?.length ?? (await this.size(sha256))
     if (size === undefined) throw missing(sha256)
     const start = Math.max(0, range.start ?? 0)
@@ -87,19 +84,19 @@ class FolderBlobStore implements FolderStore {
   }
 
   async content(sha256: string): Promise<FileContent> {
-    const bytes = SHA256.test(sha256) ? await this.#small.get(sha256) : undefined
+    const bytes = BLOB_KEY.test(sha256) ? await this.#small.get(sha256) : undefined
     if (bytes !== undefined) return bytes
     if ((await this.size(sha256)) === undefined) throw missing(sha256)
     return { hostPath: this.#large.path(sha256), isStored: true }
   }
 
   async adopt(dir: string, { sha256, size }: BlobRef): Promise<boolean> {
-    if (!SHA256.test(sha256) || size <= SMALL_BLOB_BYTES) return false
+    if (!BLOB_KEY.test(sha256) || size <= SMALL_BLOB_BYTES) return false
     return await this.#large.adopt(pathOfLarge(join(dir, 'large'), sha256), sha256, size)
   }
 
   async delete(sha256: string): Promise<void> {
-    if (!SHA256.test(sha256)) return
+    if (!BLOB_KEY.test(sha256)) return
     await this.#small.delete(sha256)
     await this.#large.delete(sha256)
   }
@@ -248,7 +245,9 @@ class LargeBlobs {
   }
 
   async keys(): Promise<readonly string[]> {
-    return (await readdir(this.#dir, { recursive: true })).map(path => basename(path)).filter(name => SHA256.test(name))
+    return (await readdir(this.#dir, { recursive: true }))
+      .map(path => basename(path))
+      .filter(name => BLOB_KEY.test(name))
   }
 
   /** Bytes [start, end) of a blob that exists. */
@@ -362,109 +361,4 @@ class IncomingBlob {
 function writeError(error: unknown, dir: string): unknown {
   if ((error as { code?: string }).code !== 'ENOSPC') return error
   return noSpace(dir, error)
-}
-
-/** Room of deleted blobs is won back from this on, bytes, once it is this part of the database: all is written anew. */
-const LEAST_DELETED_BYTES = 16 * 1024 * 1024
-const DELETED_PART = 1 / 4
-/** All keys lie between these. */
-const ALL_KEYS = ['', 'g'] as const
-
-/** What LevelDB can do in Node, and the types of `Level` do not know. */
-interface Compactable {
-  approximateSize: (start: string, end: string) => Promise<number>
-  compactRange: (start: string, end: string) => Promise<void>
-}
-
-/** Blobs small enough for a database. */
-class SmallBlobs {
-  readonly #level: Level<string, Uint8Array>
-  readonly #dir: string
-  readonly #puts = new GroupCommit<readonly [string, Uint8Array]>(async blobs => await this.#write(blobs))
-  /** of blobs that were deleted, and may still be on the disk */
-  #deletedBytes = 0
-  #compacting: Promise<void> | undefined
-
-  private constructor(level: Level<string, Uint8Array>, dir: string) {
-    this.#level = level
-    this.#dir = dir
-  }
-
-  static async open(dir: string): Promise<SmallBlobs> {
-    return new SmallBlobs(await openLevel(dir, 'view'), dir)
-  }
-
-  async get(key: string): Promise<Uint8Array | undefined> {
-    try {
-      return await this.#level.get(key)
-    } catch (error) {
-      throw accessError(error, this.#dir)
-    }
-  }
-
-  async put(key: string, value: Uint8Array): Promise<void> {
-    await this.#puts.add([key, value])
-  }
-
-  async delete(key: string): Promise<void> {
-    const value = await this.#level.get(key).catch(() => undefined)
-    await this.#level.del(key)
-    this.#deletedBytes += key.length + (value?.length ?? 0)
-    if (this.#deletedBytes >= LEAST_DELETED_BYTES) this.freeRoom()
-  }
-
-  /**
-   * Begins to take what was deleted off the disk. LevelDB does so only while more is written, and a worker whose disk
-   * space is used up writes nothing.
-   */
-  freeRoom(deletedBytes = 0): void {
-    this.#deletedBytes += deletedBytes
-    this.#compacting ??= this.#compact()
-      // the next read or write tells what is wrong
-      .catch(() => undefined)
-      .finally(() => (this.#compacting = undefined))
-  }
-
-  async #compact(): Promise<void> {
-    const level = this.#level as unknown as Compactable
-    for (;;) {
-      const bytes = await level.approximateSize(...ALL_KEYS)
-      if (this.#deletedBytes < Math.max(LEAST_DELETED_BYTES, bytes * DELETED_PART)) return
-      this.#deletedBytes = 0
-      if (bytes < LEAST_DELETED_BYTES / 2) return
-      await level.compactRange(...ALL_KEYS)
-    }
-  }
-
-  async *keys(): AsyncGenerator<string> {
-    // the marker of `sync` is none
-    for await (const key of this.#level.keys()) if (SHA256.test(key)) yield key
-  }
-
-  /** Resolves once everything put before the call survives power loss. */
-  async sync(): Promise<void> {
-    await this.#puts.idle()
-    // an empty marker is enough: syncing the log covers all that was written before it
-    await this.#level.put('', new Uint8Array(0), { sync: true })
-  }
-
-  async close(): Promise<void> {
-    await this.#puts.idle()
-    await this.#compacting
-    await this.#level.close()
-  }
-
-  async #write(blobs: readonly (readonly [string, Uint8Array])[]): Promise<void> {
-    try {
-      await writeBatch(
-        this.#level,
-        batch => {
-          for (const [key, value] of blobs) batch.put(key, value)
-        },
-        { sync: false }
-      )
-    } catch (error) {
-      throw accessError(error, this.#dir)
-    }
-  }
 }
