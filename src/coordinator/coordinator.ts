@@ -270,7 +270,7 @@ function handleTick(turn: Turn): void {
     settleDue(turn, job)
     reviewStalled(turn, job)
   }
-  leaseExtraRun(turn, jobs)
+  leaseExtraRun(turn, jobs.filter(isOpen))
   for (const worker of state.workers.values())
     if (!worker.connected && worker.inFlight.size === 0) state.workers.delete(worker.peer)
   for (const worker of state.channels.keys()) turn.receiptsDue.add(worker)
@@ -288,11 +288,14 @@ function endAtTimeout(turn: Turn, job: Job): boolean {
   return true
 }
 
+function isOpen({ record }: Job): boolean {
+  return record.state === 'RUNNING' || record.state === 'STALLED'
+}
+
 /** The end of a turn: starts what the new state allows, once for all events of the turn. */
 export function finishCoordinatorTurn(turn: Turn): void {
   const jobs = jobsOfTurn(turn.state)
   const first = jobs.length === 0 ? 0 : turn.state.turnOfJob++ % jobs.length
-  const isOpen = ({ record }: Job): boolean => record.state === 'RUNNING' || record.state === 'STALLED'
   for (const job of jobs.filter(isOpen)) {
     runAuction(turn, job)
     auditBatches(turn, job)

@@ -18,24 +18,22 @@ interface Waiting {
   readonly chunk: Chunk
 }
 
-/** At each tick: has a chunk checked that no worker can take within its credit. */
+/**
+ * At each tick: has a chunk checked that no worker can take within its credit.
+ * @param jobs those that run or are stalled
+ */
 export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
-  const waiting = jobs.filter(job => isRunning(job) && mayNeedThem(turn, job) && hasMoney(turn, job))
+  const waiting = jobs.filter(job => mayNeedThem(turn, job) && hasMoney(turn, job))
   if (waiting.length === 0) return
   const moving = jobs.filter(job => job.record.state === 'RUNNING' || waiting.includes(job))
   const { job, chunk } = withExtraRuns(turn, moving) ?? oldestStuck(turn, waiting) ?? {}
   if (job === undefined || chunk === undefined || !isStuck(turn, job, chunk)) return
   const worker = drawn(turn, job, chunk)
   if (worker === undefined || obstacles(turn.state, job, worker, turn.now).length > 0) return
-  const usual = job.awards.get(worker.peer)
-  const award = usual ?? job.extraAwards.get(worker.peer)
+  const award = job.awards.get(worker.peer) ?? job.extraAwards.get(worker.peer)
   if (award === undefined || award.validUntil < turn.now || !canAfford(turn, job, award)) return
   job.extraAwards.delete(worker.peer)
   lease(turn, job, chunk, award, worker, { isExtra: true })
-}
-
-function isRunning({ record: { state } }: Job): boolean {
-  return state === 'RUNNING' || state === 'STALLED'
 }
 
 /** Also without one that lends a run: those who bid are held to the usual credit once anybody says that it waits. */
