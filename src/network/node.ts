@@ -21,7 +21,8 @@ import { Pings } from './pings.ts'
 import { directoryService } from './reach/directory.ts'
 import { localDiscovery } from './reach/local-discovery.ts'
 import { OwnAddresses } from './reach/own-addresses.ts'
-import { relayServer, RelayTransport } from './reach/relay.ts'
+import { RelayTransport } from './reach/relay.ts'
+import { relayServer } from './reach/relay-server.ts'
 import type { Traffic } from './traffic.ts'
 
 const KEPT_PEERS = 4096

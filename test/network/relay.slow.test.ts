@@ -1,14 +1,15 @@
 import { setImmediate } from 'node:timers/promises'
-import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
+import { RELAY_V2_HOP_CODEC, RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import type { PeerId, Stream } from '@libp2p/interface'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { carriesConnection } from '../../src/network/openings.ts'
 import { answerQuestions } from '../../src/network/questions.ts'
 import { DIAL_BACK } from '../../src/network/reach/dial-back.ts'
 import { RelayKeeper } from '../../src/network/reach/relay.ts'
+import { RELAY_LIMITS } from '../../src/network/reach/relay-server.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -30,6 +31,35 @@ async function placeAt(node: TestNode, relay: TestNode): Promise<string> {
       .find(known => known.includes(`/p2p/${relay.transport.self}/p2p-circuit/p2p/${node.transport.self}`))
     return address ?? expect.fail('no relayed address')
   }, RELAYED)
+}
+
+async function askRelay(address: string, { node }: RawPeer, question: Uint8Array): Promise<Stream> {
+  const connection = await node.dial(multiaddr(address))
+  const stream = await connection.newStream(RELAY_V2_HOP_CODEC)
+  stream.send(framed(question))
+  await new StreamReader(stream).readMessage(65_536, deadline(5000))
+  carriesConnection(stream)
+  return stream
+}
+
+/** Has a reservation, accepts every relayed connection, and reads nothing of it. */
+async function deafPeer(relay: string): Promise<RawPeer> {
+  const peer = await rawPeer()
+  const [reserve, accepted] = [Uint8Array.of(0x08, 0), Uint8Array.of(0x08, 1, 0x20, 100)]
+  const accept = (stream: Stream): void => {
+    carriesConnection(stream)
+    stream.pause()
+    stream.send(framed(accepted))
+  }
+  await peer.node.handle(RELAY_V2_STOP_CODEC, accept, { force: true })
+  await askRelay(relay, peer, reserve)
+  return peer
+}
+
+async function unreadCircuit(relay: string, from: RawPeer, to: RawPeer): Promise<Stream> {
+  const id = to.node.peerId.toMultihash().bytes
+  const connect = Buffer.concat([Uint8Array.of(0x08, 1, 0x12, id.length + 2, 0x0a, id.length), id])
+  return await askRelay(relay, from, connect)
 }
 
 describe('a relay', () => {
@@ -162,30 +192,7 @@ describe('a relay', () => {
 
   it('has one end wait while the other does not read', async () => {
     const relay = await startNode({ serveRelay: true })
-    const [sender, reader] = [await rawPeer(), await rawPeer()]
-    // messages of the relay's protocol
-    const id = reader.node.peerId.toMultihash().bytes
-    const reserve = Uint8Array.of(0x08, 0)
-    const connect = Buffer.concat([Uint8Array.of(0x08, 1, 0x12, id.length + 2, 0x0a, id.length), id])
-    const accepted = Uint8Array.of(0x08, 1, 0x20, 100)
-    const ask = async ({ node }: RawPeer, question: Uint8Array): Promise<Stream> => {
-      const connection = await node.dial(multiaddr(relay.address))
-      const stream = await connection.newStream('/libp2p/circuit/relay/0.2.0/hop')
-      stream.send(framed(question))
-      await new StreamReader(stream).readMessage(65_536, deadline(5000))
-      return stream
-    }
-    await reader.node.handle(
-      '/libp2p/circuit/relay/0.2.0/stop',
-      stream => {
-        carriesConnection(stream)
-        stream.pause()
-        stream.send(framed(accepted))
-      },
-      { force: true }
-    )
-    await ask(reader, reserve)
-    const stream = await ask(sender, connect)
+    const stream = await unreadCircuit(relay.address, await rawPeer(), await deafPeer(relay.address))
     const MIB = 2 ** 20
     const before = relay.transport.traffic()
     stream.send(new Uint8Array(32 * MIB))
@@ -200,6 +207,24 @@ describe('a relay', () => {
       { timeout: 20_000, interval: 200 }
     )
     expect(last - before).toBeLessThan(16 * MIB)
+  }, 30_000)
+
+  it('ends connections of the site that takes most when those of all take too much memory', async () => {
+    const relay = await rawPeer({ serveRelay: true })
+    const address = String(relay.node.getMultiaddrs()[0])
+    const limits = vi.spyOn(RELAY_LIMITS as { memoryBytes: number }, 'memoryBytes', 'get')
+    onTestFinished(() => limits.mockRestore())
+    limits.mockReturnValue(3 * RELAY_LIMITS.waitingBytes)
+    const [modest, greedy, reader] = [await rawPeer(), await rawPeer(), await deafPeer(address)]
+    const streams: Stream[] = []
+    for (const sender of [modest, greedy, greedy, greedy, greedy]) {
+      streams.push(await unreadCircuit(address, sender, reader))
+      streams.at(-1)?.send(new Uint8Array(2 * 1024 * 1024))
+    }
+    await vi.waitFor(() => {
+      expect(streams.filter(({ status }) => status === 'open')).toHaveLength(3)
+    }, RELAYED)
+    expect(streams[0]?.status).toBe('open')
   }, 30_000)
 
   it('gives no reservation to a node that can be dialled, or that did not ask for one', async () => {

@@ -1,22 +1,9 @@
 import {
-  circuitRelayServer,
-  type CircuitRelayServerComponents,
-  type CircuitRelayService,
   circuitRelayTransport,
   type CircuitRelayTransportComponents,
   RELAY_V2_HOP_CODEC
 } from '@libp2p/circuit-relay-v2'
-import type {
-  Connection,
-  IdentifyResult,
-  Libp2p,
-  Listener,
-  PeerId,
-  Stream,
-  StreamHandler,
-  StreamMessageEvent,
-  Transport
-} from '@libp2p/interface'
+import type { Connection, IdentifyResult, Libp2p, Listener, PeerId, StreamHandler, Transport } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { errorMessage } from '../../model/errors.ts'
@@ -25,11 +12,9 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, publicNetwork, relayOf, scopeOf } from '../addresses.ts'
 import { TOLD } from '../dialer.ts'
-import { HostRates } from '../host-rates.ts'
-import { isOfKey } from '../library-bounds.ts'
-import { carriesConnection } from '../openings.ts'
-import { pace, toError } from '../stream-io.ts'
+import { toError } from '../stream-io.ts'
 import type { OwnAddresses } from './own-addresses.ts'
+import { RELAY_LIMITS } from './relay-server.ts'
 
 const LOOK_MS = 10_000
 /** Peers say again and again what they can do, and each look goes through all that are connected. */
@@ -206,153 +191,6 @@ function reachOf(bytes: Uint8Array): string | undefined {
 
 /** Addresses of this node at one relay. Others try eight, and must not find only those of one. */
 const MOST_ADDRESSES = 2
-
-/** Limits of a node that serves as a relay. */
-const RELAY_LIMITS = {
-  reservations: 64,
-  /** of nodes that share a public address */
-  reservationsPerHost: 8,
-  reservationMs: 30 * 60_000,
-  connectionMs: 2 * 60 * 60_000,
-  /** in both directions */
-  connectionBytes: 64 * 1024 * 1024,
-  /** of one end, that the other has not read */
-  unreadBytes: 128 * 1024,
-  /** relayed connections at a time from one peer, and to one peer */
-  connectionsFrom: 4,
-  connectionsTo: 64,
-  /** from nodes that share a public address: a host has more keys here than those that it dials with */
-  connectionsPerHost: 64,
-  /** questions of nodes that share a public address: a node takes ten relayed connections a second */
-  asked: { perSecond: 2, atOnce: 32 }
-} as const
-
-const makeRelayServer = circuitRelayServer({
-  maxInboundHopStreams: RELAY_LIMITS.connectionsFrom,
-  maxOutboundStopStreams: RELAY_LIMITS.connectionsTo,
-  reservations: {
-    maxReservations: RELAY_LIMITS.reservations,
-    reservationTtl: RELAY_LIMITS.reservationMs,
-    defaultDurationLimit: RELAY_LIMITS.connectionMs,
-    defaultDataLimit: BigInt(RELAY_LIMITS.connectionBytes)
-  }
-})
-
-/** libp2p's class has these properties, its type does not. */
-interface RelayServer {
-  readonly reservationStore: {
-    reserve: (peer: PeerId, address: Multiaddr) => { readonly status: string }
-    get: (peer: PeerId) => unknown
-    readonly removeReservation: (peer: PeerId) => void
-  }
-  onHop: StreamHandler
-  readonly stopHop: (...about: unknown[]) => Promise<Stream | undefined>
-}
-
-/** Serves as a relay for nodes that cannot be dialled, within `RELAY_LIMITS`. */
-export function relayServer(components: CircuitRelayServerComponents): CircuitRelayService {
-  const server = makeRelayServer(components) as CircuitRelayService & RelayServer
-  // the one of the class, which can be called for another object
-  const { onHop } = Object.getPrototypeOf(server) as RelayServer
-  const reserve = server.reservationStore.reserve.bind(server.reservationStore)
-  server.reservationStore.reserve = (peer, address) => {
-    const host = publicNetwork(address)
-    const hosts = new Map<string | undefined, PeerId[]>([[host, []]])
-    for (const [other, { addr }] of server.reservations)
-      if (!other.equals(peer)) hosts.set(publicNetwork(addr), [...(hosts.get(publicNetwork(addr)) ?? []), other])
-    const own = hosts.get(host)?.length ?? 0
-    if (host !== undefined && own >= RELAY_LIMITS.reservationsPerHost) return { status: 'RESERVATION_REFUSED' }
-    if (!server.reservations.has(peer) && server.reservations.size >= RELAY_LIMITS.reservations) {
-      // else eight hosts could keep all others from this relay
-      const [most = []] = [...hosts.values()].sort((a, b) => b.length - a.length)
-      const last = most.length > own + 1 ? most.at(-1) : undefined
-      if (last !== undefined) {
-        server.reservationStore.removeReservation(last)
-        // that is how it learns of it
-        for (const connection of components.connectionManager.getConnections(last))
-          connection.abort(new Error('this relay is full, and others have fewer places here'))
-      }
-    }
-    return reserve(peer, address)
-  }
-  const get = server.reservationStore.get.bind(server.reservationStore)
-  server.reservationStore.get = peer => (isOfKey(peer) ? get(peer) : undefined)
-  const asked = new HostRates(RELAY_LIMITS.asked)
-  server.onHop = async (stream, connection) => {
-    const host = publicNetwork(connection.remoteAddr)
-    const now = performance.now()
-    if (host !== undefined && !asked.of(host, now).tryTake(now))
-      return stream.abort(new Error('the peers of one host ask this relay too often'))
-    // libp2p can miss the end of a stream, and then keeps both connections for hours, or until this aborts
-    const over = new AbortController()
-    const stopHop: RelayServer['stopHop'] = async (...about) => {
-      if (host !== undefined && hopsOf(components, host) > RELAY_LIMITS.connectionsPerHost) return undefined
-      const other = await server.stopHop(...about)
-      if (other === undefined) return undefined
-      holdBack(stream, other)
-      holdBack(other, stream)
-      for (const end of [stream, other])
-        end.addEventListener('close', () => {
-          if (stream.status !== 'open' && other.status !== 'open') over.abort()
-        })
-      return other
-    }
-    const own = { stopHop: { value: stopHop }, shutdownController: { value: over } }
-    await onHop.call(Object.create(server, own), stream, connection)
-  }
-  return server
-}
-
-/** The streams on which the peers of a host ask this relay, or are relayed. */
-function hopsOf({ connectionManager }: CircuitRelayServerComponents, host: string): number {
-  return connectionManager
-    .getConnections()
-    .flatMap(({ remoteAddr, streams }) => (publicNetwork(remoteAddr) === host ? streams : []))
-    .filter(({ protocol, direction }) => protocol === RELAY_V2_HOP_CODEC && direction === 'inbound').length
-}
-
-/** What a piece that waits takes beside its bytes: a peer can send them one by one. */
-const PIECE_BYTES = 512
-
-function memoryOf(data: StreamMessageEvent['data']): number {
-  return data.byteLength + PIECE_BYTES * (data instanceof Uint8Array ? 1 : [...data].length)
-}
-
-/** Has one end of a relayed connection wait while the other does not read. libp2p would keep all that it sends. */
-function holdBack(from: Stream, to: Stream): void {
-  let waiting = 0
-  const adjust = (): void => {
-    pace(
-      from,
-      () => waiting > RELAY_LIMITS.unreadBytes,
-      error => from.abort(error)
-    )
-  }
-  const count = ({ data }: StreamMessageEvent): void => {
-    waiting += memoryOf(data)
-    if (waiting > RELAY_LIMITS.unreadBytes) adjust()
-  }
-  // libp2p's class has this method, its type does not
-  const receiver = from as Stream & { onData: (data: StreamMessageEvent['data']) => void }
-  const take = receiver.onData.bind(receiver)
-  // a copy: a piece keeps the packet that it came in, which can be four times as large
-  receiver.onData = data => take(new Uint8Array(data.subarray()))
-  // what comes before somebody listens is kept by the stream: so this listener must not be the first
-  const listen = from.addEventListener.bind(from)
-  from.addEventListener = (...args: Parameters<typeof listen>) => {
-    listen(...args)
-    if (args[0] !== 'message') return
-    from.addEventListener = listen
-    listen('message', count)
-    carriesConnection(from, to)
-  }
-  const send = to.send.bind(to)
-  to.send = data => {
-    waiting -= memoryOf(data)
-    if (from.readStatus === 'paused') adjust()
-    return send(data)
-  }
-}
 
 /** libp2p's classes have these properties, their types do not. */
 interface WithReservations {

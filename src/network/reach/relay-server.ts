@@ -1,0 +1,201 @@
+import {
+  circuitRelayServer,
+  type CircuitRelayServerComponents,
+  type CircuitRelayService,
+  RELAY_V2_HOP_CODEC
+} from '@libp2p/circuit-relay-v2'
+import type { PeerId, Stream, StreamHandler, StreamMessageEvent } from '@libp2p/interface'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { publicNetwork } from '../addresses.ts'
+import { HostRates } from '../host-rates.ts'
+import { isOfKey } from '../library-bounds.ts'
+import { carriesConnection } from '../openings.ts'
+import { pace } from '../stream-io.ts'
+
+/** Limits of a node that serves as a relay. */
+export const RELAY_LIMITS = {
+  reservations: 64,
+  /** of nodes that share a public address */
+  reservationsPerHost: 8,
+  reservationMs: 30 * 60_000,
+  connectionMs: 2 * 60 * 60_000,
+  /** in both directions */
+  connectionBytes: 64 * 1024 * 1024,
+  /** of one end, that the other has not read */
+  unreadBytes: 128 * 1024,
+  /** what an end may take once it has to wait: the windows of both streams, which may come in small pieces */
+  waitingBytes: 1024 * 1024,
+  /** of all relayed connections together */
+  memoryBytes: 128 * 1024 * 1024,
+  /** relayed connections at a time from one peer, and to one peer */
+  connectionsFrom: 4,
+  connectionsTo: 64,
+  /** from nodes that share a public address: a host has more keys here than those that it dials with */
+  connectionsPerHost: 64,
+  /** questions of nodes that share a public address: a node takes ten relayed connections a second */
+  asked: { perSecond: 2, atOnce: 32 }
+} as const
+
+const makeRelayServer = circuitRelayServer({
+  maxInboundHopStreams: RELAY_LIMITS.connectionsFrom,
+  maxOutboundStopStreams: RELAY_LIMITS.connectionsTo,
+  reservations: {
+    maxReservations: RELAY_LIMITS.reservations,
+    reservationTtl: RELAY_LIMITS.reservationMs,
+    defaultDurationLimit: RELAY_LIMITS.connectionMs,
+    defaultDataLimit: BigInt(RELAY_LIMITS.connectionBytes)
+  }
+})
+
+/** libp2p's class has these properties, its type does not. */
+interface RelayServer {
+  readonly reservationStore: {
+    reserve: (peer: PeerId, address: Multiaddr) => { readonly status: string }
+    get: (peer: PeerId) => unknown
+    readonly removeReservation: (peer: PeerId) => void
+  }
+  onHop: StreamHandler
+  readonly stopHop: (...about: unknown[]) => Promise<Stream | undefined>
+}
+
+/** Serves as a relay for nodes that cannot be dialled, within `RELAY_LIMITS`. */
+export function relayServer(components: CircuitRelayServerComponents): CircuitRelayService {
+  const server = makeRelayServer(components) as CircuitRelayService & RelayServer
+  // the one of the class, which can be called for another object
+  const { onHop } = Object.getPrototypeOf(server) as RelayServer
+  const reserve = server.reservationStore.reserve.bind(server.reservationStore)
+  server.reservationStore.reserve = (peer, address) => {
+    const host = publicNetwork(address)
+    const hosts = new Map<string | undefined, PeerId[]>([[host, []]])
+    for (const [other, { addr }] of server.reservations)
+      if (!other.equals(peer)) hosts.set(publicNetwork(addr), [...(hosts.get(publicNetwork(addr)) ?? []), other])
+    const own = hosts.get(host)?.length ?? 0
+    if (host !== undefined && own >= RELAY_LIMITS.reservationsPerHost) return { status: 'RESERVATION_REFUSED' }
+    if (!server.reservations.has(peer) && server.reservations.size >= RELAY_LIMITS.reservations) {
+      // else eight hosts could keep all others from this relay
+      const [most = []] = [...hosts.values()].sort((a, b) => b.length - a.length)
+      const last = most.length > own + 1 ? most.at(-1) : undefined
+      if (last !== undefined) {
+        server.reservationStore.removeReservation(last)
+        // that is how it learns of it
+        for (const connection of components.connectionManager.getConnections(last))
+          connection.abort(new Error('this relay is full, and others have fewer places here'))
+      }
+    }
+    return reserve(peer, address)
+  }
+  const get = server.reservationStore.get.bind(server.reservationStore)
+  server.reservationStore.get = peer => (isOfKey(peer) ? get(peer) : undefined)
+  const asked = new HostRates(RELAY_LIMITS.asked)
+  const memory = new RelayMemory()
+  server.onHop = async (stream, connection) => {
+    const host = publicNetwork(connection.remoteAddr)
+    const now = performance.now()
+    if (host !== undefined && !asked.of(host, now).tryTake(now))
+      return stream.abort(new Error('the peers of one host ask this relay too often'))
+    // libp2p can miss the end of a stream, and then keeps both connections for hours, or until this aborts
+    const over = new AbortController()
+    const stopHop: RelayServer['stopHop'] = async (...about) => {
+      if (host !== undefined && hopsOf(components, host) > RELAY_LIMITS.connectionsPerHost) return undefined
+      const other = await server.stopHop(...about)
+      if (other === undefined) return undefined
+      const site = host ?? connection.remotePeer.toString()
+      holdBack(stream, other, bytes => memory.set(site, other, bytes))
+      holdBack(other, stream, bytes => memory.set(site, stream, bytes))
+      for (const end of [stream, other])
+        end.addEventListener('close', () => {
+          if (stream.status !== 'open' && other.status !== 'open') over.abort()
+        })
+      return other
+    }
+    const own = { stopHop: { value: stopHop }, shutdownController: { value: over } }
+    await onHop.call(Object.create(server, own), stream, connection)
+  }
+  return server
+}
+
+/** The streams on which the peers of a host ask this relay, or are relayed. */
+function hopsOf({ connectionManager }: CircuitRelayServerComponents, host: string): number {
+  return connectionManager
+    .getConnections()
+    .flatMap(({ remoteAddr, streams }) => (publicNetwork(remoteAddr) === host ? streams : []))
+    .filter(({ protocol, direction }) => protocol === RELAY_V2_HOP_CODEC && direction === 'inbound').length
+}
+
+/** What waits in all relayed connections, by the site that asked for each and by the end that has not read it. */
+class RelayMemory {
+  /** in each first the end that is behind longest */
+  readonly #sites = new Map<string, Map<Stream, number>>()
+  #all = 0
+
+  /** When all together is too much, the site that takes most loses a connection. */
+  set(site: string, reader: Stream, bytes: number): void {
+    const ends = this.#sites.get(site) ?? new Map<Stream, number>()
+    this.#all += bytes - (ends.get(reader) ?? 0)
+    if (bytes === 0) ends.delete(reader)
+    else ends.set(reader, bytes)
+    if (ends.size === 0) this.#sites.delete(site)
+    else this.#sites.set(site, ends)
+    if (bytes === 0 || this.#all <= RELAY_LIMITS.memoryBytes) return
+    const sum = (of: Map<Stream, number>): number => [...of.values()].reduce((all, one) => all + one, 0)
+    const [longest] = [...this.#sites.values()].reduce((a, b) => (sum(b) > sum(a) ? b : a)).keys()
+    longest?.abort(new Error('the peer reads too slowly, and others need the memory of this relay'))
+  }
+}
+
+/** What a piece that waits takes beside its bytes: a peer can send them one by one. */
+const PIECE_BYTES = 512
+
+function memoryOf(data: StreamMessageEvent['data']): number {
+  return data.byteLength + PIECE_BYTES * (data instanceof Uint8Array ? 1 : [...data].length)
+}
+
+/**
+ * Has one end of a relayed connection wait while the other does not read. libp2p would keep all that it sends.
+ * @param onMemory told what that takes, bytes
+ */
+function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): void {
+  let waiting = 0
+  const report = (): void => {
+    if (to.status !== 'open') onMemory(0)
+    else onMemory(waiting > RELAY_LIMITS.unreadBytes ? RELAY_LIMITS.waitingBytes : Math.max(0, waiting))
+  }
+  to.addEventListener('close', ({ error }) => {
+    onMemory(0)
+    // what it has sent can go nowhere
+    if (error !== undefined) from.abort(error)
+  })
+  const adjust = (): void => {
+    pace(
+      from,
+      () => waiting > RELAY_LIMITS.unreadBytes,
+      error => from.abort(error)
+    )
+  }
+  const count = ({ data }: StreamMessageEvent): void => {
+    waiting += memoryOf(data)
+    if (waiting > RELAY_LIMITS.unreadBytes) adjust()
+    report()
+  }
+  // libp2p's class has this method, its type does not
+  const receiver = from as Stream & { onData: (data: StreamMessageEvent['data']) => void }
+  const take = receiver.onData.bind(receiver)
+  // a copy: a piece keeps the packet that it came in, which can be four times as large
+  receiver.onData = data => take(new Uint8Array(data.subarray()))
+  // what comes before somebody listens is kept by the stream: so this listener must not be the first
+  const listen = from.addEventListener.bind(from)
+  from.addEventListener = (...args: Parameters<typeof listen>) => {
+    listen(...args)
+    if (args[0] !== 'message') return
+    from.addEventListener = listen
+    listen('message', count)
+    carriesConnection(from, to)
+  }
+  const send = to.send.bind(to)
+  to.send = data => {
+    waiting -= memoryOf(data)
+    if (from.readStatus === 'paused') adjust()
+    report()
+    return send(data)
+  }
+}
