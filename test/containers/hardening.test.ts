@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -43,6 +44,17 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(outcome.usage.wallMs).toBeGreaterThan(0)
     expect(outcome.usage.outputBytes).toBeGreaterThan(10)
   })
+
+  it.skipIf(!existsSync('/sys/fs/cgroup/memory') || process.getuid?.() !== 0)(
+    'has a limit for what waits in its sockets, which version 1 of control groups counts apart',
+    async () => {
+      const { log } = await rig.run(image, 'cat /sys/fs/cgroup/memory/memory.kmem.tcp.limit_in_bytes', {
+        limits: { memoryMiB: 64 }
+      })
+      expect(Number(log)).toBe(64 * 1024 * 1024)
+      expect(rig.executor.exposure).toBeUndefined()
+    }
+  )
 
   it('keeps the contract: as many threads as cores were asked for, further folders to read, empty ones too', async () => {
     const { outcome, log } = await rig.run(

@@ -379,7 +379,7 @@ it('an image counts with all copies that an engine makes of its layers', async (
 it.each([
   ['1', ['name=rootless'], false],
   ['2', ['name=rootless'], true],
-  ['1', [], true]
+  ['1', [], process.getuid?.() === 0]
 ])('an engine with control groups of version %s and %j limits memory: %s', async (version, options, limits) => {
   const answer = JSON.stringify({ MemoryLimit: true, CgroupVersion: version, SecurityOptions: options })
   const socket = join(tmpdir(), `nightshift-engine-${process.pid}.sock`)

@@ -73,6 +73,7 @@ function run(container: SlowContainer, cores = () => 1) {
     limits: { wallMs: 10_000, memoryMiB: 64, outputBytes: 1, outputFiles: 1, logBytes: 10 },
     area: { path: tmpdir(), fullness: () => Promise.resolve(undefined) },
     usage: { read: () => Promise.resolve(undefined) } as unknown as UsageReader,
+    sockets: { around: async (_id, _bytes, start) => await start() },
     used: { cpuMs: 0, trafficBytes: 0 },
     hasNetwork: false,
     logs: new LogCapture(10, undefined),

@@ -120,7 +120,9 @@ export class ContainerExecutor implements Executor {
 
   /** Why apps of other people must not run in these containers; known once the self-test has passed. */
   get exposure(): Exposure | undefined {
-    return exposureToContainers((this.#direct ?? this.#workspace?.engine.info)?.limitsMemory === true)
+    const workspace = this.#workspace
+    if (workspace === undefined) return exposureToContainers(this.#direct?.limitsMemory === true)
+    return exposureToContainers(workspace.engine.info.limitsMemory && workspace.sockets.hold)
   }
 
   /**

@@ -12,12 +12,14 @@ import { RunWatch, type Watched } from '../run-watch.ts'
 import { nanoCpus } from './container-spec.ts'
 import { engineGone, engineIsGone, statusOf } from './engine.ts'
 import type { Full, ResultArea } from '../result-area.ts'
+import type { SocketLimits } from './socket-limits.ts'
 import { interfaceBytes, type UsageReader } from './usage.ts'
 
 interface RunBounds {
   readonly limits: Limits
   readonly area: ResultArea
   readonly usage: UsageReader
+  readonly sockets: Pick<SocketLimits, 'around'>
   /** sums over all containers */
   readonly used: { cpuMs: number; trafficBytes: number }
   /** whether there is traffic to measure */
@@ -50,11 +52,15 @@ export class ProgramMissing extends Error {
  */
 export async function runContainer(container: Docker.Container, bounds: RunBounds): Promise<ProgramEnd> {
   const { limits, signal, logs } = bounds
-  const output = await started(attachOutput(container, logs))
+  let output: Output | undefined
   const running = new RunningContainer(container, bounds)
   let watch: RunWatch | undefined
   try {
-    await started(container.start())
+    const { ended } = await bounds.sockets.around(container.id, limits.memoryMiB * 1024 * 1024, async () => {
+      output = await started(attachOutput(container, logs))
+      await started(container.start())
+      return output
+    })
     watch = new RunWatch(bounds, running)
     // a short one has ended before the watch looks
     void running.check()
@@ -62,7 +68,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     if (end === undefined) throw new TaskFailure(engineGone())
     const wallMs = watch.ranMs
     watch.end()
-    await output.ended()
+    await ended()
     const { State } = await container.inspect()
     const missing = missingProgram(end.StatusCode, logs)
     if (missing !== undefined) throw new ProgramMissing(missing, wallMs)
@@ -82,7 +88,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     throw error
   } finally {
     watch?.end()
-    output.close()
+    output?.close()
   }
 }
 
@@ -192,11 +198,13 @@ export const INIT_FAILURE = /^\[FATAL tini \(\d+\)\] (exec [^\n]*)\n$/
 /** Longest wait for the rest of the output after a container has ended, milliseconds. */
 const LAST_OUTPUT_MS = 5000
 
+interface Output {
+  readonly ended: () => Promise<void>
+  readonly close: () => void
+}
+
 /** Reads a container's output into `logs`. Call it before the container starts, or the first bytes are lost. */
-async function attachOutput(
-  container: Docker.Container,
-  logs: LogCapture
-): Promise<{ ended: () => Promise<void>; close: () => void }> {
+async function attachOutput(container: Docker.Container, logs: LogCapture): Promise<Output> {
   const stream = (await container.attach({ stream: true, stdout: true, stderr: true })) as unknown as Readable
   const demux = new Demux((name, bytes) => logs.add(name, bytes))
   stream.on('data', (bytes: Buffer) => {

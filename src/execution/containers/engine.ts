@@ -60,6 +60,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
     ])
     const options = info.SecurityOptions ?? []
     const rootless = options.some(option => option.includes('rootless'))
+    const isRoot = process.getuid?.() === 0
     const podman = (version.Components ?? []).some((part: { Name: string }) => /podman/i.test(part.Name))
     return {
       socket,
@@ -68,8 +69,8 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         name: podman ? 'podman' : 'docker',
         version: String(version.Version),
         cgroupVersion: info.CgroupVersion === '2' ? 2 : 1,
-        // without root, Podman says so of version 1 as well, and then sets no limits at all
-        limitsMemory: info.MemoryLimit === true && (!rootless || info.CgroupVersion === '2'),
+        // in version 1 a rootless Podman says so too, and sets no limits at all; and only root has `SocketLimits`
+        limitsMemory: info.MemoryLimit === true && (info.CgroupVersion === '2' || (!rootless && isRoot)),
         rootless,
         remapped: options.some(option => option.includes('userns')),
         filters: podman || options.some(option => option.includes('seccomp')),

@@ -20,8 +20,10 @@ export function exposureToContainers(
 ): Exposure | undefined {
   if (!countsMemory)
     return {
-      text: 'the kernel does not limit their memory here, so an app could take all of it',
-      remedy: 'run the node with Docker or Podman, or as a user who may make control groups'
+      text: 'the kernel does not count all their memory here, so an app could take more than it is lent',
+      remedy:
+        'run the node with Docker or Podman on version 2 of control groups, ' +
+        'or with --engine none as a user who may make control groups'
     }
   if (uid === 0 || mostWatches(limitFile) * WATCH_BYTES > os.totalmem()) return undefined
   return {

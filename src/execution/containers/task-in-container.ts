@@ -127,6 +127,7 @@ class ContainerRun {
             limits: task.limits,
             area: folders.area,
             usage: workspace.usage,
+            sockets: workspace.sockets,
             used: host.used,
             hasNetwork: container.network !== 'none' && container.isOwn !== true,
             logs: this.#logs,

@@ -11,6 +11,7 @@ import { connectEngine, type ContainerEngine, guardContainers, removeLeftovers }
 import { closeEgress, openEgress } from './egress-network.ts'
 import { IMAGES_FOLDER } from './folder-image-store.ts'
 import { NETWORK_FILES } from './image-setup.ts'
+import { SocketLimits } from './socket-limits.ts'
 import { TaskImages } from './task-images.ts'
 import { UsageReader } from './usage.ts'
 import { removeLeftSelfTests } from './self-test.ts'
@@ -32,6 +33,7 @@ export interface Workspace {
   readonly apps: AppFolders
   readonly inputs: string
   readonly usage: UsageReader
+  readonly sockets: SocketLimits
   /** `uid:gid` inside containers */
   readonly user: string
   /** the network of tasks that may reach the internet; undefined when none may */
@@ -94,6 +96,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
     apps: new AppFolders(join(scratchDir, 'apps')),
     inputs: join(scratchDir, 'inputs'),
     usage: new UsageReader(engine.info),
+    sockets: new SocketLimits(engine.info),
     user,
     egressNetwork: options.egress ? await openEgress(engine, log) : undefined,
     systemCalls: isInFile ? file : profile,
