@@ -1,6 +1,7 @@
 import { isIPv4, isIPv6 } from 'node:net'
 import { isPrivateIp } from '@libp2p/utils'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
+import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { SHARED_ADDRESS } from '../protocol/transport.ts'
 
 /** An IP address and TCP port that a node can be dialled at. */
@@ -119,4 +120,22 @@ export function parsedAddress(text: string): Multiaddr | undefined {
   } catch {
     return undefined
   }
+}
+
+/** The addresses of configured peers. Throws NS_E_CONFIG naming the one that is not a multiaddr. */
+export function parseAddresses(addresses: readonly string[]): Multiaddr[] {
+  return addresses.map(address => {
+    try {
+      return multiaddr(address)
+    } catch (error) {
+      throw new NightshiftError(
+        'NS_E_CONFIG',
+        `${JSON.stringify(address)} is not an address of a peer: ${errorMessage(error)}`,
+        {
+          remedy: 'give addresses in the form /ip4/192.0.2.7/tcp/4001/p2p/12D3…, as the other node prints them',
+          cause: error
+        }
+      )
+    }
+  })
 }

@@ -1,5 +1,7 @@
 import { networkInterfaces } from 'node:os'
-import type { MultiaddrResolver } from '@libp2p/interface'
+import type { Connection, DialTarget, MultiaddrResolver } from '@libp2p/interface'
+import type { OpenConnectionOptions } from '@libp2p/interface-internal'
+import { PriorityQueue } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { dnsaddrResolver } from 'libp2p'
 import { BoundedMap } from '../util/bounded-map.ts'
@@ -124,3 +126,23 @@ function keyOf(address: Multiaddr): string | undefined {
 }
 
 const NAMES = ['dns', 'dns4', 'dns6']
+
+/** The priority of dials to addresses that the owner named. It is passed on to that of a relay on their way. */
+export const TOLD = 100
+
+/** libp2p's class has this property, its type does not. */
+interface Dialing {
+  readonly dialQueue: { dial: (target: DialTarget, options?: OpenConnectionOptions) => Promise<Connection> }
+}
+
+/**
+ * Gives what the owner named a queue of its own. libp2p makes one dial of all those to a peer, and strangers can keep
+ * that busy with silent addresses: they say that the peer is there, in the DHT or as their relay.
+ */
+export function dialToldApart({ connectionManager }: { readonly connectionManager: object }): void {
+  const { dialQueue } = connectionManager as Dialing
+  const { dial } = dialQueue
+  const apart: unknown = Object.create(dialQueue, { queue: { value: new PriorityQueue() } })
+  dialQueue.dial = async (target, options) =>
+    await dial.call(options?.priority === TOLD ? apart : dialQueue, target, options)
+}

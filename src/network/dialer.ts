@@ -1,8 +1,7 @@
-import type { Connection, DialTarget, Libp2p, PeerId, PeerInfo } from '@libp2p/interface'
+import type { Connection, Libp2p, PeerId, PeerInfo } from '@libp2p/interface'
 import type { OpenConnectionOptions } from '@libp2p/interface-internal'
-import { PriorityQueue } from '@libp2p/utils'
-import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import { errorMessage, NightshiftError } from '../model/errors.ts'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { errorMessage } from '../model/errors.ts'
 import type { Clock, Random } from '../model/services.ts'
 import type { UnreachedPeer } from '../protocol/transport.ts'
 import { type Backoff, backoff } from '../util/backoff.ts'
@@ -10,6 +9,7 @@ import { BoundedMap } from '../util/bounded-map.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { endpointOf, hostNetwork, dialTargetOf, isRelayed, remembering } from './addresses.ts'
+import { TOLD } from './dial-policy.ts'
 import { type DialTrouble, dialTrouble } from './dial-trouble.ts'
 import { toError } from './stream-io.ts'
 
@@ -28,26 +28,6 @@ const MAX_FOUND_ADDRESSES = 8
 /** Strangers say where peers are, and must not make this node dial a host that has nothing to do with it. */
 const MAX_FOUND_PER_HOST = 4
 const ATTEMPTS = { found: 3, seen: 11 } as const
-
-/** The priority of dials to addresses that the owner named. It is passed on to that of a relay on their way. */
-export const TOLD = 100
-
-/** libp2p's class has this property, its type does not. */
-interface Dialing {
-  readonly dialQueue: { dial: (target: DialTarget, options?: OpenConnectionOptions) => Promise<Connection> }
-}
-
-/**
- * Gives what the owner named a queue of its own. libp2p makes one dial of all those to a peer, and strangers can keep
- * that busy with silent addresses: they say that the peer is there, in the DHT or as their relay.
- */
-export function dialToldApart({ connectionManager }: { readonly connectionManager: object }): void {
-  const { dialQueue } = connectionManager as Dialing
-  const { dial } = dialQueue
-  const apart: unknown = Object.create(dialQueue, { queue: { value: new PriorityQueue() } })
-  dialQueue.dial = async (target, options) =>
-    await dial.call(options?.priority === TOLD ? apart : dialQueue, target, options)
-}
 
 interface Target {
   /** addresses that the owner named and that are never given up; none for a peer that was discovered */
@@ -353,24 +333,6 @@ export class Dialer {
         this.#retry(target, { why: 'the connection was lost' })
     }
   }
-}
-
-/** The addresses of configured peers. Throws NS_E_CONFIG naming the one that is not a multiaddr. */
-export function parseAddresses(addresses: readonly string[]): Multiaddr[] {
-  return addresses.map(address => {
-    try {
-      return multiaddr(address)
-    } catch (error) {
-      throw new NightshiftError(
-        'NS_E_CONFIG',
-        `${JSON.stringify(address)} is not an address of a peer: ${errorMessage(error)}`,
-        {
-          remedy: 'give addresses in the form /ip4/192.0.2.7/tcp/4001/p2p/12D3…, as the other node prints them',
-          cause: error
-        }
-      )
-    }
-  })
 }
 
 function targetsOf(addresses: readonly Multiaddr[]): Target[] {
