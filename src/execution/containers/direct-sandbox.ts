@@ -6,7 +6,7 @@ import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { TaskFolders } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { SHM_BYTES } from './container-spec.ts'
-import type { ReadyImage } from './task-images.ts'
+import type { ReadyImage } from './image-store.ts'
 
 const MIB = 1024 * 1024
 const NOBODY = '65534'

@@ -6,7 +6,7 @@ import { withoutDevices } from '../../images/layers.ts'
 import { parseConfig } from '../../images/manifests.ts'
 import type { Image } from '../../model/machine.ts'
 import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
-import type { ImageContent } from './task-images.ts'
+import type { ImageContent } from './image-store.ts'
 
 /**
  * What an engine gets of an image: as much as a container has of it where no engine starts it. Engines believe images.

@@ -9,7 +9,7 @@ import { diskFull, TaskFailure } from '../failures.ts'
 import { Turns } from '../slots.ts'
 import { archiveOfKnown, engineArchive } from './engine-archive.ts'
 import { type ContainerEngine, engineIsGone, statusOf } from './engine.ts'
-import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './task-images.ts'
+import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
 
 /** The engine's repository for images that came with tasks. The tag is the hash of the config. */
 const REPOSITORY = 'localhost/nightshift/image'

@@ -12,7 +12,7 @@ import { removeTree } from '../../util/files/remove-tree.ts'
 import { Turns } from '../slots.ts'
 import { passableFolder } from '../task-folders.ts'
 import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
-import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './task-images.ts'
+import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
 
 /** Their place in the folder of containers. */
 export const IMAGES_FOLDER = 'unpacked'

@@ -7,7 +7,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { ContainerTask, InputFile } from '../../model/task.ts'
 import { isAlive } from '../processes.ts'
 import { inMemory } from '../self-test.ts'
-import type { ReadyImage } from './task-images.ts'
+import type { ReadyImage } from './image-store.ts'
 import { type ContainerEngine, statusOf } from './engine.ts'
 
 const REPOSITORY = 'localhost/nightshift/self-test'

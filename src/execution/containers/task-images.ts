@@ -14,49 +14,7 @@ import { SharedLoad } from '../../util/shared-load.ts'
 import { diskFull, type Failure, TaskFailure } from '../failures.ts'
 import { Turns } from '../slots.ts'
 import { engineIsGone } from './engine.ts'
-
-/** An image that containers can start from. */
-export interface ReadyImage {
-  /** the engine's name for exactly this image, or its root folder */
-  readonly id: string
-  /** folders that the image declares as volumes */
-  readonly volumes: readonly string[]
-  /** names of its labels, which an engine gives to its containers */
-  readonly labels?: readonly string[]
-  /** its own variables, where no engine sets them */
-  readonly env?: Readonly<Record<string, string>>
-}
-
-/** One of the images that came with tasks. */
-export interface KeptImage {
-  /** hash of its config */
-  readonly key: string
-  readonly bytes: number
-  readonly madeAtMs: number
-}
-
-/** The pieces of an image, fetched when they are read, and checked by then. */
-export interface ImageContent {
-  /** whom it comes from: a machine makes one image of each at a time */
-  readonly from: string
-  readonly config: Uint8Array
-  readonly diffIds: readonly string[]
-  /** for `onDevices` see `verifiedLayer` */
-  readonly layer: (part: ImagePart, index: number, onDevices?: (tarBytes: number) => void) => AsyncIterable<Uint8Array>
-  /** what the layers that were read take when they are unpacked, bytes */
-  readonly unpackedBytes: () => number
-}
-
-/** Where images are kept: a container engine, or folders. */
-export interface ImageStore {
-  /** whether each layer that it keeps has a copy of all below it */
-  readonly copiesLayers?: boolean
-  find: (key: string) => Promise<ReadyImage | undefined>
-  load: (image: Image, content: ImageContent, signal: AbortSignal) => Promise<void>
-  list: () => Promise<readonly KeptImage[]>
-  /** It cannot be found any more from the moment of the call; false while a container uses it. */
-  remove: (key: string) => Promise<boolean>
-}
+import type { ImageContent, ImageStore, ReadyImage } from './image-store.ts'
 
 const MOST_CONFIRMED = 1000
 /** Images that are kept, however small: the settings of each are in memory, and all are looked at when one comes. */
