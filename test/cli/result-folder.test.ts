@@ -194,3 +194,12 @@ it("a result leaves by no link that came with a stranger's folder", async () => 
   await expect(saveResult(client, 'tuesday', join(dir, 'results'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect((await readdir(home, { recursive: true })).sort()).toEqual(['.config', '.config/x', '.profile', 'notes.txt'])
 })
+
+it("a record that came with a stranger's folder makes no file there a result", async () => {
+  const record = { files: [{ path: '.git/config', modifiedMs: 1 }] }
+  const clone = await folder({ '.git/config': 'mine', '.nightshift-result.json': record })
+  const made = await folder({ '.git/config': 'theirs' })
+  const moved = moveResult(made, [{ path: '.git/config', size: 6, sha256: '' }], clone)
+  await expect(moved).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
+})

@@ -173,7 +173,7 @@ export async function obeyedIn(folder: string): Promise<(path: string) => Promis
 
 /** A stranger may have made the result. */
 async function checkObeyed(dir: string, files: readonly FileRef[]): Promise<void> {
-  const earlier = await readRecord(dir)
+  const earlier = await earlierFiles(dir)
   const known = new Set(earlier.map(({ path }) => path))
   const isObeyedHere = await obeyedIn(dir)
   let obeyed: FileRef | undefined
@@ -299,10 +299,9 @@ export async function freeName(file: string): Promise<string> {
 async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<number> {
   const kept = new Set(files.map(({ path }) => path))
   let removed = 0
-  for (const { path, modifiedMs } of await readRecord(dir)) {
+  for (const { path } of await earlierFiles(dir)) {
     const full = join(dir, checkRelativePath(path))
-    if (kept.has(path) || (await stat(full).catch(() => undefined))?.mtimeMs !== modifiedMs) continue
-    if (await leadsOut(dir, dirname(full))) continue
+    if (kept.has(path) || (await leadsOut(dir, dirname(full)))) continue
     await rm(full)
     removed++
     // only empty folders can be removed this way
@@ -310,6 +309,19 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
       await rmdir(join(dir, folder)).catch(() => undefined)
   }
   return removed
+}
+
+/**
+ * The files of an earlier result that are as it left them. The record alone proves nothing: it may have come with the
+ * folder of a stranger, who can name any file, but does not know its time.
+ */
+async function earlierFiles(dir: string): Promise<readonly Pick<FileRef, 'path'>[]> {
+  const found: Pick<FileRef, 'path'>[] = []
+  for (const [path, modifiedMs] of new Map((await readRecord(dir)).map(file => [file.path, file.modifiedMs]))) {
+    const there = await stat(join(dir, checkRelativePath(path))).catch(() => undefined)
+    if (there?.mtimeMs === modifiedMs) found.push({ path })
+  }
+  return found
 }
 
 async function readRecord(dir: string): Promise<ResultRecord['files']> {
