@@ -203,3 +203,27 @@ it("a record that came with a stranger's folder makes no file there a result", a
   await expect(moved).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })
+
+it('nor does it go to a new folder below a hidden one by a link', async () => {
+  const home = await folder({ '.local/share/x': 'mine' })
+  await symlink(join(home, '.local'), join(dir, 'build'))
+  await expect(saveResult(client, 'tuesday', join(dir, 'build/lib'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect(await readdir(join(home, '.local'))).toEqual(['share'])
+})
+
+it('a link leads a result only to a folder that is empty, or has an earlier one', async () => {
+  const home = await folder({ 'python/lib/os.py': 'mine' })
+  await symlink(join(home, 'python/lib'), join(dir, 'out'))
+  for (const name of ['out', 'out/org'])
+    await expect(saveResult(client, 'tuesday', join(dir, name))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect(await readdir(join(home, 'python/lib'))).toEqual(['os.py'])
+
+  await mkdir(join(home, 'disk'))
+  await symlink(join(home, 'disk'), join(dir, 'results'))
+  await saveResult(client, 'monday', join(dir, 'results'))
+  await writeFile(join(home, 'disk/notes.txt'), 'mine')
+  await saveResult(client, 'tuesday', join(dir, 'results'))
+  await mkdir(join(home, 'runs'))
+  await symlink(join(home, 'runs'), join(dir, 'runs'))
+  for (const day of ['monday', 'tuesday']) await saveResult(client, day, join(dir, 'runs', day))
+})

@@ -10,7 +10,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { InputFile, TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { moveResult } from '../job/result-folder.ts'
+import { checkResultFolder, moveResult } from '../job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 
 /** What several runs of a block on the same input say about its determinism. */
@@ -66,6 +66,7 @@ export async function runRepeatedly(
 /** On the disk of the folder that gets the result, which may be large. */
 async function scratchFor(out: string | undefined): Promise<string> {
   if (out === undefined) return await mkdtemp(join(tmpdir(), 'nightshift-repeat-'))
+  await checkResultFolder(out)
   const scratch = join(out, `${randomUUID()}.part`)
   await mkdir(scratch, { recursive: true })
   return scratch

@@ -14,6 +14,7 @@ import { Leaving } from '../leaving.ts'
 import { EXIT, print, printError, printJson, say } from '../output.ts'
 import type { JobOptions } from './job-options.ts'
 import { type PreparedJob, prepareJob, uploadJob } from './job-request.ts'
+import { checkResultFolder } from './result-folder.ts'
 import {
   type AwaitedJob,
   printReport,
@@ -80,6 +81,8 @@ export async function runToEnd(command: RunCommand): Promise<JobEnd> {
 /** Runs the job on the cluster that the command names, on one of its own, or where this user's jobs go. */
 async function runWhereAsked(command: RunCommand, leaving: Leaving, submitted: Submitted): Promise<number> {
   const job = await prepareJob(command)
+  // not only at the end, when a cluster of its own takes the result with it
+  if (command.out !== undefined && locationOf(command.out) === undefined) await checkResultFolder(command.out)
   if (job.fromTemplate !== undefined) say(job.fromTemplate)
   const { partitioner, params } = job
   if (

@@ -10,6 +10,7 @@ import { counted } from '../../model/words.ts'
 import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
+import { leavesByLink } from '../../util/files/folder-files.ts'
 import { say } from '../output.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
@@ -93,7 +94,7 @@ async function replaceResult(
   const files = made
     .filter(({ path }) => posix.basename(path).toLowerCase() !== RECORD)
     .map(file => ({ ...file, path: nameOf(file.path) }))
-  await checkLink(dir)
+  await checkResultFolder(dir)
   await checkObeyed(dir, files)
   await setOwnFilesAside(dir, files)
   await bring(files)
@@ -109,13 +110,25 @@ async function replaceResult(
   return files
 }
 
-/** A link may have come with the folder of a stranger, and lead to one whose files start by themselves. */
-async function checkLink(dir: string): Promise<void> {
-  const place = await realpath(dir).catch(() => resolve(dir))
-  if (!isHidden(place) || isHidden(resolve(dir))) return
-  throw new NightshiftError('NS_E_USAGE', `${dir} leads to the hidden folder ${place}`, {
-    remedy: 'name that folder itself, if you mean it'
-  })
+/**
+ * A link may have come with the folder of a stranger, and lead to one whose files start by themselves.
+ * @throws NS_E_USAGE where it leads to a hidden folder, or away to one that is used for other things
+ */
+export async function checkResultFolder(dir: string): Promise<void> {
+  const place = await realPlace(resolve(dir))
+  const refusal = (what: string): NightshiftError =>
+    new NightshiftError('NS_E_USAGE', `${dir} leads to ${what}`, { remedy: 'name that folder itself, if you mean it' })
+  if (isHidden(relative(resolve(dir), place))) throw refusal(`the hidden folder ${place}`)
+  if ((await leavesByLink(dir)) && (await isForOtherThings(place))) throw refusal(`${place}, among other files`)
+}
+
+/** A new folder counts as the one that it is made in: Python would take it for a package there. */
+async function isForOtherThings(place: string): Promise<boolean> {
+  let there = place
+  while (!existsSync(there)) there = dirname(there)
+  const names = (await readdir(there)).filter(name => !name.endsWith('.part'))
+  const forResults = there === place ? ['.'] : ['.', ...names]
+  return names.length > 0 && !forResults.some(name => existsSync(join(there, name, RECORD)))
 }
 
 /**

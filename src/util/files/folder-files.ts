@@ -1,5 +1,6 @@
 import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promises'
-import { join, sep } from 'node:path'
+import { homedir } from 'node:os'
+import { dirname, join, resolve, sep } from 'node:path'
 import { checkRelativePath, comparePaths } from '../../model/paths.ts'
 
 export interface FolderFile {
@@ -74,4 +75,18 @@ export async function checkLink(folder: string, path: string): Promise<void> {
   // it is not the stranger's: the settings there may have the password with which the folder was fetched
   if (target.slice(root.length).split(sep).includes('.git') && !path.split('/').includes('.git'))
     throw new Error(`${path} is a link into .git`)
+}
+
+/**
+ * Whether a path that a user names has a link out of its own folder, which may have come with that of a stranger. Those
+ * at the top of the system or of the home have not.
+ */
+export async function leavesByLink(named: string): Promise<boolean> {
+  for (let path = resolve(named); dirname(path) !== dirname(dirname(path)); path = dirname(path)) {
+    const parent = dirname(path)
+    if (parent === homedir() || (await lstat(path).catch(() => undefined))?.isSymbolicLink() !== true) continue
+    const target = await realpath(path).catch(() => undefined)
+    if (target !== undefined && !(target + sep).startsWith((await realpath(parent)) + sep)) return true
+  }
+  return false
 }
