@@ -65,7 +65,7 @@ export async function uploadInput(
 ): Promise<readonly FileRef[]> {
   const source = await openSource(input, { signal })
   try {
-    const { sent: files, leftOut } = await sentFiles(client, source.files, { trust, withHidden })
+    const { sent: files, leftOut } = await sentFiles(client, source.files, { input, trust, withHidden })
     if (leftOut[0] !== undefined)
       say(
         `left out ${counted(leftOut.length, 'hidden file')}, such as ${leftOut[0].path}, ` +

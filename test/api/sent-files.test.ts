@@ -12,6 +12,24 @@ it('machines of others get no hidden file by a link that came with the folder', 
   await symlink('.keys', join(dir, 'more'))
   await symlink('a.txt', join(dir, 'data/c.txt'))
   const { files } = await openSource(dir)
-  const { sent } = await sentFiles({ isElsewhere: true } as ApiClient, files, { trust: 'open', withHidden: false })
+  const { sent } = await sentFiles({ isElsewhere: true } as ApiClient, files, {
+    input: dir,
+    trust: 'open',
+    withHidden: false
+  })
   expect(sent.map(({ path }) => path)).toEqual(['data/a.txt', 'data/c.txt'])
+})
+
+it('nor what the name of the input leads to by such a link', async () => {
+  const home = await folder({ '.ssh/id': 'key', 'letters/a.txt': 'a', 'app/.env': 'KEY=1', 'app/monday/a.txt': 'a' })
+  const send = async (target: string, name: string, isElsewhere = true) => {
+    const input = join(home, 'app', name)
+    await symlink(target, input)
+    const { files } = await openSource(input)
+    return await sentFiles({ isElsewhere } as ApiClient, files, { input, trust: 'private', withHidden: false })
+  }
+  for (const [i, target] of ['../.ssh', '../.ssh/id', '../letters', '.env'].entries())
+    await expect(send(target, `data-${i}`)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect((await send('monday', 'latest')).sent).toHaveLength(1)
+  expect((await send('../letters', 'mine', false)).sent).toHaveLength(1)
 })

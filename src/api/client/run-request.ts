@@ -47,7 +47,7 @@ export async function requestOf(
 async function uploaded(
   client: ApiClient,
   input: NonNullable<RunRequest['input']>,
-  options: Parameters<typeof sentFiles>[2]
+  options: Omit<Parameters<typeof sentFiles>[2], 'input'>
 ): Promise<FileRef[]> {
   if (typeof input !== 'string') {
     const data = input instanceof Uint8Array ? Readable.from([input]) : input
@@ -56,7 +56,7 @@ async function uploaded(
   const source = await openSource(input)
   try {
     const refs: FileRef[] = []
-    const { sent, leftOut } = await sentFiles(client, source.files, options)
+    const { sent, leftOut } = await sentFiles(client, source.files, { ...options, input })
     if (leftOut[0] !== undefined)
       process.emitWarning(
         `${leftOut.length} hidden files of ${input}, such as ${leftOut[0].path}, ` +

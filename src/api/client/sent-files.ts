@@ -1,8 +1,19 @@
 import { realpath } from 'node:fs/promises'
 import { relative, resolve } from 'node:path'
 import type { SourceFile } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
+import { leavesByLink } from '../../util/files/folder-files.ts'
 import type { ApiClient } from './api-client.ts'
+
+interface SendOptions {
+  /** as the user named it */
+  readonly input: string
+  /** of the job: who may get its chunks */
+  readonly trust: string | undefined
+  /** the user said so */
+  readonly withHidden: boolean
+}
 
 interface SentFiles {
   readonly sent: readonly SourceFile[]
@@ -12,19 +23,31 @@ interface SentFiles {
 /**
  * The files of an input that a job gets. What a folder hides, such as keys and its history, is not meant for machines
  * of others, unless it has nothing else.
- * @param trust of the job: who may get its chunks
- * @param withHidden the user said so
+ * @throws NS_E_USAGE where others would get what a link in the name of the input leads to
  */
 export async function sentFiles(
   client: ApiClient,
   files: readonly SourceFile[],
-  { trust, withHidden }: { readonly trust: string | undefined; readonly withHidden: boolean }
+  { input, trust, withHidden }: SendOptions
 ): Promise<SentFiles> {
+  const place = input === '-' ? undefined : await placeBehindLink(input)
+  if (place !== undefined && (await goesToOthers(client, trust)))
+    throw new NightshiftError('NS_E_USAGE', `${input} leads to ${place} by a link, and machines of others may get it`, {
+      remedy: 'name that place itself, if you mean it'
+    })
   const sent: SourceFile[] = []
   const leftOut: SourceFile[] = []
   for (const file of files) (!withHidden && (await isHiddenFile(file)) ? leftOut : sent).push(file)
   const isWhole = sent.length === 0 || leftOut.length === 0 || !(await goesToOthers(client, trust))
   return isWhole ? { sent: files, leftOut: [] } : { sent, leftOut }
+}
+
+/** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */
+async function placeBehindLink(input: string): Promise<string | undefined> {
+  const place = await realpath(input)
+  // with ".." behind a link, another place is read than the name says
+  const isPlain = place === (await realpath(resolve(input)).catch(() => undefined))
+  return !isPlain || isHidden(relative(resolve(input), place)) || (await leavesByLink(input)) ? place : undefined
 }
 
 /** Also by a link: that may have come with the folder, before its user put keys there. */
