@@ -4,6 +4,7 @@ import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
+import { readBlockWithPackages } from '../../src/execution/python/python-packages.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
@@ -336,6 +337,11 @@ describe('the rest of a block', () => {
     // trust goes by this name
     const plain = await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })
     expect((await readBlock(`${plain}/link/..`)).dir).toBe(plain)
+    const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
+    const packages = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'requirements.txt': 'six' })
+    const refuse = (dir: string): Promise<void> => Promise.reject(new Error(`${dir} is asked about`))
+    const reading = readBlockWithPackages(`${packages}/link/..`, undefined, () => undefined, refuse)
+    await expect(reading).rejects.toThrow(`${packages} is asked about`)
   })
 
   it('has its schema and its template', async () => {

@@ -28,12 +28,14 @@ interface Fetched {
  * @throws NS_E_PACKAGES when they cannot be had, and what `readBlock` throws
  */
 export async function readBlockWithPackages(
-  dir: string,
+  named: string,
   kind: BlockKind | undefined,
   say: (text: string) => void,
   requireTrust: (dir: string) => Promise<void>
 ): Promise<BlockFolder> {
-  const found = await readBlock(dir, kind)
+  const found = await readBlock(named, kind)
+  // trust goes by the folder that is read, which the name need not lead to
+  const { dir } = found
   const secrets = found.block.files.find(({ path }) => /(^|\/)\.env$/.test(path))
   if (secrets !== undefined) say(`app/${secrets.path} goes to all machines that run the app: is there a secret in it?`)
   if (found.block.manifest.platform !== 'python-wasm') return found
