@@ -76,14 +76,16 @@ export class OutputFiles {
     // "./a" and "a" are one file
     const path = from.byOthers ? keptName(normalize(given)) : normalize(given)
     this.#isObeyed ??= await obeyedIn(this.#folder)
-    if (from.byOthers && (await this.#isObeyed(path))) {
+    const isUnnamed = from.byOthers && !this.#mayReplace && !from.named.has(normalize(given))
+    const placed = isUnnamed ? join(FROM_OTHERS, path) : path
+    // that folder may be a link, too
+    if (from.byOthers && ((await this.#isObeyed(path)) || (isUnnamed && (await this.#isObeyed(placed))))) {
       this.leftOut.push(given)
       return
     }
     checkStaysInside(path)
-    const isUnnamed = from.byOthers && !this.#mayReplace && !from.named.has(normalize(given))
     if (isUnnamed) this.unnamed.push(path)
-    await this.#write(client, file, isUnnamed ? join(FROM_OTHERS, path) : path, from, signal)
+    await this.#write(client, file, placed, from, signal)
   }
 
   async #write(client: ApiClient, file: FileRef, path: string, from: Origin, signal: AbortSignal): Promise<void> {

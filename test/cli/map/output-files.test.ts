@@ -168,3 +168,10 @@ it('of two commands none takes the place of what the other left, however it spel
 it('follows no path that is longer than any can be', async () => {
   await expect(leave([`${'a/'.repeat(2100)}x`], 'theirs', true)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
 })
+
+it('a link with the name of the folder for machines of others leads their files to no hidden one', async () => {
+  await mkdir(join(dir, '.git/hooks'), { recursive: true })
+  await symlink('.git', join(dir, 'from-others'))
+  expect((await leave(['hooks/pre-commit'], 'theirs', true, [])).leftOut).toEqual(['hooks/pre-commit'])
+  expect(await readdir(join(dir, '.git/hooks'))).toEqual([])
+})
