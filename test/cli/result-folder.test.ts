@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -227,3 +227,15 @@ it('a link leads a result only to a folder that is empty, or has an earlier one'
   await symlink(join(home, 'runs'), join(dir, 'runs'))
   for (const day of ['monday', 'tuesday']) await saveResult(client, day, join(dir, 'runs', day))
 })
+
+it.runIf(process.getuid?.() === 0)(
+  'no result goes to a folder that another user made first in a shared one',
+  async () => {
+    await chmod(dir, 0o1777)
+    await mkdir(join(dir, 'out'))
+    await chown(join(dir, 'out'), 65534, 65534)
+    for (const name of ['out', 'out/monday'])
+      await expect(saveResult(client, 'monday', join(dir, name))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+    await saveResult(client, 'monday', join(dir, 'mine'))
+  }
+)

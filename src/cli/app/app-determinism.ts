@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { mkdir, mkdtemp, open, rm } from 'node:fs/promises'
+import { mkdtemp, open, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -10,7 +10,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { InputFile, TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { checkResultFolder, moveResult } from '../job/result-folder.ts'
+import { checkResultFolder, folderBelow, moveResult } from '../job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 
 /** What several runs of a block on the same input say about its determinism. */
@@ -67,9 +67,8 @@ export async function runRepeatedly(
 async function scratchFor(out: string | undefined): Promise<string> {
   if (out === undefined) return await mkdtemp(join(tmpdir(), 'nightshift-repeat-'))
   await checkResultFolder(out)
-  const scratch = join(out, `${randomUUID()}.part`)
-  await mkdir(scratch, { recursive: true })
-  return scratch
+  await folderBelow(out, '.')
+  return await folderBelow(out, `${randomUUID()}.part`)
 }
 
 interface KeptRun {

@@ -95,6 +95,7 @@ async function replaceResult(
     .filter(({ path }) => posix.basename(path).toLowerCase() !== RECORD)
     .map(file => ({ ...file, path: nameOf(file.path) }))
   await checkResultFolder(dir)
+  await folderBelow(dir, '.')
   await checkObeyed(dir, files)
   await setOwnFilesAside(dir, files)
   await bring(files)
@@ -143,7 +144,24 @@ export async function folderBelow(dir: string, path: string): Promise<string> {
       remedy: 'remove the link, or choose another folder'
     })
   await mkdir(folder, { recursive: true })
+  // not earlier, or another user could make it meanwhile
+  await checkOwner(dir)
   return folder
+}
+
+/** The mode of folders like /tmp, where all users make theirs. */
+const SHARED = 0o1002
+
+/** Who made a folder first in a shared one can swap what is in it for links, while files are written and removed. */
+async function checkOwner(dir: string): Promise<void> {
+  const here = process.cwd() + sep
+  for (let path = resolve(dir); path !== dirname(path) && !here.startsWith(path + sep); path = dirname(path)) {
+    const { uid } = await lstat(path)
+    if (uid === 0 || uid === process.getuid?.() || ((await stat(dirname(path))).mode & SHARED) !== SHARED) continue
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} belongs to another user`, {
+      remedy: 'choose another folder'
+    })
+  }
 }
 
 async function leadsOut(dir: string, folder: string): Promise<boolean> {
