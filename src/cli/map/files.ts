@@ -133,7 +133,7 @@ export async function checkForOthers(files: readonly LocalFile[], cwd: string, m
   for (const [hostPath, path] of new Map(files.map(file => [file.hostPath, file.path]))) {
     const folder = isWithin(cwd, hostPath) ? here : await realpath(dirname(hostPath))
     const place = await realpath(hostPath)
-    const isSecret = isHidden(path) || isHidden(relative(folder, place))
+    const isSecret = isHidden(path) || isHidden(relative(folder, place)) || isHidden(relative(hostPath, place))
     if (!isSecret && (mayLeave || isWithin(folder, place))) continue
     throw new NightshiftError(
       'NS_E_USAGE',

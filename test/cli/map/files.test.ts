@@ -24,4 +24,8 @@ it('a list or an archive from elsewhere cannot send hidden files, or files of ot
   await expect(checkForOthers(await named('c.txt'), work, true)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   const [outside] = await new FileFinder(work).named(['../diary'])
   await checkForOthers(outside?.file === undefined ? [] : [outside.file], work)
+  // nor is a link into a hidden folder followed where it lies outside of this one
+  await symlink('work/sub/.ssh', join(work, '../keys'))
+  const keys = (await new FileFinder(work).named(['../keys/*'])).flatMap(({ file }) => file ?? [])
+  await expect(checkForOthers(keys, work)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
