@@ -83,4 +83,11 @@ describe.skipIf(process.platform === 'win32')('a private folder', () => {
     await chown(dir, 65534, 65534)
     await expect(privateFolder(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
   })
+
+  it.runIf(process.getuid?.() === 0)('or in one that another user made first in a shared folder', async () => {
+    await chmod(dir, 0o1777)
+    await privateFolder(join(dir, 'nodes'))
+    await chown(join(dir, 'nodes'), 65534, 65534)
+    await expect(privateFolder(join(dir, 'nodes/worker'))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  })
 })

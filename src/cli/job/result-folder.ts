@@ -11,6 +11,7 @@ import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { leavesByLink } from '../../util/files/folder-files.ts'
+import { checkOwner } from '../../util/files/private-folder.ts'
 import { say } from '../output.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
@@ -147,21 +148,6 @@ export async function folderBelow(dir: string, path: string): Promise<string> {
   // not earlier, or another user could make it meanwhile
   await checkOwner(dir)
   return folder
-}
-
-/** The mode of folders like /tmp, where all users make theirs. */
-const SHARED = 0o1002
-
-/** Who made a folder first in a shared one can swap what is in it for links, while files are written and removed. */
-async function checkOwner(dir: string): Promise<void> {
-  const here = process.cwd() + sep
-  for (let path = resolve(dir); path !== dirname(path) && !here.startsWith(path + sep); path = dirname(path)) {
-    const { uid } = await lstat(path)
-    if (uid === 0 || uid === process.getuid?.() || ((await stat(dirname(path))).mode & SHARED) !== SHARED) continue
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} belongs to another user`, {
-      remedy: 'choose another folder'
-    })
-  }
 }
 
 async function leadsOut(dir: string, folder: string): Promise<boolean> {

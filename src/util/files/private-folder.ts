@@ -1,4 +1,5 @@
-import { chmod, mkdir, stat } from 'node:fs/promises'
+import { chmod, lstat, mkdir, realpath, stat } from 'node:fs/promises'
+import { dirname, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 
 /**
@@ -14,6 +15,7 @@ export async function privateFolder(path: string): Promise<void> {
     throw new NightshiftError('NS_E_CONFIG', `the folder ${path} belongs to another user`, {
       remedy: 'choose another folder, or make it yours with "chown"'
     })
+  await checkOwner(path)
   if ((mode & 0o077) === 0) return
   await chmod(path, 0o700).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `the folder ${path} cannot be closed to other users`, {
@@ -21,4 +23,22 @@ export async function privateFolder(path: string): Promise<void> {
       cause
     })
   })
+}
+
+/** The mode of folders like /tmp, where all users make theirs. */
+const SHARED = 0o1002
+
+/**
+ * Who made a folder first in a shared one can swap what is in it for links, while files are written and removed.
+ * @throws NS_E_PATH_UNSAFE where that is another user, unless this process works in that folder
+ */
+export async function checkOwner(dir: string): Promise<void> {
+  const here = (await realpath('.').catch(() => '')) + sep
+  for (let path = resolve(dir); path !== dirname(path) && !here.startsWith(path + sep); path = dirname(path)) {
+    const { uid } = await lstat(path)
+    if (uid === 0 || uid === process.getuid?.() || ((await stat(dirname(path))).mode & SHARED) !== SHARED) continue
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} belongs to another user`, {
+      remedy: 'choose another folder'
+    })
+  }
 }
