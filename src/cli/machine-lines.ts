@@ -17,7 +17,7 @@ export function workerLine(status: WorkerStatus | undefined): string {
   )
 }
 
-/** The line to paste on the next machine. */
+/** The line to paste on the next machine. Other users there see the words of a program, but echo is the shell's own. */
 export function nextMachineLines({
   code,
   endsAt
@@ -27,7 +27,7 @@ export function nextMachineLines({
 }): readonly string[] {
   return [
     'To add another machine, install Nightshift there and run:',
-    `  nightshift join ${code}`,
+    `  echo ${code} | nightshift join -`,
     `  (for ${formatDuration(endsAt - Date.now())}, on as many machines as you like; ` +
       '"nightshift join --new" prints another)'
   ]

@@ -31,7 +31,7 @@ async function create(amount: string, command: CommandOptions & { readonly expir
     output,
     { id: coupon.id, code, amount: coupon.amount },
     code,
-    `  it is worth ${coupon.amount} BYC for the first who says: nightshift wallet coupon redeem ${code}`
+    `  it is worth ${coupon.amount} BYC for the first who says: echo ${code} | nightshift wallet coupon redeem -`
   )
 }
 

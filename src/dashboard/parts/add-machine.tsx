@@ -46,7 +46,7 @@ function HowToJoin() {
       {({ code: text, endsAt }) => (
         <Stack>
           <Text size="sm">Install Nightshift on the other machine, and paste this there:</Text>
-          <Command text={`nightshift join ${text}`} />
+          <Command text={`echo ${text} | nightshift join -`} />
           <Group align="flex-start" wrap="nowrap">
             <Box visibleFrom="sm">
               <QRCode value={text} size={150} role="img" aria-label="The code for a camera" className="qr" />

@@ -37,7 +37,7 @@ function Redeem({ onDone }: { onDone: () => void }) {
       />
       <Command
         label="The same in a terminal"
-        text={`nightshift wallet coupon redeem ${quotedForPasting(couponCode === '' ? 'CODE' : couponCode)}`}
+        text={`echo ${quotedForPasting(couponCode === '' ? 'CODE' : couponCode)} | nightshift wallet coupon redeem -`}
       />
     </DialogForm>
   )
