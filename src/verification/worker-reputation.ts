@@ -41,6 +41,8 @@ const REMEMBERED_ATTEMPTS = 200
 const DECAY_MS = 30 * 24 * 3600 * 1000
 /** Apps remembered per worker, the latest ones. */
 const REMEMBERED_APPS = 32
+/** Verified results that count as one pass on a host that was caught. */
+const RESULTS_PER_PASS = 20
 
 export function newWorkerReputation(peer: string): WorkerReputation {
   return { peer, strikes: [], passes: 0, attempts: 0, successes: 0, failedJobs: [], apps: {} }
@@ -64,17 +66,50 @@ export function withSuccess(reputation: WorkerReputation): WorkerReputation {
 
 /** A verified result for an app. */
 export function withPass(reputation: WorkerReputation, app: string, at: number): WorkerReputation {
-  const passes = passesOf(reputation, app, at) + 1
+  return withSuccess(withPasses(reputation, app, passesOf(reputation, app, at) + 1, at))
+}
+
+function withPasses(reputation: WorkerReputation, app: string, passes: number, at: number): WorkerReputation {
   const apps = Object.entries({ ...reputation.apps, [app]: { passes, at } })
     .sort(([, a], [, b]) => b.at - a.at)
     .slice(0, REMEMBERED_APPS)
-  return withSuccess({ ...reputation, apps: Object.fromEntries(apps) })
+  return { ...reputation, apps: Object.fromEntries(apps) }
 }
 
 /** The worker has to prove itself for this app again. */
 export function withoutPasses(reputation: WorkerReputation, app: string): WorkerReputation {
   const { [app]: _, ...apps } = reputation.apps
   return { ...reputation, apps }
+}
+
+const HOST = 'host '
+
+/** A host that was caught has a reputation too, under this name. */
+export function hostName(network: string): string {
+  return `${HOST}${network}`
+}
+
+export function isHostName(name: string): boolean {
+  return name.startsWith(HOST)
+}
+
+/** A key of this host failed an audit: its passes for the app count from now on. */
+export function withCatch(host: WorkerReputation, app: string, at: number, accuser: string): WorkerReputation {
+  return withPasses({ ...withStrike(host, at, accuser), apps: host.apps }, app, 0, at)
+}
+
+/** As with a ban, it counts for all apps once two say so: one may be wrong of all hosts. */
+export function wasCaughtIn(host: WorkerReputation, app: string, now: number): boolean {
+  return now - (host.apps[app]?.at ?? -Infinity) <= DECAY_MS || isBanned(host, now)
+}
+
+/**
+ * The most passes that count for any key of a host. Between two catches a liar gets up to one lie through for every
+ * four passes that it has, and finished jobs keep them. So after a catch twenty results make one pass.
+ */
+export function mostPassesAt(host: WorkerReputation | undefined, app: string, now: number): number {
+  if (host === undefined || !wasCaughtIn(host, app, now)) return Infinity
+  return Math.floor(passesOf(host, app, now) / RESULTS_PER_PASS)
 }
 
 const OWNERS_APP = 'app '
@@ -188,14 +223,14 @@ export function policyOf(confidence = 99): Policy {
  */
 export function reputationLevel(
   reputation: WorkerReputation,
-  app: string,
+  passes: number,
   policy: Policy,
   now: number,
   trusted: boolean
 ): ReputationLevel {
   if (trusted) return 'trusted'
   if (isBanned(reputation, now)) return 'banned'
-  return passesOf(reputation, app, now) >= policy.establishedAfter ? 'established' : 'probation'
+  return passes >= policy.establishedAfter ? 'established' : 'probation'
 }
 
 /** Chance that a worker's unaudited result is wrong: `F0 / k` after k passes (Sarmenta 2001). */

@@ -6,7 +6,7 @@ import type { Reason } from '../../model/reasons.ts'
 import { jobEnded } from '../../model/states.ts'
 import { confidenceOf } from '../../verification/credibility.ts'
 import type { Evidence } from '../../verification/evidence.ts'
-import { isBanned, newWorkerReputation } from '../../verification/worker-reputation.ts'
+import { isBanned, isHostName, newWorkerReputation } from '../../verification/worker-reputation.ts'
 import { channelOf, postedTo } from '../payment/receipts.ts'
 import { isTrusted } from '../scheduling/trust.ts'
 import type { CoordinatorState, Incident, Job, JobRecord } from '../state.ts'
@@ -150,7 +150,8 @@ export interface MachineView {
 
 /** Every worker that is connected or that the coordinator remembers anything about. */
 export function viewMachines(state: CoordinatorState, now: number): readonly MachineView[] {
-  const peers = new Set([...state.workers.keys(), ...state.reputations.keys(), ...state.machines.keys()])
+  const remembered = [...state.reputations.keys()].filter(name => !isHostName(name))
+  const peers = new Set([...state.workers.keys(), ...remembered, ...state.machines.keys()])
   const evidence = new Map<string, number>()
   for (const incident of state.incidents)
     if (incident.evidence !== undefined) evidence.set(incident.worker, (evidence.get(incident.worker) ?? 0) + 1)

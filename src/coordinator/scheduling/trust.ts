@@ -4,7 +4,9 @@ import { mostCredible, type WeighedVote } from '../../verification/credibility.t
 import {
   accuserOf,
   badChance,
+  hostName,
   isStruckFor,
+  mostPassesAt,
   newWorkerReputation,
   passesOf,
   type ReputationLevel,
@@ -49,19 +51,41 @@ export function worksForFree({ ownMachines, config }: CoordinatorState, { record
   return ownMachines.has(worker) && record.user === config.user
 }
 
-/** Verified results of a worker for the job's app since its last wrong one. */
-export function passesFor(state: CoordinatorState, job: Job, worker: string, now: number): number {
-  return passesOf(reputationOf(state, worker), job.appClass, now)
+/**
+ * Verified results of a worker for the job's app since its last wrong one, as far as its host allows.
+ * @param host where it gave the result in question, as it may have left; default: where it is
+ */
+export function passesFor(
+  state: CoordinatorState,
+  job: Job,
+  worker: string,
+  now: number,
+  host = state.workers.get(worker)?.network
+): number {
+  const ofHost = host === undefined ? undefined : state.reputations.get(hostName(host))
+  return Math.min(passesOf(reputationOf(state, worker), job.appClass, now), mostPassesAt(ofHost, job.appClass, now))
 }
 
-export function reputationLevelOf(state: CoordinatorState, job: Job, worker: string, now: number): ReputationLevel {
+export function reputationLevelOf(
+  state: CoordinatorState,
+  job: Job,
+  worker: string,
+  now: number,
+  host?: string
+): ReputationLevel {
   const trusted = isTrusted(state, worker, now, job.record.user)
-  return reputationLevel(reputationOf(state, worker), job.appClass, job.policy, now, trusted)
+  return reputationLevel(
+    reputationOf(state, worker),
+    passesFor(state, job, worker, now, host),
+    job.policy,
+    now,
+    trusted
+  )
 }
 
 /** True for workers whose chunks need no second run at once. */
-export function isProven(state: CoordinatorState, job: Job, worker: string, now: number): boolean {
-  const level = reputationLevelOf(state, job, worker, now)
+export function isProven(state: CoordinatorState, job: Job, worker: string, now: number, host?: string): boolean {
+  const level = reputationLevelOf(state, job, worker, now, host)
   return level === 'trusted' || level === 'established'
 }
 
@@ -209,5 +233,5 @@ export function reachableCredibilityIn(
 
 /** The vote of an attempt's result, with the chance that its worker is bad. */
 export function weighedVote(state: CoordinatorState, job: Job, attempt: Attempt, now: number): WeighedVote {
-  return { value: countedValue(attempt), bad: badChance(passesFor(state, job, attempt.worker, now)) }
+  return { value: countedValue(attempt), bad: badChance(passesFor(state, job, attempt.worker, now, attempt.network)) }
 }

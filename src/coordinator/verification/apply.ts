@@ -1,6 +1,6 @@
 import { reason, type Reason } from '../../model/reasons.ts'
 import { attemptIsLive, jobEnded } from '../../model/states.ts'
-import { withPass, withSuccess } from '../../verification/worker-reputation.ts'
+import { hostName, wasCaughtIn, withPass, withSuccess } from '../../verification/worker-reputation.ts'
 import { attemptsIn, become, agreedFiles, type RevealedAttempt } from '../attempt.ts'
 import type { ResultsStored } from '../events.ts'
 import { owePay, oweWorker, setPay } from '../payment/settlement.ts'
@@ -190,7 +190,11 @@ function creditWorker(turn: Turn, found: Found): void {
   const { job, chunk, attempt } = found
   if (attempt.worker === turn.state.self) return
   const reputation = reputationOf(turn.state, attempt.worker)
-  turn.saveReputation(wasChecked(job, chunk) ? withPass(reputation, job.appClass, turn.now) : withSuccess(reputation))
+  const isPass = wasChecked(job, chunk)
+  turn.saveReputation(isPass ? withPass(reputation, job.appClass, turn.now) : withSuccess(reputation))
+  const host = attempt.network === undefined ? undefined : turn.state.reputations.get(hostName(attempt.network))
+  if (isPass && host !== undefined && wasCaughtIn(host, job.appClass, turn.now))
+    turn.saveReputation(withPass(host, job.appClass, turn.now))
   tellAccepted(turn, found)
 }
 

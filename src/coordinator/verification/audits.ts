@@ -78,7 +78,7 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
     attempt.epoch,
     attempt.commitment.hash
   ])
-  const passed = passesFor(turn.state, job, worker, turn.now)
+  const passed = passesFor(turn.state, job, worker, turn.now, committed[0]?.attempt.network)
   const drawn = drawBatch(seed, jobId, results, auditRate(passed, job.policy))
   const id = `${turn.state.incarnation}.${++turn.state.batchId}`
   for (const [place, found] of committed.entries()) {
@@ -122,7 +122,7 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
       continue
     }
     // after an audit that failed, those that pass say nothing of the rest
-    if (!isProven(turn.state, job, batch.worker, turn.now))
+    if (members.some(({ attempt }) => !isProven(turn.state, job, batch.worker, turn.now, attempt.network)))
       for (const { attempt } of members) if (attempt.commitment !== undefined) attempt.commitment.auditBy ??= 'any'
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)

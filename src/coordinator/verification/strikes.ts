@@ -3,9 +3,11 @@ import { reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import { type Evidence, evidenceOf } from '../../verification/evidence.ts'
 import {
+  hostName,
   isBanned,
   isStruckFor,
   type WorkerReputation,
+  withCatch,
   withoutPasses,
   withStrike
 } from '../../verification/worker-reputation.ts'
@@ -61,7 +63,7 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
 export function doubtWorker(turn: Turn, { job, chunk: audited, attempt: { worker, commitment } }: Found): void {
   if (commitment?.batch === undefined) return
   turn.saveReputation(withoutPasses(reputationOf(turn.state, worker), job.appClass))
-  doubtHost(turn, job, worker, audited.index)
+  doubtHost(turn, job, worker, accuserIn(turn.state, job), audited.index)
   for (const chunk of chunksAt(job, [...job.unpaid, ...job.active]))
     if (onlySupporter(chunk)?.worker === worker) reviewResult(turn, job, chunk, undefined)
   doubtPaidResults(turn, job, worker)
@@ -70,13 +72,15 @@ export function doubtWorker(turn: Turn, { job, chunk: audited, attempt: { worker
 /**
  * Has the results checked that rest alone on other keys of a host, one of whose keys was caught while it had a batch.
  * Else each key would lie until it got some results through, and leave the host to the next before it is caught.
+ * All keys of the host have to prove themselves again, and slowly.
  * @param caughtAt the chunk that is in the middle of its decision, if it is of this job
  */
-function doubtHost(turn: Turn, job: Job, worker: string, caughtAt: number | undefined): void {
+function doubtHost(turn: Turn, job: Job, worker: string, accuser: string, caughtAt: number | undefined): void {
   const inBatches = chunksAt(job, job.active)
     .flatMap(({ attempts }) => attempts.filter(attempt => attempt.worker === worker))
     .filter(({ commitment }) => commitment?.batch !== undefined)
   for (const host of new Set(inBatches.flatMap(({ network }) => network ?? []))) {
+    turn.saveReputation(withCatch(reputationOf(turn.state, hostName(host)), job.appClass, turn.now, accuser))
     for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
       const other = onlySupporter(chunk)
       if (other?.network !== host || other.worker === worker || chunk.index === caughtAt) continue
@@ -142,7 +146,7 @@ export function strike(turn: Turn, incident: Incident): void {
     distrustLeases(turn, job, worker)
     if (!isAdaptive(job)) continue
     if (isStruckFor(reputation, turn.now, job.record.user))
-      doubtHost(turn, job, worker, job.record.id === jobId ? chunk : undefined)
+      doubtHost(turn, job, worker, accuser ?? turn.state.self, job.record.id === jobId ? chunk : undefined)
     reviewResults(turn, job, worker, evidence)
   }
   // a job that has failed may be retried

@@ -22,7 +22,9 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   const voters = revealedAttempts(chunk)
   if (voters.length < 2) return false
   const checks = voters.filter(voter => voter.isCheck === true && countedValue(voter) === value).length
-  const areProven = voters.every(voter => countedValue(voter) === value && isProven(state, job, voter.worker, now))
+  const areProven = voters.every(
+    voter => countedValue(voter) === value && isProven(state, job, voter.worker, now, voter.network)
+  )
   if (checks > 0 && areProven) return true
   // those that voted may have left, to make the hosts look few
   const hosts = new Set([

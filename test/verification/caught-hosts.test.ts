@@ -1,0 +1,25 @@
+import { expect, it } from 'vitest'
+import {
+  hostName,
+  mostPassesAt,
+  newWorkerReputation,
+  STRIKE_WINDOW_MS,
+  withCatch,
+  withPass
+} from '../../src/verification/worker-reputation.ts'
+
+const caught = withCatch(newWorkerReputation(hostName('192.0.2.1')), 'one', 0, 'app one')
+
+it('twenty results of a caught host are one pass, until it is caught again', () => {
+  let host = caught
+  for (let i = 0; i < 410; i++) host = withPass(host, 'one', 1)
+  expect(mostPassesAt(host, 'one', 2)).toBe(20)
+  expect(mostPassesAt(withCatch(host, 'one', 2, 'app one'), 'one', 2)).toBe(0)
+})
+
+it('a catch counts for other apps only when two say so, and not for good', () => {
+  expect(mostPassesAt(withCatch(caught, 'two', 1, 'app one'), 'other', 2)).toBe(Infinity)
+  const twice = withCatch(caught, 'two', 1, 'app two')
+  expect(mostPassesAt(twice, 'other', 2)).toBe(0)
+  expect(mostPassesAt(twice, 'one', 2 * STRIKE_WINDOW_MS)).toBe(Infinity)
+})
