@@ -47,7 +47,8 @@ function answer({ schema, params }: Question): ParamsAnswer {
   }
 }
 
-function compile(schema: Readonly<Record<string, unknown>>): ValidateFunction {
+/** With `$async` a check would pass at once, and end this thread later, when it has the question of another user. */
+function compile({ $async: _, ...schema }: Readonly<Record<string, unknown>>): ValidateFunction {
   const { $schema } = schema
   const ajv = typeof $schema === 'string' && /2019-09|2020-12/.test($schema) ? new Ajv2020(OPTIONS) : new Ajv(OPTIONS)
   formats.default(ajv)

@@ -23,6 +23,17 @@ describe('validateParams', () => {
     await expect(validateParams(owner({ properties: { a: { default: deep } } }), {})).rejects.toThrow('levels')
   })
 
+  it('checks at once with a schema that says "$async", and lets it fail no question of another user', async () => {
+    const [eve, zoe] = await Promise.allSettled([
+      validateParams(owner({ $async: true, required: ['x'] }), {}, 'eve'),
+      validateParams(owner({ properties: { n: { default: 2 } } }), {}, 'zoe')
+    ])
+    expect(zoe).toEqual({ status: 'fulfilled', value: { n: 2 } })
+    expect(eve).toMatchObject({ reason: { code: 'NS_E_PARAMS_INVALID' } })
+    const inner = { $ref: '#/definitions/a', definitions: { a: { $async: true, required: ['x'] } } }
+    await expect(checkSchema(inner, 'paramsSchema')).rejects.toMatchObject({ code: 'NS_E_BLOCK_INVALID' })
+  })
+
   it('accepts anything when there is no schema', async () => {
     expect(await validateParams({ name: 'demo' }, { any: [1] })).toEqual({ any: [1] })
   })
