@@ -5,17 +5,36 @@ import { TokenBucket } from './token-bucket.ts'
 /** The part of pino that the project uses. */
 export type Logger = Pick<pino.Logger, 'debug' | 'info' | 'warn' | 'error'>
 
+/** Characters of a log. It is often a file beside the database, and others can cause its lines at will. */
+const CHARS = { perSecond: 2048, atOnce: 8 * 1024 * 1024 } as const
+
+const LEFT_OUT = 'lines were left out, because there were too many'
+
 /**
- * Writes JSON lines to stderr, because stdout is for results.
+ * Writes JSON lines to stderr, because stdout is for results. Lines beyond a rate are only counted, but for debugging.
  * @param level one of pino's, or `silent`
  * @param write gets the lines instead
  */
 export function createLogger(
   level: string,
   about: Readonly<Record<string, unknown>> = {},
-  write?: (line: string) => void
+  write: (line: string) => void = writeToStderr
 ): Logger {
-  return pino({ level, base: about, serializers: { err: pino.stdSerializers.err } }, { write: write ?? writeToStderr })
+  const options = { level, base: about, serializers: { err: pino.stdSerializers.err } }
+  const whole = pino(options, { write })
+  if (whole.isLevelEnabled('debug')) return whole
+  const rate = new TokenBucket(CHARS.perSecond, CHARS.atOnce, Date.now())
+  let leftOut = 0
+  const writeInRate = (line: string): void => {
+    if (!rate.tryTake(Date.now(), line.length)) {
+      leftOut++
+      return
+    }
+    if (leftOut > 0) whole.warn({ lines: leftOut }, LEFT_OUT)
+    leftOut = 0
+    write(line)
+  }
+  return pino(options, { write: writeInRate })
 }
 
 const stderr = pino.destination({ dest: 2, sync: true })
@@ -43,7 +62,7 @@ export class NoteLog {
       this.#leftOut++
       return
     }
-    if (this.#leftOut > 0) this.#log.warn({ lines: this.#leftOut }, 'lines were left out, because there were too many')
+    if (this.#leftOut > 0) this.#log.warn({ lines: this.#leftOut }, LEFT_OUT)
     this.#leftOut = 0
     this.#log[level](about, text)
   }

@@ -23,11 +23,11 @@ export class TokenBucket {
     return this.#around === undefined ? waitMs : Math.max(waitMs, this.#around.take(tokens, now))
   }
 
-  /** Takes one token if there is one. */
-  tryTake(now: number): boolean {
+  /** Takes tokens if there are so many. */
+  tryTake(now: number, tokens = 1): boolean {
     this.#refill(now)
-    if (this.#tokens < 1 || this.#around?.tryTake(now) === false) return false
-    this.#tokens--
+    if (this.#tokens < tokens || this.#around?.tryTake(now, tokens) === false) return false
+    this.#tokens -= tokens
     return true
   }
 

@@ -1,0 +1,31 @@
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { createLogger } from '../../src/util/logger.ts'
+
+function flooded(level: string) {
+  const lines: string[] = []
+  const log = createLogger(level, {}, line => lines.push(line))
+  const why = 'x'.repeat(100_000)
+  for (let i = 0; i < 200; i++) log.error({ why }, 'a request failed')
+  return { log, lines }
+}
+
+describe('the log of a node', () => {
+  afterEach(() => vi.useRealTimers())
+
+  it('grows slowly after a burst, whoever causes its lines, and says how many it left out', () => {
+    vi.useFakeTimers()
+    const { log, lines } = flooded('info')
+    const written = lines.length
+    expect(lines.join('').length).toBeLessThan(10_000_000)
+    vi.advanceTimersByTime(1000)
+    log.info('a short one')
+    expect(lines.slice(written).map(line => JSON.parse(line) as object)).toMatchObject([
+      { lines: 200 - written },
+      { msg: 'a short one' }
+    ])
+  })
+
+  it('has every line for somebody who looks for a defect', () => {
+    expect(flooded('debug').lines).toHaveLength(200)
+  })
+})
