@@ -44,6 +44,10 @@ describe('signing in to the page', () => {
     expect((await ask('POST', '/v1/auth/session', {}, { link })).status).toBe(401)
   })
 
+  it('takes nothing but text for a link', async () => {
+    expect((await ask('POST', '/v1/auth/session', {}, { link: {}, apiKey: 'a' })).status).toBe(401)
+  })
+
   it('wants the secret of the page beside the cookie, which goes to every port of the machine', async () => {
     const { pair, proof } = await signIn()
     const own = { cookie: pair, 'x-nightshift-page': proof }

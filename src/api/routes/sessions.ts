@@ -1,4 +1,4 @@
-import { type Static, Type } from '@sinclair/typebox'
+import { Type } from '@sinclair/typebox'
 import { parseCookie, stringifySetCookie } from 'cookie'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
@@ -94,10 +94,11 @@ export function pageSessionRoutes(server: Routes, access: PageAccess): void {
 }
 
 async function signIn(request: FastifyRequest, access: PageAccess) {
-  const given = request.body as Static<typeof SignIn>
+  const given = request.body as { readonly link?: unknown; readonly apiKey: string }
   const { sessions, userOfKey } = access
   const isSecure = request.protocol === 'https'
-  if ('link' in given) {
+  // beside an API key the schema lets any value pass as a link
+  if (typeof given.link === 'string') {
     const present = sessionOf(request, access)
     const isPresent = present !== undefined && access.isStill(present)
     return await sessions.openLink(given.link, isSecure, isPresent ? present.userId : undefined)
