@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { type IncomingMessage, ServerResponse } from 'node:http'
 import { Socket } from 'node:net'
 import { finished, Readable } from 'node:stream'
 import type { FastifyReply, FastifyRequest } from 'fastify'
@@ -23,6 +24,33 @@ export async function answerInOrder({ raw: { socket } }: FastifyRequest, { raw }
   waiting.add(socket)
   await once(raw, 'socket')
   waiting.delete(socket)
+}
+
+/** Answers that one connection may have open. Two are allowed, and the end of others may not have been told yet. */
+const MOST_OPEN = 8
+const openAnswers = new WeakMap<Socket, { count: number }>()
+
+/** What Node reads the requests of a connection with. An answer of -1 makes it stop. */
+interface Parsed {
+  readonly parser?: { onIncoming: () => number } | null
+}
+
+/**
+ * An answer that ends its connection when too many are open there. Node refuses some requests before any hook sees
+ * them, and would keep the thousands that fit into one read, with megabytes of memory, for a client that takes nothing.
+ */
+export class CountedAnswer<Request extends IncomingMessage = IncomingMessage> extends ServerResponse<Request> {
+  constructor(...made: [Request]) {
+    super(...made)
+    const socket: Socket & Parsed = this.req.socket
+    const open = openAnswers.get(socket) ?? { count: 0 }
+    openAnswers.set(socket, open)
+    this.once('finish', () => open.count--)
+    if (++open.count <= MOST_OPEN) return
+    // it would go on to the end of what was read, on hundreds of connections before the first is closed
+    if (socket.parser) socket.parser.onIncoming = () => -1
+    socket.destroy()
+  }
 }
 
 /** Ends the stream behind the answer to a HEAD request, which has no content. The framework would read all of it. */

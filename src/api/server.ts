@@ -12,7 +12,7 @@ import { ConnectionLimit } from './connection-limit.ts'
 import { writeEndpoint } from './endpoint.ts'
 import { isTyped, sendPage } from './routes/page.ts'
 import { type PageAccess, sessionOf } from './routes/sessions.ts'
-import { answerInOrder, endSilentBody, endWithHead } from './request-limits.ts'
+import { answerInOrder, CountedAnswer, endSilentBody, endWithHead } from './request-limits.ts'
 import { JoiningRequest, readBodies } from './request-body.ts'
 import { answerBrokenRequest, errorBody, fromHttp, sendError } from './errors.ts'
 
@@ -27,7 +27,8 @@ const HEADERS_MS = 10_000
 const LIMITS = {
   headersTimeout: HEADERS_MS,
   connectionsCheckingInterval: HEADERS_MS / 2,
-  IncomingMessage: JoiningRequest
+  IncomingMessage: JoiningRequest,
+  ServerResponse: CountedAnswer
 }
 
 export interface RunningServer {
