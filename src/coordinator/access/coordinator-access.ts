@@ -121,7 +121,10 @@ export class CoordinatorAccess {
   }
 
   #find(end: string): string {
-    const found = this.workers().filter(({ peer, name }) => peer.endsWith(end) || name === end)
+    const all = this.workers()
+    // a stranger can take the id of one of its keys as the name of another, so that nobody can send the first away
+    if (all.some(({ peer }) => peer === end)) return end
+    const found = all.filter(({ peer, name }) => peer.endsWith(end) || name === end)
     const [worker] = found
     if (worker === undefined || found.length > 1) {
       throw new NightshiftError(
