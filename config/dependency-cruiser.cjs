@@ -58,7 +58,7 @@ module.exports = {
           '^src/cli/main\\.ts$',
           '^src/dashboard/main\\.tsx$',
           '^src/index\\.ts$',
-          '^src/blocks/params-thread\\.ts$',
+          '^src/blocks/params-process\\.ts$',
           '^src/engines/process/main\\.ts$',
           '^src/execution/runner/',
           '^src/engines/programs/',

@@ -17,9 +17,9 @@ const outside = [...Object.keys(dependencies), ...OPTIONAL]
 const UNUSED = ['ssh2', '@grpc/grpc-js', '@grpc/proto-loader', 'protobufjs']
 
 const PROGRAM = { 'cli/main': 'src/cli/main.ts', index: 'src/index.ts' }
-/** Each runs in a sandbox, in a thread, or beside what it measures: it shares no file with the program. */
+/** Each runs in a sandbox, as a process, or beside what it measures: it shares no file with the program. */
 const PROCESSES = {
-  'blocks/params-thread': 'src/blocks/params-thread.ts',
+  'blocks/params-process': 'src/blocks/params-process.ts',
   'engines/process/main': 'src/engines/process/main.ts',
   ...Object.fromEntries(
     ['languages', 'media', 'pictures', 'records', 'tables'].map(name => [

@@ -1,11 +1,12 @@
+import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
-import { Worker } from 'node:worker_threads'
+import { sep } from 'node:path'
 import pLimit, { type LimitFunction } from 'p-limit'
 import { NightshiftError } from '../model/errors.ts'
-import { deadline } from '../util/deadline.ts'
+import { Watchdog } from '../util/deadline.ts'
 import { builtProgram } from '../util/program-files.ts'
-import type { ParamsAnswer, Question } from './params-thread.ts'
+import type { ParamsAnswer, Question } from './params-process.ts'
 
 type Schema = Readonly<Record<string, unknown>>
 
@@ -69,10 +70,9 @@ async function ask(
   if (text.length > SCHEMA_BYTES) throw broken(where, `it has ${text.length} bytes, ${SCHEMA_BYTES} are allowed`)
   const turn = turns.get(user) ?? pLimit(1)
   turns.set(user, turn)
-  const answer = await turn(async () => await oneAtATime(async () => await askThread({ schema: text, params }, where)))
+  const question = { schema: text, params, mostChars: PARAMS_BYTES + SCHEMA_BYTES }
+  const answer = await turn(async () => await oneAtATime(async () => await askProcess(question, where)))
   if ('schemaProblem' in answer) throw broken(where, answer.schemaProblem)
-  if ('params' in answer && answer.params.length > PARAMS_BYTES + SCHEMA_BYTES)
-    throw broken(where, `its defaults make ${answer.params.length} bytes of parameters`)
   return answer
 }
 
@@ -87,53 +87,69 @@ const ANSWER_MS = 5_000
 const MEMORY_MIB = 128
 
 const oneAtATime = pLimit(1)
-/** Of each user one question waits for the thread: many with schemas that take seconds would keep all others out. */
+/** Of each user one question waits for the process: many with schemas that take seconds would keep all others out. */
 const turns = new Map<string, LimitFunction>()
-/** Lives until the process ends, or until a schema takes too much. */
-let thread: Worker | undefined
+/** Lives as long as this process, or until a schema takes too much. */
+let checking: ChildProcess | undefined
 
-async function askThread(question: Question, where: string): Promise<ParamsAnswer> {
-  const isUsed = thread !== undefined
-  const worker = (thread ??= await startThread())
-  worker.ref()
+async function askProcess(question: Question, where: string): Promise<ParamsAnswer> {
+  const used = checking?.connected === true ? checking : undefined
+  const child = (checking = used ?? (await startProcess()))
+  // where it cannot be sent the process has ended, which is told below
+  child.send(question, () => undefined)
+  const answer = await nextOf<ParamsAnswer>(child, ANSWER_MS)
+  if (typeof answer === 'object') return answer
+  checking = undefined
+  if (answer === 'late')
+    throw broken(where, `a check with it takes more than ${ANSWER_MS / 1000} s; a pattern like (a+)+ can do that`)
+  // earlier schemas may have filled the memory
+  if (used !== undefined) return await askProcess(question, where)
+  throw broken(where, `a check with it takes more than ${MEMORY_MIB} MiB of memory`)
+}
+
+/** The next message of a process, or why there is none: it is ended then. Only meanwhile it keeps this one alive. */
+async function nextOf<T>(child: ChildProcess, ms: number): Promise<T | 'late' | 'ended'> {
+  const over = new AbortController()
+  const { signal } = new Watchdog(ms, () => new Error('it takes too long'), over.signal)
+  child.ref()
   try {
-    worker.postMessage(question)
-    const [answer] = (await once(worker, 'message', { signal: deadline(ANSWER_MS) })) as [ParamsAnswer]
-    worker.unref()
-    return answer
+    return await Promise.race([
+      once(child, 'message', { signal }).then(([message]) => message as T),
+      once(child, 'exit', { signal }).then(() => 'ended' as const)
+    ])
   } catch (error) {
-    thread = undefined
-    await worker.terminate()
-    const { name, code } = error as NodeJS.ErrnoException
-    if (name === 'AbortError')
-      throw broken(where, `a check with it takes more than ${ANSWER_MS / 1000} s; a pattern like (a+)+ can do that`)
-    if (code !== 'ERR_WORKER_OUT_OF_MEMORY') throw error
-    // earlier schemas may have filled the memory
-    if (isUsed) return await askThread(question, where)
-    throw broken(where, `a check with it takes more than ${MEMORY_MIB} MiB of memory`)
+    child.kill('SIGKILL')
+    if (signal.aborted) return 'late'
+    throw error
+  } finally {
+    over.abort()
+    child.unref()
+    child.channel?.unref()
   }
 }
 
-let program: Promise<URL> | undefined
+let program: Promise<Buffer> | undefined
 
-/** Reads the thread's program into memory, so that a node can start one when an upgrade has removed the file. */
-export async function loadThreadProgram(): Promise<URL> {
-  program ??= readFile(builtProgram('blocks/params-thread.js'), 'base64').then(
-    text => new URL(`data:text/javascript;base64,${text}`)
-  )
+/** Reads the program of that process into memory, so that a node can start one when an upgrade has removed the file. */
+export async function loadCheckingProgram(): Promise<Buffer> {
+  program ??= readFile(builtProgram('blocks/params-process.js'))
   return await program
 }
 
-async function startThread(): Promise<Worker> {
-  const worker = new Worker(await loadThreadProgram(), {
+async function startProcess(): Promise<ChildProcess> {
+  const text = await loadCheckingProgram()
+  const limits = [`--max-old-space-size=${MEMORY_MIB}`, '--max-semi-space-size=8']
+  const child = spawn(process.execPath, [...limits, '--input-type=module', '-'], {
+    // other folders may be gone
+    cwd: sep,
+    // Ctrl-C is for the node
+    detached: true,
     env: {},
-    execArgv: [],
-    resourceLimits: { maxOldGenerationSizeMb: MEMORY_MIB, maxYoungGenerationSizeMb: 16 }
+    stdio: ['pipe', 'ignore', 'ignore', 'ipc']
   })
   // where somebody waits for an answer, the error is thrown there
-  worker.on('error', () => {
-    if (thread === worker) thread = undefined
-  })
-  await once(worker, 'message', { signal: deadline(START_MS) })
-  return worker
+  child.on('error', () => undefined)
+  child.stdin?.on('error', () => undefined).end(text)
+  if ((await nextOf(child, START_MS)) === 'ready') return child
+  throw new NightshiftError('NS_E_INTERNAL', 'the process that checks parameters did not start')
 }

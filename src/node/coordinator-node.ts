@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { loadThreadProgram } from '../blocks/params.ts'
+import { loadCheckingProgram } from '../blocks/params.ts'
 import { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../coordinator/coordinator.ts'
 import type { CoordinatorEvent } from '../coordinator/events.ts'
@@ -124,7 +124,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
   try {
     await privateFolder(dataDir)
     const identity = await loadIdentity(dataDir)
-    await loadThreadProgram()
+    await loadCheckingProgram()
     // tried while the ledger is read back; a failure is thrown where it is awaited
     const giveUp = new AbortController()
     const machine = tryMachine(options, giveUp.signal)

@@ -34,6 +34,15 @@ describe('validateParams', () => {
     await expect(checkSchema(inner, 'paramsSchema')).rejects.toMatchObject({ code: 'NS_E_BLOCK_INVALID' })
   })
 
+  it('outlives a schema that takes its memory in a few large pieces', async () => {
+    const items = { properties: { s: { default: 'x'.repeat(200_000) } } }
+    const a = { default: [...Array.from({ length: 500 }, () => ({})), { s: '€' }], items, maxItems: 1, const: 1 }
+    await expect(checkSchema({ properties: { a: { ...a, minItems: 9999 } } }, 'paramsSchema')).rejects.toThrow(
+      /takes more than/
+    )
+    expect(await validateParams(owner({ properties: { n: { default: 1 } } }), {})).toEqual({ n: 1 })
+  })
+
   it('accepts anything when there is no schema', async () => {
     expect(await validateParams({ name: 'demo' }, { any: [1] })).toEqual({ any: [1] })
   })
