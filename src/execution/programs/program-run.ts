@@ -1,4 +1,4 @@
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process'
 import { rm } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -8,7 +8,7 @@ import type { LogCapture } from '../log-capture.ts'
 import { GIVE_WAY, isAlive, processMark, stepBack } from '../processes.ts'
 import type { ResultArea } from '../result-area.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
-import { endSandbox } from '../sandbox/bubblewrap.ts'
+import { endSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
 import { feed } from '../sandbox/isolation.ts'
 import type { ControlGroup, ControlGroups, GroupUsage } from './control-groups.ts'
 import { DeletedFiles, ProcessTree } from './process-tree.ts'
@@ -104,17 +104,18 @@ async function runIn(
   const inside = settingArgs(command.inside ?? {})
   const pipes = command.inNamespaces ? ['stdout', 'stderr'].map(name => `${bounds.areas[0].path}.${name}`) : []
   const script = command.inNamespaces ? RELAY + ENTER : ENTER
-  const child = spawn(
-    '/bin/sh',
-    ['-c', script, 'sh', ...pipes, ...(group?.joins ?? []), '--', String(blocks), command.file, ...command.args],
-    {
-      stdio: ['ignore', 'pipe', 'pipe', 'pipe', ...(command.inNamespaces ? (['pipe', 'pipe'] as const) : [])],
-      env: { ...command.env },
-      cwd: command.cwd ?? '/',
-      // only the process group holds a program's processes together where there are no namespaces, or not yet
-      detached: true
-    }
-  )
+  const stdio: StdioOptions = ['ignore', 'pipe', 'pipe', 'pipe']
+  if (command.inNamespaces) stdio.push('pipe', 'pipe')
+  const words = [...pipes, ...(group?.joins ?? []), '--', String(blocks), command.file, ...command.args]
+  const shell = ['/bin/sh', '-c', script, 'sh', ...words]
+  const [file = '', ...args] = command.inNamespaces ? withDescriptors(stdio.length, shell) : shell
+  const child = spawn(file, args, {
+    stdio,
+    env: { ...command.env },
+    cwd: command.cwd ?? '/',
+    // only the process group holds a program's processes together where there are no namespaces, or not yet
+    detached: true
+  })
   const ended = endOf(child, logs)
   const [, , , , filterPipe, insidePipe] = child.stdio as readonly unknown[]
   feed(filterPipe, command.filter)

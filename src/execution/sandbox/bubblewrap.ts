@@ -1,4 +1,5 @@
 import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { processFile, signalProcess } from '../processes.ts'
@@ -25,6 +26,26 @@ export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<re
     ...['--uid', NOBODY, '--gid', NOBODY, '--cap-drop', 'ALL', '--hostname', HOSTNAME],
     ...(filter === undefined ? [] : ['--seccomp', String(FILTER_FD)])
   ]
+}
+
+/** Closes all descriptors from its first word on, and becomes the rest. Where it cannot, nothing runs. */
+const CLOSE_OTHERS = `
+for fd in /proc/self/fd/*; do
+  fd=\${fd##*/}
+  case $fd in *[!0-9]*) exit 125; esac
+  [ "$fd" -lt "$1" ] || eval "exec $fd>&-" || exit 125
+done
+shift; exec "$@"`
+
+/** Dash can name no descriptor above 9, and the systems that have it as their shell have bash too. */
+const CLOSING_SHELL = existsSync('/bin/bash') ? ['/bin/bash', '--norc', '-p'] : ['/bin/sh']
+
+/**
+ * The words that start a command with its first `count` descriptors only. The database opens its files for all children
+ * of a node, and bubblewrap hands on what it gets: an app could read and write them.
+ */
+export function withDescriptors(count: number, command: readonly string[]): readonly string[] {
+  return [...CLOSING_SHELL, '-c', CLOSE_OTHERS, 'sh', String(count), ...command]
 }
 
 let forbidsNesting: Promise<boolean> | undefined

@@ -1,4 +1,4 @@
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { PassThrough, type Readable, type Writable } from 'node:stream'
@@ -6,7 +6,7 @@ import { cpuMsOf } from '../../hardware/usage.ts'
 import { readContent } from '../../model/task.ts'
 import { GIVE_WAY, signalProcess, stepBack } from '../processes.ts'
 import { FRAME } from '../runner/messages.ts'
-import { endSandbox } from './bubblewrap.ts'
+import { endSandbox, withDescriptors } from './bubblewrap.ts'
 import { type SandboxCommand, sendFilter } from './isolation.ts'
 import { FrameDecoder, type TaskMessage } from './runner-frames.ts'
 
@@ -49,12 +49,10 @@ export class RunnerProcess {
   constructor(command: SandboxCommand, events: RunnerEvents) {
     this.events = events
     this.#niceness = command.niceness?.() ?? 0
-    this.#child = spawn('/bin/sh', ['-c', `${GIVE_WAY}; exec "$@"`, 'sh', command.file, ...command.args], {
-      stdio: ['pipe', 'pipe', 'pipe', ...(command.inNamespaces ? (['pipe', 'pipe'] as const) : [])],
-      env: { ...command.env },
-      cwd: '/',
-      detached: command.inNamespaces
-    })
+    const stdio: StdioOptions = ['pipe', 'pipe', 'pipe', ...(command.inNamespaces ? (['pipe', 'pipe'] as const) : [])]
+    const shell = ['/bin/sh', '-c', `${GIVE_WAY}; exec "$@"`, 'sh', command.file, ...command.args]
+    const [file = '', ...args] = command.inNamespaces ? withDescriptors(stdio.length, shell) : shell
+    this.#child = spawn(file, args, { stdio, env: { ...command.env }, cwd: '/', detached: command.inNamespaces })
     // without free descriptors there is no process and there are no pipes; `error` follows
     const pipes = (this.#child.stdio as ChildProcess['stdio'] | undefined) ?? []
     let chars = 0
