@@ -34,12 +34,17 @@ export function keepFewAddresses(store: PeerStore): void {
 function withFewAddresses({ multiaddrs, addresses, protocols, ...rest }: PeerData): PeerData {
   return {
     ...rest,
-    ...(protocols === undefined ? {} : { protocols: protocols.slice(0, MOST_PROTOCOLS) }),
+    ...(protocols === undefined ? {} : { protocols: protocols.slice(0, MOST_PROTOCOLS).filter(isPlainName) }),
     ...(multiaddrs === undefined ? {} : { multiaddrs: multiaddrs.slice(0, MOST_ADDRESSES).filter(isKept) }),
     ...(addresses === undefined
       ? {}
       : { addresses: addresses.slice(0, MOST_ADDRESSES).filter(it => isKept(it.multiaddr)) })
   }
+}
+
+/** libp2p sorts names by the rules of a language. Two long ones of combining marks take a tenth of a second. */
+function isPlainName(protocol: string): boolean {
+  return /^[!-~]{1,128}$/.test(protocol)
 }
 
 /** A host, its port, and a peer there that may be a relay. */

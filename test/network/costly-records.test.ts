@@ -1,0 +1,27 @@
+import type { Connection } from '@libp2p/interface'
+import { describe, expect, it } from 'vitest'
+import { framed } from '../../src/network/stream-io.ts'
+import { until } from './support/nodes.ts'
+import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+import { field } from './support/wire.ts'
+
+/** A stranger connects to a node, and then says that it has these protocols. */
+async function told(protocols: readonly string[]): Promise<{ a: RawPeer; stranger: RawPeer; connection: Connection }> {
+  const [a, stranger] = [await rawPeer({ dht: true }), await rawPeer()]
+  let heard = 0
+  a.node.addEventListener('peer:identify', () => heard++)
+  const connection = await stranger.node.dial(a.node.getMultiaddrs())
+  await until(() => heard === 1)
+  const stream = await connection.newStream('/ipfs/id/push/1.0.0')
+  stream.send(framed(Buffer.concat(protocols.flatMap(name => field(3, Buffer.from(name))))))
+  await stream.close()
+  await until(() => heard === 2)
+  return { a, stranger, connection }
+}
+
+describe('what a stranger says of itself', () => {
+  it('is kept without names of protocols that take long to sort', async () => {
+    const { a, stranger } = await told(['\u0f73'.repeat(2000), `/${'a'.repeat(1000)}`, '/plain/1.0.0'])
+    expect((await a.node.peerStore.get(stranger.node.peerId)).protocols).toEqual(['/plain/1.0.0'])
+  })
+})
