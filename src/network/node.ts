@@ -14,7 +14,7 @@ import { isOfKey } from './library-bounds.ts'
 import { boundedMuxer } from './muxer.ts'
 import type { Protector } from './network-key.ts'
 import { encryption } from './openings.ts'
-import { BoundedDatastore, keepFewAddresses } from './peer-records.ts'
+import { BoundedDatastore, keepFewAddresses, noteStreamsSeldom } from './peer-records.ts'
 import type { Bans } from './peer-faults.ts'
 import { Pings } from './pings.ts'
 import { directoryService } from './reach/directory.ts'
@@ -120,6 +120,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     }
   })
   keepFewAddresses(node.peerStore)
+  noteStreamsSeldom(node.peerStore, node.peerId)
   dialToldApart((node as NetworkNode & WithComponents).components)
   return node
 }

@@ -1,4 +1,4 @@
-import type { PeerData, PeerStore } from '@libp2p/interface'
+import type { Peer, PeerData, PeerId, PeerStore } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { MemoryDatastore } from 'datastore-core'
 import type { Key, Pair, Query } from 'interface-datastore'
@@ -28,6 +28,28 @@ export function keepFewAddresses(store: PeerStore): void {
     const patched = await store.patch(peer, { multiaddrs: multiaddrs ?? [] }, options)
     // those must not leave the rest without room: libp2p ends a stream whose protocol it cannot note
     return multiaddrs === undefined ? await merge(peer, data, options) : patched
+  }
+}
+
+const NOTE_EVERY_MS = 60_000
+
+/**
+ * libp2p notes the protocol of each new stream, and for that reads and writes all addresses of the peer: a stranger can
+ * make that take many times what a stream counts. Peers say themselves what they can do, so now and then is enough to
+ * keep their records.
+ */
+export function noteStreamsSeldom(store: PeerStore, self: PeerId): void {
+  // each connection has an object of its own for its peer
+  const notedAt = new WeakMap<PeerId, number>()
+  const merge = store.merge.bind(store)
+  store.merge = async (peer, data, options) => {
+    if (Object.keys(data).join() === 'protocols' && !peer.equals(self)) {
+      const now = performance.now()
+      // libp2p does not look at the answer
+      if (now - (notedAt.get(peer) ?? -Infinity) < NOTE_EVERY_MS) return { id: peer } as Peer
+      notedAt.set(peer, now)
+    }
+    return await merge(peer, data, options)
   }
 }
 

@@ -1,5 +1,5 @@
 import type { Connection } from '@libp2p/interface'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { framed } from '../../src/network/stream-io.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
@@ -23,5 +23,14 @@ describe('what a stranger says of itself', () => {
   it('is kept without names of protocols that take long to sort', async () => {
     const { a, stranger } = await told(['\u0f73'.repeat(2000), `/${'a'.repeat(1000)}`, '/plain/1.0.0'])
     expect((await a.node.peerStore.get(stranger.node.peerId)).protocols).toEqual(['/plain/1.0.0'])
+  })
+
+  it('is not read and written again for each stream that it opens', async () => {
+    const { a, stranger, connection } = await told(['/plain/1.0.0'])
+    // libp2p's class has this property, its type does not
+    const { store } = a.node.peerStore as unknown as { readonly store: { merge: () => unknown } }
+    const merge = vi.spyOn(store, 'merge')
+    for (let i = 0; i < 5; i++) await stranger.node.services.ping.ping(connection.remotePeer)
+    expect(merge).not.toHaveBeenCalled()
   })
 })
