@@ -1,4 +1,6 @@
+import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Connection } from '@libp2p/interface'
+import type { Registrar } from '@libp2p/interface-internal'
 import { describe, expect, it, vi } from 'vitest'
 import { framed } from '../../src/network/stream-io.ts'
 import { until } from './support/nodes.ts'
@@ -32,5 +34,14 @@ describe('what a stranger says of itself', () => {
     const merge = vi.spyOn(store, 'merge')
     for (let i = 0; i < 5; i++) await stranger.node.services.ping.ping(connection.remotePeer)
     expect(merge).not.toHaveBeenCalled()
+  })
+
+  it('leaves nothing behind when it says that it is a relay, after more protocols than are kept', async () => {
+    const { a, stranger } = await told([...Array.from({ length: 64 }, (_, i) => `/${i}`), RELAY_V2_HOP_CODEC])
+    await stranger.node.stop()
+    await until(() => a.node.getConnections().length === 0)
+    const { registrar } = (a.node as unknown as { components: { registrar: Registrar } }).components
+    const [discovery] = registrar.getTopologies(RELAY_V2_HOP_CODEC)
+    expect(discovery?.filter?.has(stranger.node.peerId)).toBe(discovery?.filter?.has(a.node.peerId))
   })
 })

@@ -219,9 +219,12 @@ export class RelayTransport {
   }
 
   readonly create = (components: CircuitRelayTransportComponents): Transport => {
-    const transport = circuitRelayTransport({ maxInboundStopStreams: RELAY_LIMITS.connectionsTo })(
-      components
-    ) as Transport & WithReservations
+    // `RelayKeeper` chooses relays. libp2p would remember for good each key that says it is one, or turns out not to be
+    const transport = circuitRelayTransport({
+      maxInboundStopStreams: RELAY_LIMITS.connectionsTo,
+      discoveryFilter: { has: () => true, add: nothing, remove: nothing }
+    })(components) as Transport & WithReservations
+    Object.assign(transport.reservationStore, { relayFilter: { has: () => false, add: nothing } })
     const serve = transport.onStop
     transport.onStop = async (stream, connection) => {
       // libp2p would take any peer that asks as its relay
