@@ -8,7 +8,7 @@ import { answerQuestions, askPeer } from '../../src/network/questions.ts'
 import { PeerExchange, PEERS, readPeers } from '../../src/network/reach/peer-exchange.ts'
 import { StreamReader } from '../../src/network/stream-io.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { startNode } from './support/nodes.ts'
+import { startNode, until } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
 const never = new AbortController().signal
@@ -46,6 +46,36 @@ describe('peers', () => {
     const listOf = async (): Promise<unknown> => await askPeer(connection, PEERS, {}, never)
     expect(await listOf()).toEqual({ records: [] })
     await expect(listOf()).rejects.toThrow()
+  })
+
+  it('are told without the records of all coordinators being read again, until one of those changes', async () => {
+    const [a, coordinator] = [await rawPeer({ dht: true }), await rawPeer({ dht: true })]
+    let heard = 0
+    a.node.addEventListener(
+      'peer:identify',
+      ({ detail }) => (heard += Number(detail.peerId.equals(coordinator.peerId)))
+    )
+    await new PeerExchange({
+      node: a.node,
+      clock: { now: () => 0 },
+      log: createLogger('silent'),
+      policy: new DialPolicy(false),
+      coordinators: () => [coordinator.peerId],
+      onFound: () => undefined
+    }).start()
+    await coordinator.node.dial(a.node.getMultiaddrs())
+    await until(() => heard > 0)
+    const get = vi.spyOn(a.node.peerStore, 'get')
+    const askAsNewcomer = async (): Promise<string[]> => {
+      const connection = await (await rawPeer()).node.dial(a.node.getMultiaddrs())
+      const found = await readPeers((await askPeer(connection, PEERS, {}, never)).records)
+      return found.flatMap(({ multiaddrs }) => multiaddrs.map(String))
+    }
+    for (let i = 0; i < 8; i++) expect(await askAsNewcomer()).toHaveLength(1)
+    // both tell each other of their start as well
+    expect(get.mock.calls.filter(([peer]) => peer.equals(coordinator.peerId)).length).toBeLessThan(6)
+    await coordinator.node.services.own.listen('/ip4/127.0.0.2/tcp/0')
+    await vi.waitFor(async () => expect(await askAsNewcomer()).toHaveLength(2), { ...SOON, interval: 500 })
   })
 
   it('are believed only what the one told of has signed', async () => {

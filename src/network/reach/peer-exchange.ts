@@ -1,4 +1,4 @@
-import type { Connection, Libp2p, PeerInfo } from '@libp2p/interface'
+import type { Connection, IdentifyResult, Libp2p, PeerId, PeerInfo } from '@libp2p/interface'
 import { peerIdFromPublicKey } from '@libp2p/peer-id'
 import { PeerRecord, RecordEnvelope } from '@libp2p/peer-record'
 import type { Multiaddr } from '@multiformats/multiaddr'
@@ -57,6 +57,11 @@ export class PeerExchange {
   /** when each peer was told and asked last */
   readonly #told = new BoundedMap<string, number>(REMEMBERED)
   readonly #asked = new BoundedMap<string, number>(REMEMBERED)
+  /** To read the record of one peer takes milliseconds, and a host can ask with ten new keys a second. */
+  readonly #signed = new WeakMap<Connection, Promise<string | undefined>>()
+  readonly #onIdentify = ({ detail }: CustomEvent<IdentifyResult>): void => {
+    for (const connection of this.#init.node.getConnections(detail.peerId)) this.#signed.delete(connection)
+  }
 
   constructor(init: PeerExchangeInit) {
     this.#init = init
@@ -64,6 +69,7 @@ export class PeerExchange {
 
   async start(): Promise<void> {
     const { node, clock, log } = this.#init
+    node.addEventListener('peer:identify', this.#onIdentify)
     await answerQuestions(node, PEERS, log, async (_, { remotePeer }) => {
       const peer = remotePeer.toString()
       if (!mayNow(this.#told, peer, clock.now(), TELL_EVERY_MS)) throw new Error('it was told already, a moment ago')
@@ -73,6 +79,7 @@ export class PeerExchange {
 
   stop(): void {
     this.#stop.abort(new Error('the node is closing'))
+    this.#init.node.removeEventListener('peer:identify', this.#onIdentify)
   }
 
   /**
@@ -102,16 +109,23 @@ export class PeerExchange {
   async #records(notOf: string): Promise<string[]> {
     const { node, coordinators } = this.#init
     const wanted = coordinators().filter(id => id !== notOf)
-    const connected = new Map(node.getConnections().map(({ remotePeer }) => [remotePeer.toString(), remotePeer]))
+    const connected = new Map(node.getConnections().map(connection => [connection.remotePeer.toString(), connection]))
     const records: string[] = []
-    for (const id of wanted.flatMap(text => connected.get(text) ?? [])) {
-      if (!(await node.peerStore.has(id))) continue
-      const record = (await node.peerStore.get(id)).peerRecordEnvelope
-      if (record !== undefined && record.length <= RECORD_BYTES) records.push(Buffer.from(record).toString('base64'))
+    for (const connection of wanted.flatMap(text => connected.get(text) ?? [])) {
+      const signed = this.#signed.get(connection) ?? signedRecordOf(node, connection.remotePeer)
+      this.#signed.set(connection, signed)
+      const record = await signed
+      if (record !== undefined) records.push(record)
       if (records.length === MAX_PEERS) break
     }
     return records
   }
+}
+
+async function signedRecordOf({ peerStore }: Libp2p, peer: PeerId): Promise<string | undefined> {
+  // it may be forgotten
+  const record = (await peerStore.get(peer).catch(() => undefined))?.peerRecordEnvelope
+  return record === undefined || record.length > RECORD_BYTES ? undefined : Buffer.from(record).toString('base64')
 }
 
 /** Reads records of peers, and leaves out those with a wrong signature. */
