@@ -12,7 +12,7 @@ export const STRANGERS_PER_HOST = 16
 export const HOSTS_PER_SITE = 4
 
 const REMEMBERED_HOSTS = 4096
-/** As many connections as the strangers of one host may have. */
+/** Connections of a host that each have a whole part of its rate. More of them share what these would have. */
 const PARTS = PER_KEY * STRANGERS_PER_HOST
 
 interface Rate {
@@ -24,6 +24,9 @@ interface Host {
   readonly all: TokenBucket
   /** parts of connections that have ended, the longest ago first; hosts of one site share them */
   readonly parts: TokenBucket[]
+  readonly site?: Host | undefined
+  /** connections that have a share now */
+  open: number
 }
 
 /** What one connection may take of the rate of its host. */
@@ -61,17 +64,36 @@ export class HostRates {
    */
   shareAt(address: Multiaddr | undefined): Share {
     const now = performance.now()
-    const { all, parts } = this.#host(address === undefined ? undefined : hostAt(address), now)
+    const host = this.#host(address === undefined ? undefined : hostAt(address), now)
+    const { all, parts, site } = host
     const part = parts.shift() ?? this.#fresh(now, 1 / PARTS)
-    return { take: (amount, at) => Math.min(all.take(amount, at), part.take(amount, at)), end: () => parts.push(part) }
+    const count = (change: number): void => {
+      host.open += change
+      if (site !== undefined) site.open += change
+    }
+    // with those that are known here, or were dialled, a host can have two hundred
+    const crowding = (): number => Math.max(PARTS, host.open, (site?.open ?? 0) / HOSTS_PER_SITE) / PARTS
+    count(1)
+    return {
+      take: (amount, at) => Math.min(all.take(amount, at), part.take(amount * crowding(), at)),
+      end: () => {
+        count(-1)
+        parts.push(part)
+      }
+    }
   }
 
   #host(name: string | undefined, now: number): Host {
-    if (name === undefined || this.#isLocal) return { all: this.#fresh(now), parts: [] }
+    if (name === undefined || this.#isLocal) return { all: this.#fresh(now), parts: [], open: 0 }
     const siteName = siteOf(name)
     const site = siteName === name ? undefined : this.#host(siteName, now)
     const share = name.endsWith('/48') ? HOSTS_PER_SITE : 1
-    const host = this.#hosts.get(name) ?? { all: this.#fresh(now, share, site?.all), parts: site?.parts ?? [] }
+    const host = this.#hosts.get(name) ?? {
+      all: this.#fresh(now, share, site?.all),
+      parts: site?.parts ?? [],
+      site,
+      open: 0
+    }
     this.#hosts.set(name, host)
     return host
   }

@@ -90,6 +90,17 @@ describe('the rate of a host', () => {
     heavy.end()
     expect(connect(3).take(1, now)).toBeGreaterThan(900)
   })
+
+  it('does not grow with its connections, of which it can have hundreds', () => {
+    const rates = new HostRates({ perSecond: 3200, atOnce: 3200 })
+    const shares = Array.from({ length: 128 }, (_, port) => rates.shareAt(multiaddr(`/ip4/192.0.2.7/tcp/${port}`)))
+    const now = performance.now()
+    rates.of('192.0.2.7', now).take(32_000, now)
+    // four times the rate together
+    expect(shares.map(share => share.take(100, now))).toEqual(shares.map(() => expect.closeTo(3000, -2) as number))
+    for (const share of shares.slice(1)) share.end()
+    expect(shares[0]?.take(100, now)).toBeCloseTo(4000, -2)
+  })
 })
 
 /**
