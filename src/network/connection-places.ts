@@ -147,7 +147,7 @@ function mostFrom({ remoteAddr }: Connection): number {
   return isRelayed(remoteAddr) ? STRANGERS_BY_RELAY : STRANGERS_PER_HOST
 }
 
-function siteAt({ remoteAddr }: Connection): string {
+export function siteAt({ remoteAddr }: Connection): string {
   return siteOf(hostAt(remoteAddr))
 }
 

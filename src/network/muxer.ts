@@ -1,6 +1,6 @@
 import { yamux, type YamuxMuxerInit } from '@chainsafe/libp2p-yamux'
 import { RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
-import type { MessageStream, Stream } from '@libp2p/interface'
+import type { Connection, MessageStream, Stream } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
 import { HostRates, type Share } from './host-rates.ts'
@@ -121,6 +121,12 @@ export function boundedMuxer(
     }
     return factory
   }
+}
+
+/** What has come of a frame that is not whole yet. */
+export function halfFrameBytes(connection: Connection): number {
+  // libp2p's class has this property, its type does not
+  return (connection as Connection & { readonly muxer: Gathering }).muxer.decoder.buffer.length
 }
 
 /**

@@ -29,6 +29,13 @@ export function pace(
   })
 }
 
+const READERS = new WeakMap<Stream, StreamReader>()
+
+/** What has come on a stream and waits to be read, there or in its reader. */
+export function unreadBytes(stream: Stream): number {
+  return stream.readBufferLength + (READERS.get(stream)?.buffered ?? 0)
+}
+
 /**
  * Reads a libp2p stream on demand, with back-pressure: above `highWaterMark` unread bytes (1 MiB by default) the peer
  * must wait until a quarter is left. Only one read at a time may wait for data.
@@ -47,6 +54,7 @@ export class StreamReader {
     this.#stream = stream
     this.#high = highWaterMark
     this.#low = Math.floor(highWaterMark / 4)
+    READERS.set(stream, this)
     stream.addEventListener('message', this.#onMessage)
     stream.addEventListener('end', this.#onEnd)
     stream.addEventListener('close', this.#onClose)

@@ -22,6 +22,7 @@ import { Bans, PeerFault } from './peer-faults.ts'
 import { PortForwarding } from './reach/port-forwarding.ts'
 import { Reach } from './reach/reach.ts'
 import { Traffic } from './traffic.ts'
+import { boundUnread } from './unread-bytes.ts'
 
 /** Workers that a coordinator has dealings with may send four times as much: a lease is had for the asking. */
 const KNOWN_STRANGENESS = 1 / 4
@@ -201,10 +202,14 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   })
   const client = new BlobClient(node)
   const forwarding = options.upnp === true ? new PortForwarding({ own: node.services.own, log }) : undefined
+  const stopUnread = local
+    ? undefined
+    : boundUnread({ node, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
 
   const close = async (): Promise<void> => {
     dialer.stop()
     places.stop()
+    stopUnread?.()
     connected.stop()
     client.close()
     await control.stop()

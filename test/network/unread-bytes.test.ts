@@ -1,0 +1,46 @@
+import type { Connection } from '@libp2p/interface'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
+import { framed } from '../../src/network/stream-io.ts'
+import { UNREAD } from '../../src/network/unread-bytes.ts'
+import { BlobRequest } from '../../src/protocol/blob.ts'
+import { carrier, frameHead } from './support/carrier.ts'
+import { startNode, until } from './support/nodes.ts'
+import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
+
+const KIB = 1024
+
+function sendHalfFrame(peer: RawPeer, bytes: number): void {
+  // all that it says from now on would be taken for the rest
+  Object.assign(carrier(peer), { send: () => true })
+  carrier(peer).maConn.send(Buffer.concat([frameHead(1001, 2 ** 22), Buffer.alloc(bytes)]))
+}
+
+async function sendQuestions(peer: RawPeer, bytes: number): Promise<void> {
+  const request = framed(BlobRequest.encode({ sha256: new Uint8Array(32).fill(1), offset: 0, length: 1 })).subarray()
+  const [connection] = peer.node.getConnections() as [Connection]
+  const streams = await Promise.all([1, 2, 3, 4].map(async () => await connection.newStream(BLOB_PROTOCOL)))
+  for (const stream of streams) stream.send(Buffer.alloc(bytes / streams.length, request))
+}
+
+it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
+  ['a frame that never ends', sendHalfFrame],
+  ['questions that wait', sendQuestions]
+])('strangers have one budget for what is not read yet, and the one that takes most goes: %s', async (_, send) => {
+  const limit = vi.spyOn(UNREAD as { mostBytes: number }, 'mostBytes', 'get').mockReturnValue(700 * KIB)
+  onTestFinished(() => limit.mockRestore())
+  const [modest, greedy, named] = [await rawPeer(), await rawPeer(), await rawPeer()]
+  const a = await startNode({
+    role: 'coordinator',
+    profile: 'open',
+    isNamed: peer => peer === named.peerId,
+    authorize: async () => await new Promise<boolean>(() => undefined)
+  })
+  for (const peer of [modest, greedy, named]) await greet(peer, a)
+  await until(() => a.ups.length === 3)
+  await send(modest, 200 * KIB)
+  await send(named, 800 * KIB)
+  await send(greedy, 600 * KIB)
+  await until(() => a.downs.length > 0, 5000)
+  expect(a.downs.map(({ peer }) => peer)).toEqual([greedy.peerId])
+})
