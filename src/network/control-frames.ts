@@ -44,8 +44,8 @@ export function openFrame(bytes: Uint8Array, from: string): ReceivedFrame {
 }
 
 /**
- * Messages for which keys are used, or all that waits for a peer is looked through, counted as so many others: a
- * stranger could keep a node busy with them.
+ * Messages for which keys are used, a name is made plain, or all that waits for a peer is looked through, counted as so
+ * many others: a stranger could keep a node busy with them.
  */
 const WEIGHTS = {
   hello: 1000,
@@ -54,7 +54,8 @@ const WEIGHTS = {
   refusal: 1000,
   settleRequest: 100,
   receipt: 100,
-  receiptAck: 10
+  receiptAck: 10,
+  offer: 15
 } as const
 /** The same for each result that a peer asks to see: it is signed. */
 const REVEAL_WEIGHT = 4

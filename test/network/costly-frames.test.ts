@@ -1,11 +1,11 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
-import { encodeMessage, openFrame } from '../../src/network/control-frames.ts'
+import { encodeMessage, openFrame, weightOf } from '../../src/network/control-frames.ts'
 import { HostRates } from '../../src/network/host-rates.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { refToWire } from '../../src/protocol/codec.ts'
-import { Announce, Frame, Requirements } from '../../src/protocol/control.ts'
+import { Announce, Frame, Offer, Requirements } from '../../src/protocol/control.ts'
 import { hex } from '../../src/util/hex.ts'
 import { startNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
@@ -35,6 +35,12 @@ describe('a stranger with costly frames', () => {
   ])('is refused early with a hundred thousand empty %s', (_, parts) => {
     const frame = Frame.encode({ messages: [Buffer.concat([...parts, DRAIN])] })
     expect(() => openFrame(frame, 'a peer')).toThrow('more parts')
+  })
+
+  it('pays for offers, whose names can take a fifth of a millisecond to make plain', () => {
+    const offer = { ...Offer.decode(new Uint8Array()), name: '\u0f73'.repeat(256) }
+    // each that is counted may take some tens of microseconds
+    expect(weightOf([{ offer }])).toBeGreaterThanOrEqual(10)
   })
 
   it('is not one that shows as many files as fit into a frame', () => {
