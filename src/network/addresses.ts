@@ -20,7 +20,7 @@ export function endpointOf(address: Multiaddr): DialAddress | undefined {
   const ip = first.value ?? ''
   const port = Number(second.value)
   if ((first.name === 'ip4' ? !isIPv4(ip) : !isIPv6(ip)) || !Number.isInteger(port) || port < 1) return undefined
-  return { ip: plain(ip), port }
+  return { ip: plainIp(ip), port }
 }
 
 /** What is dialled for an address: a host and port, which may be those of a relay. */
@@ -30,7 +30,7 @@ export function dialTargetOf(address: Multiaddr): string {
 }
 
 /** Turns an IPv4 address that was written as IPv6, in either spelling, into plain IPv4. */
-function plain(ip: string): string {
+export function plainIp(ip: string): string {
   const [, dotted, high, low] = /^::ffff:(?:(\d+\.\d+\.\d+\.\d+)|([0-9a-f]{1,4}):([0-9a-f]{1,4}))$/i.exec(ip) ?? []
   if (high === undefined || low === undefined) return dotted ?? ip
   return [high, low].flatMap(group => [parseInt(group, 16) >> 8, parseInt(group, 16) & 0xff]).join('.')

@@ -1,13 +1,15 @@
 import './polyfill.ts'
+import type { Server, Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Identify } from '@libp2p/identify'
-import type { Libp2p, PeerInfo, PrivateKey } from '@libp2p/interface'
+import type { Libp2p, Listener, PeerInfo, PrivateKey } from '@libp2p/interface'
 import type { KadDHT } from '@libp2p/kad-dht'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import { type DialPolicy, dialToldApart } from './dial-policy.ts'
+import { hostNetwork, isRelayed, plainIp } from './addresses.ts'
 import { hostAt, HostRates } from './host-rates.ts'
 import { identifyPushService, identifyService } from './identify.ts'
 import { isOfKey } from './library-bounds.ts'
@@ -72,6 +74,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const local = init.profile === 'local'
   const relays = new RelayTransport(async address => await countDial(init.policy, address))
   const dials = new HostRates(DIALS, { local })
+  const mayCome = (host: string, now = performance.now()): boolean => dials.of(host, now).tryTake(now)
   const node: NetworkNode = await createLibp2p<NodeServices>({
     start: false,
     privateKey: init.privateKey,
@@ -83,7 +86,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
       appendAnnounce: [...init.announce],
       announceFilter: addresses => node.services.own.announced(addresses)
     },
-    transports: [boundedTcp(local, init.policy), relays.create],
+    transports: [boundedTcp(local, init.policy, mayCome), relays.create],
     ...encryption(init.protector),
     streamMuxers: [boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local })],
     connectionManager: {
@@ -101,10 +104,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     connectionGater: {
       denyDialMultiaddr: address => init.policy !== undefined && !init.policy.mayDial(address),
       denyDialPeer: peer => bans.isBanned(peer.toString()),
-      denyInboundConnection: ({ remoteAddr }) => {
-        const now = performance.now()
-        return !dials.of(hostAt(remoteAddr), now).tryTake(now)
-      },
+      denyInboundConnection: ({ remoteAddr }) => isRelayed(remoteAddr) && !mayCome(hostAt(remoteAddr)),
       denyInboundRelayedConnection: (_relay, peer) => !isOfKey(peer),
       denyInboundEncryptedConnection: peer => bans.isBanned(peer.toString()),
       denyOutboundEncryptedConnection: peer => bans.isBanned(peer.toString())
@@ -133,7 +133,11 @@ async function countDial(policy: DialPolicy | undefined, address: Multiaddr): Pr
   throw new Error('its host was dialled too often')
 }
 
-function boundedTcp(local: boolean, policy: DialPolicy | undefined): ReturnType<typeof tcp> {
+function boundedTcp(
+  local: boolean,
+  policy: DialPolicy | undefined,
+  mayCome: (host: string) => boolean
+): ReturnType<typeof tcp> {
   return components => {
     const transport = tcp({ maxConnections: local ? 4000 : 2000, backlog: local ? 1024 : 128 })(components)
     const dial = transport.dial.bind(transport)
@@ -141,6 +145,26 @@ function boundedTcp(local: boolean, policy: DialPolicy | undefined): ReturnType<
       await countDial(policy, address)
       return await dial(address, options)
     }
+    const createListener = transport.createListener.bind(transport)
+    transport.createListener = options => {
+      // libp2p's class has this property, its type does not
+      const listener = createListener(options) as Listener & { readonly server: Server }
+      refuseEarly(listener.server, mayCome)
+      return listener
+    }
     return transport
   }
+}
+
+/** libp2p takes most of a millisecond to refuse a connection, and one host can open thousands a second. */
+function refuseEarly(server: Server, mayCome: (host: string) => boolean): void {
+  const [accept] = server.listeners('connection') as [(socket: Socket) => void]
+  server.removeAllListeners('connection').on('connection', socket => {
+    // none for one that is gone already
+    const ip = socket.remoteAddress
+    if (mayCome(ip === undefined ? '' : hostNetwork(plainIp(ip)))) return accept(socket)
+    socket.on('error', () => undefined)
+    if (ip === undefined) socket.destroy()
+    else socket.resetAndDestroy()
+  })
 }
