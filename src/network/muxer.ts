@@ -33,6 +33,8 @@ const WORK = { perSecond: 250_000, atOnce: 500_000 } as const
 const COST = { packet: 20, frame: 5, stream: 2000, readByte: 1 / 2, byte: -1 / 1000 } as const
 /** What may still come of a peer that was told to wait, microseconds as well: the rest of what was read at once. */
 const MOST_LATE = 100_000
+/** The same for a connection that has to wait from its start: a host can open ten a second. Nodes begin with less. */
+const MOST_LATE_AT_START = 20_000
 
 /** Has what came of a packet or a frame, until that is whole. */
 interface Gathering {
@@ -136,6 +138,7 @@ export function halfFrameBytes(connection: Connection): number {
 function spender({ stream }: Encrypted, share: Share): (cost: number) => void {
   let waits = false
   let late = 0
+  let mostLate = share.take(0, performance.now()) > 0 ? MOST_LATE_AT_START : MOST_LATE
   const wait = (ms: number): void => {
     late = 0
     waits = ms > 0 && stream.status === 'open'
@@ -145,13 +148,14 @@ function spender({ stream }: Encrypted, share: Share): (cost: number) => void {
       error => stream.abort(error)
     )
     if (waits) setTimeout(() => wait(share.take(0, performance.now())), ms).unref()
+    else mostLate = MOST_LATE
   }
   if (stream.status === 'open') stream.addEventListener('close', share.end, { once: true })
   else share.end()
   return cost => {
     const ms = share.take(cost, performance.now())
     if (ms > 0 && !waits) wait(ms)
-    else if (waits && (late += cost) > MOST_LATE) throw new PeerFault('MISBEHAVED', 'the peer keeps this node too busy')
+    else if (waits && (late += cost) > mostLate) throw new PeerFault('MISBEHAVED', 'the peer keeps this node too busy')
   }
 }
 
