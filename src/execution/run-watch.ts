@@ -1,7 +1,7 @@
 import { errorMessage } from '../model/errors.ts'
 import type { Limits, RunGate } from '../model/task.ts'
 import { isDiskLow } from '../util/files/disk-reserve.ts'
-import { areaFull, cancelledFailure, type Failure, sandboxFailure, timeoutFailure } from './failures.ts'
+import { areaFull, cancelledFailure, type Failure, sandboxFailure, TaskFailure, timeoutFailure } from './failures.ts'
 
 /** A deadline that stands still while the task it measures is paused. Times are in milliseconds. */
 export class RunClock {
@@ -97,7 +97,8 @@ export class RunWatch {
   readonly #signal: AbortSignal
   readonly #clock: RunClock
   readonly #spentMs: number
-  readonly #onAbort = (): void => this.#stop(cancelledFailure())
+  readonly #onAbort = (): void =>
+    this.#stop(this.#signal.reason instanceof TaskFailure ? this.#signal.reason.failure : cancelledFailure())
   readonly #leaveGate: (() => void) | undefined
   #gateTurns: Promise<void> = Promise.resolve()
   #nextCheck: NodeJS.Timeout | undefined

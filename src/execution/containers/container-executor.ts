@@ -14,6 +14,7 @@ import { DirectContainers } from './direct-containers.ts'
 import { abortable, engineIsGone, failureOf, findSocket, LABEL, statusOf } from './engine.ts'
 import { exposureToContainers } from './exposure.ts'
 import { type GpuDevice, GpuPool } from './gpu-pool.ts'
+import { KernelWatch } from './kernel-watch.ts'
 import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
 import { closeWorkspace, openWorkspace, type Workspace } from './workspace.ts'
 import { ImageGone, runInContainer, type TaskHost } from './task-in-container.ts'
@@ -68,6 +69,7 @@ export class ContainerExecutor implements Executor {
   /** tasks whose container exists or is being created */
   readonly #prepared: Slots
   readonly #gpus: GpuPool
+  readonly #kernel: KernelWatch
   readonly #tasks = new RunningTasks()
   readonly #used = { cpuMs: 0, trafficBytes: 0 }
   /** the count is of the whole process */
@@ -84,6 +86,7 @@ export class ContainerExecutor implements Executor {
     this.#slots = new Slots(options.slots)
     this.#prepared = new Slots(options.slots * 2)
     this.#gpus = new GpuPool(options.gpus ?? [])
+    this.#kernel = new KernelWatch(this.#log)
   }
 
   /** New containers get these devices. Tasks keep those that they have. */
@@ -157,6 +160,7 @@ export class ContainerExecutor implements Executor {
       rules,
       imageNames: this.#options.imageNames,
       slots: this.#slots,
+      kernel: this.#kernel,
       coresPerSlot,
       cores,
       niceness: niceness ?? (() => 0),
@@ -333,6 +337,7 @@ export class ContainerExecutor implements Executor {
       cores,
       slots: this.#slots,
       gpus: this.#gpus,
+      kernel: this.#kernel,
       init: this.#hasInit,
       used: this.#used,
       log: this.#log,

@@ -20,6 +20,7 @@ import { directCommand } from './direct-sandbox.ts'
 import { FolderImageStore, IMAGES_FOLDER } from './folder-image-store.ts'
 import type { ReadyImage } from './image-store.ts'
 import { TaskImages } from './task-images.ts'
+import type { KernelWatch } from './kernel-watch.ts'
 import { openScratch } from './workspace.ts'
 import { failureOf } from './engine.ts'
 
@@ -32,6 +33,7 @@ interface DirectOptions {
   readonly rules: ImageRules
   readonly imageNames: (() => OwnerRules['images'] | undefined) | undefined
   readonly slots: Slots
+  readonly kernel: KernelWatch
   readonly coresPerSlot: number
   readonly cores: number
   /** scheduling priority, 0 to 19 */
@@ -167,26 +169,28 @@ export class DirectContainers {
     io: TaskIo,
     { container, folders, command, spentMs }: Start
   ): Promise<{ outcome: TaskOutcome } | { missing: string; wallMs: number }> {
-    const { coresPerSlot, cores, niceness } = this.#options
+    const { coresPerSlot, cores, niceness, kernel } = this.#options
     const { limits } = task
     const logs = new LogCapture(limits.logBytes, (stream, text) => {
       if (missingProgram(text) === undefined) io.onLog?.(stream, text)
     })
     const hasNetwork = container.network !== 'none'
-    const end = await runProgram(
-      async group => await directCommand({ image, folders, command, limits, group, hasNetwork }),
-      {
-        limits,
-        processes: MAX_PROCESSES,
-        areas: [folders.area],
-        logs,
-        signal: io.signal,
-        groups: this.#groups,
-        cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
-        niceness: niceness(),
-        gate: io.gate,
-        spentMs
-      }
+    const end = await kernel.around(
+      limits,
+      io.signal,
+      async signal =>
+        await runProgram(async group => await directCommand({ image, folders, command, limits, group, hasNetwork }), {
+          limits,
+          processes: MAX_PROCESSES,
+          areas: [folders.area],
+          logs,
+          signal,
+          groups: this.#groups,
+          cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
+          niceness: niceness(),
+          gate: io.gate,
+          spentMs
+        })
     )
     const missing = end.exitCode === 1 && logs.kept.stdout === '' ? missingProgram(logs.kept.stderr) : undefined
     if (missing !== undefined) return { missing, wallMs: end.usage.wallMs }

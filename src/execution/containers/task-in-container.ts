@@ -13,6 +13,7 @@ import { failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
 import { raiseFence } from './egress-network.ts'
 import type { GpuDevice, GpuPool } from './gpu-pool.ts'
+import type { KernelWatch } from './kernel-watch.ts'
 import type { Workspace } from './workspace.ts'
 
 /** What all tasks of one machine share. */
@@ -22,6 +23,7 @@ export interface TaskHost {
   /** for containers that run; others are created and wait */
   readonly slots: Slots
   readonly gpus: GpuPool
+  readonly kernel: KernelWatch
   readonly coresPerSlot: number
   readonly cores: number
   readonly labels: Readonly<Record<string, string>>
@@ -123,19 +125,24 @@ class ContainerRun {
           if (!INIT_FAILURE.test(text)) io.onLog?.(stream, text)
         })
         try {
-          return await runContainer(next, {
-            limits: task.limits,
-            area: folders.area,
-            usage: workspace.usage,
-            sockets: workspace.sockets,
-            used: host.used,
-            hasNetwork: container.network !== 'none' && container.isOwn !== true,
-            logs: this.#logs,
-            signal: io.signal,
-            gate: io.gate,
-            spentMs,
-            cores: () => this.#cores()
-          })
+          return await host.kernel.around(
+            task.limits,
+            io.signal,
+            async signal =>
+              await runContainer(next, {
+                limits: task.limits,
+                area: folders.area,
+                usage: workspace.usage,
+                sockets: workspace.sockets,
+                used: host.used,
+                hasNetwork: container.network !== 'none' && container.isOwn !== true,
+                logs: this.#logs,
+                signal,
+                gate: io.gate,
+                spentMs,
+                cores: () => this.#cores()
+              })
+          )
         } catch (error) {
           if (!(error instanceof ProgramMissing)) throw error
           why = error.message

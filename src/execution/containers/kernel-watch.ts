@@ -1,0 +1,91 @@
+import { totalmem } from 'node:os'
+import { setTimeout as delay } from 'node:timers/promises'
+import { kernelBytes } from '../../hardware/kernel-memory.ts'
+import type { Limits } from '../../model/task.ts'
+import { cancelledFailure, TaskFailure } from '../failures.ts'
+
+const MIB = 1024 * 1024
+const LOOK_MS = 100
+/** Closed sockets keep what they could not send for a few minutes. */
+const LINGER_MS = 5 * 60_000
+const TOO_MUCH = 'the kernel of this machine has taken far more memory than its containers may use'
+
+interface Running {
+  readonly bytes: number
+  readonly stop: AbortController
+}
+
+/**
+ * Holds containers to memory that no control group counts: the kernel keeps locks on files, answers of netlink, and the
+ * pages behind what waits in sockets for them, as many as they like. Nothing tells whose these are. So while the kernel
+ * has grown too much no container starts, and if it grows on they end, first those whose end loses least work.
+ */
+export class KernelWatch {
+  readonly #log: (message: string) => void
+  /** what it may grow by for other programs, beside the memory of the containers */
+  readonly #spareBytes = Math.max(256 * MIB, totalmem() / 16)
+  /** the oldest first */
+  readonly #running = new Set<Running>()
+  #timer: NodeJS.Timeout | undefined
+  #lastEndMs = -Infinity
+  #lastBytes = 0
+  /** the least that it had since nothing was left of any container */
+  #leastBytes = 0
+  /** what it had when that was last allowed, or when a container was ended for it */
+  #markBytes = 0
+  #overSinceMs: number | undefined
+
+  constructor(log: (message: string) => void) {
+    this.#log = log
+  }
+
+  /** Has `run` run a container, and aborts its signal with a TaskFailure when that has to end. */
+  async around<T>({ memoryMiB }: Limits, signal: AbortSignal, run: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    while (this.#look()) {
+      if (signal.aborted) throw new TaskFailure(cancelledFailure())
+      await delay(LOOK_MS)
+    }
+    const running = { bytes: memoryMiB * MIB, stop: new AbortController() }
+    this.#running.add(running)
+    this.#timer ??= setInterval(() => this.#look(), LOOK_MS)
+    try {
+      return await run(AbortSignal.any([signal, running.stop.signal]))
+    } finally {
+      this.#running.delete(running)
+      this.#lastEndMs = performance.now()
+      if (this.#running.size === 0) {
+        clearInterval(this.#timer)
+        this.#timer = undefined
+      }
+    }
+  }
+
+  /** @returns whether the kernel has too much */
+  #look(): boolean {
+    const [bytes, now, running] = [kernelBytes(), performance.now(), [...this.#running]]
+    const isClean = running.length === 0 && now - this.#lastEndMs > LINGER_MS
+    // one look can be too low, when memory is freed in the middle of it
+    this.#leastBytes = isClean ? bytes : Math.min(this.#leastBytes, Math.max(bytes, this.#lastBytes))
+    this.#lastBytes = bytes
+    if (bytes - this.#leastBytes <= running.reduce((sum, { bytes }) => sum + bytes, this.#spareBytes)) {
+      this.#markBytes = bytes
+      this.#overSinceMs = undefined
+      return false
+    }
+    if (this.#overSinceMs === undefined) this.#log(`No container starts for now: ${TOO_MUCH}`)
+    this.#overSinceMs ??= now
+    const left = running.filter(({ stop }) => !stop.signal.aborted)
+    if (now - this.#overSinceMs > LINGER_MS) end(left)
+    else if (bytes > this.#markBytes + this.#spareBytes / 4) {
+      this.#markBytes = bytes
+      end(left.slice(-1))
+    }
+    return true
+  }
+}
+
+/** It may not be their doing, so it counts against neither app nor worker. */
+function end(containers: readonly Running[]): void {
+  for (const { stop } of containers)
+    stop.abort(new TaskFailure({ failureClass: 'transport', code: 'SANDBOX_UNAVAILABLE', message: TOO_MUCH }))
+}

@@ -1,0 +1,39 @@
+import { readFileSync } from 'node:fs'
+
+const KIB = 1024
+
+/** Parts of `/proc/meminfo` that are free, belong to programs and files, or were set aside for other purposes. */
+const OTHERS = /^(?:MemFree|Active|Inactive|Unevictable|SReclaimable|PageTables|Hugetlb|Balloon):\s+(\d+)/gm
+/** Pages of `/proc/zoneinfo` that it names nowhere: free ones that each core keeps, and those of compressed swap. */
+const OTHER_PAGES = /^\s+(?:count:|nr_zspages)\s+(\d+)/gm
+const FREE_PAGES = /^\s+nr_free_pages\s+(\d+)/gm
+/** ZFS keeps files in memory by itself. */
+const ZFS_BYTES = /^size\s+\d+\s+(\d+)/gm
+
+/**
+ * Memory that the kernel has for itself, bytes; 0 where the system does not tell. No figure has all of it, so it is
+ * what remains of the whole.
+ */
+export function kernelBytes(read: (path: string) => string = textOf): number {
+  const [memory, zones] = [read('/proc/meminfo'), read('/proc/zoneinfo')]
+  // pages have other sizes on some machines, and both files tell what is free
+  const pageKiB = 2 ** Math.round(Math.log2(sum(memory, /^MemFree:\s+(\d+)/gm) / sum(zones, FREE_PAGES)))
+  const pageBytes = (Number.isFinite(pageKiB) ? pageKiB : 0) * KIB
+  return (
+    (sum(memory, /^MemTotal:\s+(\d+)/gm) - sum(memory, OTHERS)) * KIB -
+    sum(zones, OTHER_PAGES) * pageBytes -
+    sum(read('/proc/spl/kstat/zfs/arcstats'), ZFS_BYTES)
+  )
+}
+
+function sum(text: string, numbers: RegExp): number {
+  return [...text.matchAll(numbers)].reduce((all, [, number]) => all + Number(number), 0)
+}
+
+function textOf(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch {
+    return ''
+  }
+}
