@@ -116,6 +116,12 @@ const REQUEST_KIND = 0xff00
  */
 const SET_LEASE = 1024
 
+/**
+ * Options of sockets, by level and number. With these the kernel keeps a closed socket and all that waits in it for as
+ * long as an app likes. They are said to be set, as some libraries give up without them.
+ */
+const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47], sctpTimeouts: [132, 0] } as const
+
 interface Architecture {
   /** the kernel's number for it */
   readonly audit: number
@@ -124,6 +130,7 @@ interface Architecture {
   readonly fcntl: number
   readonly ioctl: number
   readonly socket: number
+  readonly setOption: number
   readonly writeMemory: number
   readonly locking: readonly number[]
   readonly programsOnly: readonly number[]
@@ -138,6 +145,7 @@ const ARCHITECTURES: Readonly<Partial<Record<NodeJS.Architecture, Architecture>>
     fcntl: 72,
     ioctl: 16,
     socket: 41,
+    setOption: 54,
     writeMemory: WRITE_MEMORY[1],
     locking: LOCKING.map(([, x64]) => x64),
     programsOnly: [...PROGRAMS_ONLY.map(([, x64]) => x64), ...Object.values(FORKS_X64)],
@@ -150,6 +158,7 @@ const ARCHITECTURES: Readonly<Partial<Record<NodeJS.Architecture, Architecture>>
     fcntl: 25,
     ioctl: 29,
     socket: 198,
+    setOption: 208,
     writeMemory: WRITE_MEMORY[2],
     locking: LOCKING.map(([, , arm64]) => arm64),
     programsOnly: PROGRAMS_ONLY.map(([, , arm64]) => arm64),
@@ -175,10 +184,12 @@ const NUMBER = 0
 const ARCHITECTURE = 4
 const FIRST_ARGUMENT = 16
 const SECOND_ARGUMENT = 24
+const THIRD_ARGUMENT = 32
 
 const ALLOW = 0x7fff0000
 const KILL = 0x80000000
 const ERROR = 0x00050000
+const NO_ERROR = 0
 const EPERM = 1
 const EINVAL = 22
 const ENOSYS = 38
@@ -242,7 +253,16 @@ export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architectu
           ...refuseSome(known.socket, [
             [LOAD, 0, 0, FIRST_ARGUMENT],
             ...Object.values(OPEN_FAMILIES).flatMap(family => refuse(IF_EQUAL, family, ERROR | EPERM))
-          ])
+          ]),
+          ...refuseSome(
+            known.setOption,
+            Object.values(LASTING_OPTIONS).flatMap(([level, option]): Instruction[] => [
+              [LOAD, 0, 0, SECOND_ARGUMENT],
+              [IF_EQUAL, 0, 3, level],
+              [LOAD, 0, 0, THIRD_ARGUMENT],
+              ...refuse(IF_EQUAL, option, ERROR | NO_ERROR)
+            ])
+          )
         ]),
     ...refuseSome(known.clone, [
       [LOAD, 0, 0, FIRST_ARGUMENT],
@@ -276,7 +296,10 @@ export function seccompProfile(): string {
       ),
       refuse(['fcntl'], EPERM, [isInt(1, SET_LEASE)]),
       refuse(['clone'], EPERM, [{ index: 0, value: CLONE_NEWUSER, valueTwo: CLONE_NEWUSER, op: 'SCMP_CMP_MASKED_EQ' }]),
-      ...Object.values(OPEN_FAMILIES).map(family => refuse(['socket'], EPERM, [isInt(0, family)]))
+      ...Object.values(OPEN_FAMILIES).map(family => refuse(['socket'], EPERM, [isInt(0, family)])),
+      ...Object.values(LASTING_OPTIONS).map(([level, option]) =>
+        refuse(['setsockopt'], NO_ERROR, [isInt(1, level), isInt(2, option)])
+      )
     ]
   })
 }
