@@ -42,6 +42,9 @@ export function signalProcess(pid: number, signal: NodeJS.Signals): boolean {
  */
 export const GIVE_WAY = 'echo 500 2> /dev/null > /proc/self/oom_score_adj; ulimit -c 0'
 
+/** What each process of a program may lock in memory. The files that it was given count for whoever wrote them. */
+export const LOCKED_KIB = 64
+
 /**
  * Has a process step back behind others. What it starts later does so too.
  * @param niceness 0 to 19

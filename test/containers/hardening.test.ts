@@ -56,6 +56,10 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     }
   )
 
+  it('can lock next to nothing in memory, where the files of its image count for others', async () => {
+    expect((await rig.run(image, 'ulimit -H -l')).log).toBe('64\n')
+  })
+
   it('keeps the contract: as many threads as cores were asked for, further folders to read, empty ones too', async () => {
     const { outcome, log } = await rig.run(
       image,

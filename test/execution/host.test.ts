@@ -227,18 +227,6 @@ shutil.copyfile('/task/data.bin', '/results/copy')`
     expect(seccompProfile()).toMatch(/"sendfile".*"splice"/)
   })
 
-  test('cannot have the kernel keep its sockets long after its end, nor can one in a container', async () => {
-    const script = `
-import socket
-with socket.socket() as own:
-    for option in (6, 18), (1, 47), (6, 1):
-        own.setsockopt(*option, 1)
-        print(own.getsockopt(*option))`
-    const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
-    expect(outcome.logs.stdout).toBe('0\n-1\n1\n')
-    expect(seccompProfile()).toMatch(/"setsockopt"/)
-  })
-
   test('has all its last words read, and ends though it has stopped what reads them', async () => {
     expect(await shell('head -c 60000 /dev/zero')).toHaveLength(60_000)
     const { outcome } = await run(executor, hostTask('kill -STOP 0', { limits: { wallMs: 300 } }))

@@ -1,7 +1,7 @@
 import { posix } from 'node:path'
 import type { ContainerCreateOptions } from 'dockerode'
 import type { ContainerTask, Task } from '../../model/task.ts'
-import { processorShares } from '../processes.ts'
+import { LOCKED_KIB, processorShares } from '../processes.ts'
 import type { Mount } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
 import type { EngineInfo } from './engine.ts'
@@ -106,6 +106,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
       OomScoreAdj: 500,
       Ulimits: [
         { Name: 'nofile', Soft: MAX_OPEN_FILES, Hard: MAX_OPEN_FILES },
+        { Name: 'memlock', Soft: LOCKED_KIB * 1024, Hard: LOCKED_KIB * 1024 },
         { Name: 'core', Soft: 0, Hard: 0 },
         // Without a value Podman sets one that it may not set.
         ...(engine.name === 'podman' ? [{ Name: 'nproc', Soft: MAX_PROCESSES, Hard: MAX_PROCESSES }] : []),

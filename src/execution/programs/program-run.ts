@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { Limits, LogStream, RunGate, Variables } from '../../model/task.ts'
 import { areaFull, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
-import { GIVE_WAY, isAlive, processMark, stepBack } from '../processes.ts'
+import { GIVE_WAY, isAlive, LOCKED_KIB, processMark, stepBack } from '../processes.ts'
 import type { ResultArea } from '../result-area.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { endSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
@@ -57,7 +57,7 @@ interface ProgramBounds {
  */
 const ENTER = `
 while [ "$1" != -- ]; do echo 0 > "$1" || exit 125; shift; done; shift
-${GIVE_WAY}; ulimit -n 4096 2>/dev/null; ulimit -f "$1"; shift
+${GIVE_WAY}; ulimit -n 4096 2>/dev/null; ulimit -l ${LOCKED_KIB} 2>/dev/null; ulimit -f "$1"; shift
 exec "$@"`
 
 /**

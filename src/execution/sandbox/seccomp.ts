@@ -97,10 +97,12 @@ const FALLOCATE: SystemCall = ['fallocate', 285, 47]
 /**
  * While they wait for data they keep a pipe locked, and all who use its other end wait too. With its output an app
  * could so keep Docker from telling that it has started, and run without any watch. Programs read and write instead.
+ * A pipe also holds the pages of files that they put into it in memory, and those of an image count for its node.
  */
 const LOCKING: readonly SystemCall[] = [
   ['sendfile', 40, 71],
-  ['splice', 275, 76]
+  ['splice', 275, 76],
+  ['vmsplice', 278, 75]
 ]
 
 /**
