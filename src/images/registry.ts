@@ -1,11 +1,12 @@
 import { createHash } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
-import { Agent } from 'undici'
+import { Agent, buildConnector } from 'undici'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { IDLE_MS, isInnerAddress } from '../sources/network-guard.ts'
 import { gather } from '../util/byte-queue.ts'
 import { packedOnce } from '../util/packed-once.ts'
+import { unpadded } from '../util/unpadded.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
 
@@ -38,15 +39,17 @@ export class RegistryClient {
   readonly #addresses = new Map<string, Promise<LookupAddress[]>>()
   readonly #dispatcher = new Agent({
     keepAliveMaxTimeout: IDLE_MS,
-    autoSelectFamily: true,
-    connect: {
-      lookup: (host, _options, done) => {
-        this.#addressesOf(host).then(
-          found => done(null, found),
-          (error: NodeJS.ErrnoException) => done(error, '')
-        )
-      }
-    }
+    connect: unpadded(
+      buildConnector({
+        autoSelectFamily: true,
+        lookup: (host, _options, done) => {
+          this.#addressesOf(host).then(
+            found => done(null, found),
+            (error: NodeJS.ErrnoException) => done(error, '')
+          )
+        }
+      })
+    )
   }).compose(packedOnce)
 
   constructor(registry: string, credentials?: Credentials) {

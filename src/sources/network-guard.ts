@@ -6,6 +6,7 @@ import { networkInterfaces } from 'node:os'
 import { Agent, buildConnector, type Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
 import { packedOnce } from '../util/packed-once.ts'
+import { unpadded } from '../util/unpadded.ts'
 
 const INNER = new BlockList()
 for (const [address, bits] of [
@@ -128,7 +129,7 @@ export function openConnections(allowInner: boolean): Connections {
     timeout: IDLE_MS,
     ...(allowInner ? {} : { lookup: guardedLookup })
   }
-  const dial = buildConnector(allowInner ? {} : { lookup: guardedLookup })
+  const dial = unpadded(buildConnector(allowInner ? {} : { lookup: guardedLookup }))
   const dispatcher = new Agent({
     bodyTimeout: SILENCE_MS,
     headersTimeout: SILENCE_MS,
