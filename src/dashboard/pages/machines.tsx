@@ -183,11 +183,11 @@ export function MachinePage({ peer }: { peer: string }) {
                 </Group>
               }
               commands={{
-                'All that is known of it': `nightshift node describe ${shortPeer(peer)}`,
-                'It is yours': `nightshift node own ${shortPeer(peer)}`,
-                'It is not yours': `nightshift node own ${shortPeer(peer)} --remove`,
-                'It gets no more work': `nightshift node dismiss ${shortPeer(peer)}`,
-                'It gets work again': `nightshift node dismiss ${shortPeer(peer)} --remove`
+                'All that is known of it': `nightshift node describe ${shortPeer(machine.peer)}`,
+                'It is yours': `nightshift node own ${shortPeer(machine.peer)}`,
+                'It is not yours': `nightshift node own ${shortPeer(machine.peer)} --remove`,
+                'It gets no more work': `nightshift node dismiss ${shortPeer(machine.peer)}`,
+                'It gets work again': `nightshift node dismiss ${shortPeer(machine.peer)} --remove`
               }}
             >
               {isAdmin && <Actions machine={machine} />}
