@@ -239,3 +239,24 @@ it.runIf(process.getuid?.() === 0)(
     await saveResult(client, 'monday', join(dir, 'mine'))
   }
 )
+
+it.runIf(process.getuid?.() === 0)('nor where the shared folder itself is named, or a link leads there', async () => {
+  const refused = { code: 'NS_E_PATH_UNSAFE' }
+  const record = join(dir, '.nightshift-result.json')
+  await chmod(dir, 0o1777)
+  await saveResult(client, 'monday', dir)
+  // one of the result before, made again by them
+  await chown(join(dir, 'old'), 65534, 65534)
+  await expect(saveResult(client, 'tuesday', dir)).rejects.toMatchObject(refused)
+  await chown(join(dir, 'old'), 0, 0)
+  await chown(record, 65534, 65534)
+  await expect(saveResult(client, 'tuesday', dir)).rejects.toMatchObject(refused)
+  expect(await readdir(join(dir, 'old'))).toEqual(['3.txt'])
+  await rm(record)
+  await chown(join(dir, 'parts'), 65534, 65534)
+  await expect(saveResult(client, 'tuesday', dir)).rejects.toMatchObject(refused)
+  const link = join(await folder(), 'out')
+  await mkdir(join(dir, 'parts/out'))
+  await symlink(join(dir, 'parts/out'), link)
+  await expect(saveResult(client, 'tuesday', link)).rejects.toMatchObject(refused)
+})

@@ -11,7 +11,7 @@ import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { leavesByLink } from '../../util/files/folder-files.ts'
-import { checkOwner } from '../../util/files/private-folder.ts'
+import { checkOwner } from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
@@ -146,7 +146,7 @@ export async function folderBelow(dir: string, path: string): Promise<string> {
     })
   await mkdir(folder, { recursive: true })
   // not earlier, or another user could make it meanwhile
-  await checkOwner(dir)
+  await checkOwner(folder)
   return folder
 }
 
@@ -249,7 +249,9 @@ async function downloadFile(
   }
   const partial = unfinishedName(target, file)
   const begun = await lstat(partial).catch(() => undefined)
-  const start = begun?.isFile() === true && begun.size < file.size ? begun.size : 0
+  // another user could swap a file of theirs for a link
+  const isOwn = begun?.isFile() === true && begun.uid === (process.getuid?.() ?? begun.uid)
+  const start = isOwn && begun.size < file.size ? begun.size : 0
   if (start === 0) await rm(partial, { force: true })
   counter.skip(start)
   const handle = await open(partial, start > 0 ? 'a' : 'wx')
@@ -335,14 +337,20 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
 async function earlierFiles(dir: string): Promise<readonly Pick<FileRef, 'path'>[]> {
   const found: Pick<FileRef, 'path'>[] = []
   for (const [path, modifiedMs] of new Map((await readRecord(dir)).map(file => [file.path, file.modifiedMs]))) {
-    const there = await stat(join(dir, checkRelativePath(path))).catch(() => undefined)
-    if (there?.mtimeMs === modifiedMs) found.push({ path })
+    const full = join(dir, checkRelativePath(path))
+    if ((await stat(full).catch(() => undefined))?.mtimeMs !== modifiedMs) continue
+    await checkOwner(full)
+    found.push({ path })
   }
   return found
 }
 
 async function readRecord(dir: string): Promise<ResultRecord['files']> {
-  const text = await readFile(join(dir, RECORD), 'utf8').catch(() => undefined)
+  const file = join(dir, RECORD)
+  if (!existsSync(file)) return []
+  // another user of the machine does know the times
+  await checkOwner(file)
+  const text = await readFile(file, 'utf8').catch(() => undefined)
   if (text === undefined) return []
   try {
     const { files } = JSON.parse(text) as ResultRecord

@@ -1,6 +1,6 @@
-import { chmod, lstat, mkdir, realpath, stat } from 'node:fs/promises'
-import { dirname, resolve, sep } from 'node:path'
+import { chmod, mkdir, stat } from 'node:fs/promises'
 import { NightshiftError } from '../../model/errors.ts'
+import { checkOwner } from './other-users.ts'
 
 /**
  * Makes a folder that only this user can enter. One that was there before is closed to others, together with all that
@@ -23,22 +23,4 @@ export async function privateFolder(path: string): Promise<void> {
       cause
     })
   })
-}
-
-/** The mode of folders like /tmp, where all users make theirs. */
-const SHARED = 0o1002
-
-/**
- * Who made a folder first in a shared one can swap what is in it for links, while files are written and removed.
- * @throws NS_E_PATH_UNSAFE where that is another user, unless this process works in that folder
- */
-export async function checkOwner(dir: string): Promise<void> {
-  const here = (await realpath('.').catch(() => '')) + sep
-  for (let path = resolve(dir); path !== dirname(path) && !here.startsWith(path + sep); path = dirname(path)) {
-    const { uid } = await lstat(path)
-    if (uid === 0 || uid === process.getuid?.() || ((await stat(dirname(path))).mode & SHARED) !== SHARED) continue
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} belongs to another user`, {
-      remedy: 'choose another folder'
-    })
-  }
 }

@@ -1,0 +1,50 @@
+import { lstat, readlink, realpath, stat } from 'node:fs/promises'
+import { dirname, isAbsolute, join, resolve, sep } from 'node:path'
+import { NightshiftError } from '../../model/errors.ts'
+
+// Other users of the machine can swap what is theirs for a link at any time: between a look at it and its use, too.
+
+/** The mode of folders like /tmp, where all users make theirs. */
+const SHARED = 0o1002
+/** As many as the kernel follows. */
+const MOST_LINKS = 40
+
+/**
+ * Checks the way to a file or folder that is there, before files are written or removed.
+ * @throws NS_E_PATH_UNSAFE where another user was first in a shared folder, unless this process works in theirs
+ */
+export async function checkOwner(path: string): Promise<void> {
+  for (const theirs of await theirsOnWay(resolve(path))) {
+    if (((await stat(dirname(theirs))).mode & SHARED) !== SHARED) continue
+    if (isWithin(theirs, await realpath('.').catch(() => ''))) continue
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${theirs} belongs to another user`, {
+      remedy: 'choose another folder'
+    })
+  }
+}
+
+/** What the system passes on its way along an absolute path, and belongs neither to this user nor to root. */
+async function theirsOnWay(path: string): Promise<readonly string[]> {
+  if (process.platform === 'win32') return []
+  const found: string[] = []
+  const names = path.split(sep)
+  let at: string = sep
+  let links = 0
+  for (let name = names.shift(); name !== undefined; name = names.shift()) {
+    if (name === '') continue
+    const next = join(at, name)
+    const info = await lstat(next)
+    if (info.uid !== 0 && info.uid !== process.getuid?.()) found.push(next)
+    if (info.isSymbolicLink()) {
+      if (++links > MOST_LINKS) throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} has links without end`)
+      const target = await readlink(next)
+      names.unshift(...target.split(sep))
+      if (isAbsolute(target)) at = sep
+    } else at = next
+  }
+  return found
+}
+
+function isWithin(folder: string, place: string): boolean {
+  return (place + sep).startsWith(join(folder, sep))
+}
