@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path'
 import { ownImage } from '../images/recipes/recipe.ts'
 import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
+import { checkOwner } from '../util/files/other-users.ts'
 
 interface ScaffoldOptions {
   readonly name: string
@@ -27,6 +28,9 @@ export async function scaffoldBlock(
   const platform = requirements === undefined ? (options.platform ?? 'python-wasm') : 'docker'
   checkOptions(options.name, platform)
   await checkEmpty(dir)
+  await mkdir(dir, { recursive: true })
+  // the folder is trusted from now on, with all that its owner puts there
+  await checkOwner(dir)
   const files = filesOf(kind, { ...options, platform })
   for (const [path, text] of Object.entries(files)) {
     await mkdir(join(dir, dirname(path)), { recursive: true })

@@ -1,11 +1,13 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { scaffoldBlock } from '../../src/blocks/scaffold.ts'
 import { testBlock } from '../../src/cli/app/app-test.ts'
+import { copyExample, findExample } from '../../src/cli/example/example-folder.ts'
 import { prepareJob } from '../../src/cli/job/job-request.ts'
 import { makeImage } from '../../src/cli/image.ts'
 import { ChunkSample, rerunChunks } from '../../src/cli/receipt/receipt-rerun.ts'
@@ -186,4 +188,16 @@ it('no Debian package is a file, whose name and version could be options of apt'
   for (const name of ['./theirs/a.deb', '/tmp/a.deb', '../a.dsc', '.'])
     await expect(completeRecipe(dir, { debian: [name] }), name).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   await completeRecipe(dir, { debian: ['libstdc++6', 'python3.11', 'jq=1.6-2.1+deb12u1', 'libc6:amd64'] })
+})
+
+it.runIf(process.getuid?.() === 0)('no app is made where another user was first in a shared folder', async () => {
+  const refused = { code: 'NS_E_PATH_UNSAFE' }
+  const theirs = join(dir, 'hello')
+  await chmod(dir, 0o1777)
+  await mkdir(theirs)
+  await chown(theirs, 65534, 65534)
+  await expect(scaffoldBlock('app', theirs, { name: 'hello' })).rejects.toMatchObject(refused)
+  const example = await findExample('cutting')
+  await expect(copyExample(example, join(theirs, 'x'), AbortSignal.abort())).rejects.toMatchObject(refused)
+  await scaffoldBlock('app', join(dir, 'mine'), { name: 'mine' })
 })

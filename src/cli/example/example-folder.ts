@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { cp, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { basename, join, relative, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
@@ -11,6 +11,7 @@ import { keyOf, ownImage, PackageFilesSchema } from '../../images/recipes/recipe
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder } from '../../util/paths.ts'
 import { PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { checkOwner } from '../../util/files/other-users.ts'
 import { workFolder } from '../../util/files/work-folder.ts'
 import { makeImage, recipeOf } from '../image.ts'
 import { say } from '../output.ts'
@@ -213,6 +214,9 @@ export async function copyExample(example: Example, to: string, signal: AbortSig
     throw new NightshiftError('NS_E_USAGE', `${to} exists already; nothing was written`, {
       remedy: 'choose another name, or remove it first'
     })
+  await mkdir(to, { recursive: true })
+  // the folder is trusted from now on, with all that its owner puts there
+  await checkOwner(to)
   const { dir, files } = example
   await cp(dir, to, { recursive: true, filter: path => !ABOUT.has(relative(dir, path)) })
   const missing = files.filter(file => file.to.startsWith('app/'))
