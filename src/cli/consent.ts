@@ -13,6 +13,7 @@ import { secretsOf, type Template } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheFolder, clusterFile, configFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
+import { checkOwner, isLedAway } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { printable, say } from './output.ts'
 
@@ -178,8 +179,11 @@ async function askForTrust(dir: string, what: string): Promise<void> {
   const own = await Promise.all(
     [PROGRAM_FOLDER, cacheFolder(), ...named].map(async path => await realpath(path).catch(() => path))
   )
-  for (const trusted of [...own, ...(await trustedFolders())])
-    if (`${place}${sep}`.startsWith(`${trusted}${sep}`)) return
+  // in a shared folder another user may have taken a name since it was trusted
+  const remembered = await checkOwner(place).then(trustedFolders, () => [])
+  const isTrusted = [...own, ...remembered].some(trusted => `${place}${sep}`.startsWith(`${trusted}${sep}`))
+  // they can also swap their folder for a link to a trusted one, just for this moment
+  if (isTrusted && !(await isLedAway(dir, place))) return
   say(`${dir} ${what}`)
   const input = keyboard()
   if (input === undefined)

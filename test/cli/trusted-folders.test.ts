@@ -7,6 +7,7 @@ import { PassThrough } from 'node:stream'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { scaffoldBlock } from '../../src/blocks/scaffold.ts'
 import { testBlock } from '../../src/cli/app/app-test.ts'
+import { requireTrustInPackages, trustFolder } from '../../src/cli/consent.ts'
 import { copyExample, findExample } from '../../src/cli/example/example-folder.ts'
 import { prepareJob } from '../../src/cli/job/job-request.ts'
 import { makeImage } from '../../src/cli/image.ts'
@@ -201,3 +202,26 @@ it.runIf(process.getuid?.() === 0)('no app is made where another user was first 
   await expect(copyExample(example, join(theirs, 'x'), AbortSignal.abort())).rejects.toMatchObject(refused)
   await scaffoldBlock('app', join(dir, 'mine'), { name: 'mine' })
 })
+
+it.runIf(process.getuid?.() === 0)(
+  'another user gets no trust by a link, nor by a name in a shared folder',
+  async () => {
+    const ask = async (path: string): Promise<void> => {
+      type('n\n')
+      await requireTrustInPackages(join(dir, path))
+    }
+    for (const name of ['mine', 'theirs/app']) {
+      await mkdir(join(dir, name), { recursive: true })
+      await trustFolder(join(dir, name))
+    }
+    await chown(join(dir, 'theirs'), 65534, 65534)
+    await symlink('../mine', join(dir, 'theirs/swapped'))
+    await symlink('theirs/swapped', join(dir, 'by-them'))
+    await symlink('mine', join(dir, 'by-me'))
+    for (const path of ['by-me', 'theirs/app']) await ask(path)
+    for (const path of ['theirs/swapped', 'by-them'])
+      await expect(ask(path)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    await chmod(dir, 0o1777)
+    await expect(ask('theirs/app')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  }
+)

@@ -23,6 +23,17 @@ export async function checkOwner(path: string): Promise<void> {
   }
 }
 
+/**
+ * Whether the way along a name passes something of another user, and then leaves it.
+ * @param place the real path at which the name was found; it may lead elsewhere by now
+ */
+export async function isLedAway(named: string, place: string): Promise<boolean> {
+  // ".." goes up from where a link has led, so only those at the start can be resolved
+  const [up = ''] = /^(\.\.?(\/|$))*/.exec(named) ?? []
+  const path = isAbsolute(named) ? named : resolve(up) + sep + named.slice(up.length)
+  return (await theirsOnWay(path)).some(theirs => !isWithin(theirs, place))
+}
+
 /** What the system passes on its way along an absolute path, and belongs neither to this user nor to root. */
 async function theirsOnWay(path: string): Promise<readonly string[]> {
   if (process.platform === 'win32') return []
