@@ -1,12 +1,14 @@
 import { createHash } from 'node:crypto'
-import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { join, normalize } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { type Block, type BlockKind, checkResultChecker, type Manifest, type Template } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
+import type { InputFile } from '../model/task.ts'
 import { canonicalText } from '../protocol/signed-document.ts'
 import { checkLink, type FolderFile, folderFiles } from '../util/files/folder-files.ts'
+import { fileBytes } from '../util/files/other-users.ts'
 import { readJsonObject } from './json-file.ts'
 import { readManifest } from './manifest.ts'
 import { checkSchema } from './params.ts'
@@ -21,8 +23,6 @@ export interface BlockFolder {
   /** template.json, when the block has one */
   readonly template?: Template
   readonly open: (file: FileRef) => AsyncIterable<Uint8Array>
-  /** The path of a file of the block on this machine. */
-  readonly hostPath: (file: FileRef) => string
 }
 
 /**
@@ -52,7 +52,6 @@ export async function readBlock(named: string, kind?: BlockKind): Promise<BlockF
   const paramsSchema = await readSchema(dir)
   const template = await readBlockTemplate(dir)
   const hostPaths = new Map(listing.map(file => [file.path, file.hostPath]))
-  const hostPath = ({ path }: FileRef): string => hostPaths.get(path) ?? join(app, path)
   return {
     block: {
       manifest,
@@ -63,9 +62,24 @@ export async function readBlock(named: string, kind?: BlockKind): Promise<BlockF
     dir,
     ...(credentials === undefined ? {} : { credentials }),
     ...(template === undefined ? {} : { template }),
-    open: file => createReadStream(hostPath(file)),
-    hostPath
+    open: ({ path, size }) => fileBytes(hostPaths.get(path) ?? join(app, path), { end: size })
   }
+}
+
+/**
+ * A file of a block's folder for a sandbox, which would follow any link that it finds at a path by then.
+ * @param open reads it
+ */
+export function sandboxFile(
+  { path, size }: Pick<FileRef, 'path' | 'size'>,
+  open: () => AsyncIterable<Uint8Array>
+): InputFile {
+  const content = async (): Promise<Uint8Array> => {
+    const bytes = await buffer(open())
+    if (bytes.length !== size) throw invalid(path, 'it has changed since it was read')
+    return bytes
+  }
+  return { path, size, content }
 }
 
 /** Separates the login for a private image from a manifest, because only the coordinator may have it. */
@@ -130,7 +144,7 @@ async function checkLinks(dir: string, paths: readonly string[]): Promise<void> 
 async function hashFile({ path, hostPath, size }: FolderFile): Promise<FileRef> {
   const hash = createHash('sha256')
   let read = 0
-  for await (const bytes of createReadStream(hostPath) as AsyncIterable<Uint8Array>) {
+  for await (const bytes of fileBytes(hostPath)) {
     hash.update(bytes)
     read += bytes.length
     if (read > size) break

@@ -1,7 +1,9 @@
-import { readFile, stat } from 'node:fs/promises'
+import { stat } from 'node:fs/promises'
+import { buffer } from 'node:stream/consumers'
 import type { TSchema } from '@sinclair/typebox'
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
+import { fileBytes } from '../util/files/other-users.ts'
 import { isTooDeep, MOST_LEVELS } from '../util/json-memory.ts'
 
 export type JsonObject = Record<string, unknown>
@@ -20,7 +22,7 @@ export async function readJsonObject(
   try {
     const { size } = await stat(path)
     if (size > JSON_BYTES) throw new Error(`it has ${size} bytes, ${JSON_BYTES} are allowed`)
-    text = (await readFile(path, 'utf8')).replace(/^\uFEFF/, '')
+    text = (await buffer(fileBytes(path))).toString('utf8').replace(/^\uFEFF/, '')
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw new NightshiftError(code, `cannot read ${path}: ${errorMessage(error)}`, { cause: error })

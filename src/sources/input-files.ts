@@ -1,4 +1,3 @@
-import { createReadStream } from 'node:fs'
 import { access, constants, type FileHandle, mkdtemp, open, realpath, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -9,6 +8,7 @@ import type { FileRef } from '../model/files.ts'
 import { checkRelativePath } from '../model/paths.ts'
 import type { BlobStore } from '../model/services.ts'
 import { type FolderFile, folderFiles } from '../util/files/folder-files.ts'
+import { fileBytes } from '../util/files/other-users.ts'
 
 /** Input files that can be read until `close`. */
 interface OpenSource {
@@ -110,7 +110,7 @@ async function listFiles(path: string): Promise<SourceFile[]> {
   return files.map(sourceFile)
 }
 
-function sourceFile({ path, hostPath, size }: FolderFile): SourceFile {
+function sourceFile({ path, hostPath, size }: Omit<FolderFile, 'isOwn'>): SourceFile {
   return { path, size, hostPath, open: range => readRange(hostPath, size, range) }
 }
 
@@ -120,7 +120,7 @@ async function* readRange(
   { start = 0, end = size }: ByteRange = {}
 ): AsyncIterable<Uint8Array> {
   const last = Math.min(end, size) - 1
-  if (start <= last) yield* createReadStream(path, { start, end: last, highWaterMark: READ_BYTES })
+  if (start <= last) yield* fileBytes(path, { start, end: last, highWaterMark: READ_BYTES })
 }
 
 /** Input files that are in a blob store. Throws NS_E_PATH_UNSAFE. */

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { mkdir, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
@@ -299,10 +299,10 @@ describe('the files of a block', () => {
 
   it('are found also where a system wrote letters and their accents apart', async () => {
     const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': 'x', 'app/e\u0301/e\u0301.txt': 'coffee' })
-    const { block, hostPath } = await readBlock(dir)
+    const { block, open } = await readBlock(dir)
     const accented = block.files.find(({ path }) => path === '\u00e9/\u00e9.txt')
     expect(accented?.size).toBe(6)
-    expect(await readFile(hostPath(accented!), 'utf8')).toBe('coffee')
+    expect(await textOf(open(accented!))).toBe('coffee')
   })
 
   it.skipIf(process.platform === 'win32')('are not pipes', async () => {

@@ -1,4 +1,4 @@
-import { readdir, readFile } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { loadPyodide, type PyodideAPI } from 'pyodide'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -7,6 +7,7 @@ import { validateParams } from '../../src/blocks/params.ts'
 import { scaffoldBlock } from '../../src/blocks/scaffold.ts'
 import { blockEnvironment } from '../../src/blocks/task-files.ts'
 import type { BlockKind } from '../../src/model/block.ts'
+import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
 
 interface PythonFiles {
@@ -32,11 +33,8 @@ async function scaffoldAndRun(
 ): Promise<Record<string, string>> {
   const dir = join(await folder(), 'demo')
   await scaffoldBlock(kind, dir, { name: 'demo' })
-  const { block, hostPath } = await readBlock(dir, kind)
-  const script = await readFile(
-    hostPath(block.files.find(({ path }) => path === block.manifest.entrypoint) as never),
-    'utf8'
-  )
+  const { block, open } = await readBlock(dir, kind)
+  const script = await textOf(open(block.files.find(({ path }) => path === block.manifest.entrypoint) as never))
   for (const path of ['/input', '/output']) {
     python.runPython(`import shutil; shutil.rmtree("${path}", ignore_errors=True)`)
     pythonFiles.mkdirTree(path)

@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest'
+import { sandboxFile } from '../../src/blocks/block-folder.ts'
 import { createPythonWasmExecutor } from '../../src/execution/python/python-executor.ts'
 import { readBlockWithPackages } from '../../src/execution/python/python-packages.ts'
 import { folder } from '../support/folder.ts'
@@ -50,7 +51,7 @@ describe.runIf(hasPip)('the packages that an app names', () => {
   }
 
   test('are fetched once, pinned by their hashes, and shipped with it', async () => {
-    const { block, hostPath } = await read('greeting==1.0\n')
+    const { block, open } = await read('greeting==1.0\n')
     const record = join(dir, 'greeter/app/python-packages/fetched.json')
     expect(JSON.parse(readFileSync(record, 'utf8'))).toMatchObject({
       wheels: [{ name: 'greeting', version: '1.0', sha256: expect.stringMatching(/^[0-9a-f]{64}$/) as string }]
@@ -61,11 +62,7 @@ describe.runIf(hasPip)('the packages that an app names', () => {
     expect(statSync(record).mtimeMs).toBe(mtimeMs)
     const executor = await createPythonWasmExecutor({ cacheDir, slots: 1 })
     try {
-      const bundle = block.files.map(file => ({
-        path: file.path,
-        size: file.size,
-        content: { hostPath: hostPath(file) }
-      }))
+      const bundle = block.files.map(file => sandboxFile(file, () => open(file)))
       const { outcome } = await run(executor, pythonTask('', { bundle }))
       expect(outcome, outcome.logs.stderr).toMatchObject({ ok: true, logs: { stdout: 'hello from a package\n' } })
     } finally {

@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { findCoordinator } from '../../api/client/connect.ts'
-import { type BlockFolder, type ExampleChunk, readExampleChunk } from '../../blocks/block-folder.ts'
+import { type BlockFolder, type ExampleChunk, readExampleChunk, sandboxFile } from '../../blocks/block-folder.ts'
 import { chunkFiles } from '../../blocks/task-files.ts'
 import { readBlockWithPackages } from '../../execution/python/python-packages.ts'
 import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
@@ -11,6 +11,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { InputFile } from '../../model/task.ts'
 import { counted } from '../../model/words.ts'
 import { openSource } from '../../sources/input-files.ts'
+import { fileBytes } from '../../util/files/other-users.ts'
 import { requireTrustInBlock, requireTrustInPackages } from '../consent.ts'
 import { downloadInput } from '../job/job-get.ts'
 import { untilInterrupted } from '../leaving.ts'
@@ -244,5 +245,5 @@ export async function testExample(folder: BlockFolder): Promise<void> {
 }
 
 function exampleInput({ path, size }: ExampleChunk): readonly InputFile[] {
-  return [{ path: 'data.bin', size, content: { hostPath: path } }]
+  return [sandboxFile({ path: 'data.bin', size }, () => fileBytes(path, { end: size }))]
 }

@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import type { BlockFolder } from '../../blocks/block-folder.ts'
+import { type BlockFolder, sandboxFile } from '../../blocks/block-folder.ts'
 import { validateParams } from '../../blocks/params.ts'
 import { blockEnvironment, type EnvironmentInput } from '../../blocks/task-files.ts'
 import { surroundingsOf } from '../../coordinator/scheduling/task.ts'
@@ -86,11 +86,7 @@ export async function openBlockSandbox(
   const platform = choosePlatform(block.manifest, allowWasm, why =>
     say(`${block.manifest.name} runs in a container: ${why}`)
   )
-  const bundle = block.files.map(file => ({
-    path: file.path,
-    size: file.size,
-    content: { hostPath: folder.hostPath(file) }
-  }))
+  const bundle = block.files.map(file => sandboxFile(file, () => folder.open(file)))
   const runner = await openBlockRunner(block, bundle, {
     platform,
     limits: { wallMs: timeoutS * 1000, memoryMiB, outputBytes: 2048 * MIB, outputFiles: 100_000, logBytes: MIB },

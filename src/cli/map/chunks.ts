@@ -122,8 +122,7 @@ export async function mapApp(
     open: ({ path }) => {
       const text = texts.get(path)
       return text === undefined ? createReadStream(places.get(path) ?? '') : once(Buffer.from(text))
-    },
-    hostPath: ({ path }) => places.get(path) ?? ''
+    }
   }
 }
 

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { findCoordinator } from '../../api/client/connect.ts'
-import { readBlock } from '../../blocks/block-folder.ts'
+import { readBlock, sandboxFile } from '../../blocks/block-folder.ts'
 import { validateParams } from '../../blocks/params.ts'
 import type { JobRecipe } from '../../coordinator/io/job-receipt.ts'
 import { chunkSeed } from '../../coordinator/scheduling/leases.ts'
@@ -155,14 +155,14 @@ async function rerunChunk(
 /** The app's files from its folder, else from the coordinator. Each must have the hash that the recipe names. */
 async function appFiles(app: Block, { app: folder, data }: RerunSources): Promise<readonly InputFile[]> {
   if (folder !== undefined) {
-    const { block, hostPath } = await readBlock(folder, 'app')
+    const { block, open } = await readBlock(folder, 'app')
     const here = new Map(block.files.map(file => [file.path, file]))
     return app.files.map(file => {
       if (here.get(file.path)?.sha256 !== file.sha256)
         throw new NightshiftError('NS_E_USAGE', `${file.path} in ${folder} is not the one the job ran`, {
           remedy: 'name the folder of the app as it was when the job ran'
         })
-      return { path: file.path, size: file.size, content: { hostPath: hostPath(file) } }
+      return sandboxFile(file, () => open(file))
     })
   }
   const client = await findCoordinator(data)

@@ -2,12 +2,15 @@ import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promi
 import { homedir } from 'node:os'
 import { dirname, join, resolve, sep } from 'node:path'
 import { checkRelativePath, comparePaths } from '../../model/paths.ts'
+import { checkWay } from './other-users.ts'
 
 export interface FolderFile {
   /** below the folder, in NFC */
   readonly path: string
   readonly hostPath: string
   readonly size: number
+  /** it belongs to this user */
+  readonly isOwn: boolean
 }
 
 const MOST_DEPTH = 64
@@ -34,7 +37,9 @@ export async function folderFiles(
   { ignored, most }: Pick<Listing, 'ignored' | 'most'>
 ): Promise<readonly FolderFile[]> {
   const files: FolderFile[] = []
-  await list('', 0, { root: await realpath(folder), ignored, most, files, visits: new Map() })
+  const root = await realpath(folder)
+  await list('', 0, { root, ignored, most, files, visits: new Map() })
+  if (files.some(({ isOwn }) => isOwn)) await checkWay(folder, root)
   return files.sort((a, b) => comparePaths(a.path, b.path))
 }
 
@@ -56,7 +61,7 @@ async function list(folder: string, depth: number, listing: Listing): Promise<vo
       await list(path, depth + 1, listing)
     } else if (info.isFile()) {
       await access(hostPath, constants.R_OK)
-      files.push({ path: checkRelativePath(path), hostPath, size: info.size })
+      files.push({ path: checkRelativePath(path), hostPath, size: info.size, isOwn: info.uid === process.getuid?.() })
     } else throw new Error(`${path} is neither a file nor a folder`)
   }
 }

@@ -1,4 +1,4 @@
-import { lstat, readlink, realpath, stat } from 'node:fs/promises'
+import { lstat, open, readlink, realpath, stat } from 'node:fs/promises'
 import { dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 
@@ -21,6 +21,38 @@ export async function checkOwner(path: string): Promise<void> {
       remedy: 'choose another folder'
     })
   }
+}
+
+/**
+ * The bytes of a file for an app or a job, from `start` to `end`, both included.
+ * @throws NS_E_PATH_UNSAFE where another user has led its name to a file of this one
+ */
+export async function* fileBytes(
+  path: string,
+  options: { readonly start?: number; readonly end?: number; readonly highWaterMark?: number } = {}
+): AsyncGenerator<Uint8Array> {
+  const file = await open(path)
+  try {
+    // only Linux tells which file it has opened
+    const place = await readlink(`/proc/self/fd/${file.fd}`).catch(async () => await realpath(path))
+    const info = place === path ? undefined : await file.stat()
+    // no link leads to a pipe of a shell, or to a file without a name
+    if (info?.isFile() === true && info.nlink > 0 && info.uid === process.getuid?.()) await checkWay(path, place)
+    yield* file.createReadStream({ ...options, autoClose: false })
+  } finally {
+    await file.close()
+  }
+}
+
+/**
+ * To be called before files of this user are read that a name has led to.
+ * @throws NS_E_PATH_UNSAFE where another user has led it there
+ */
+export async function checkWay(named: string, place: string): Promise<void> {
+  if (!(await isLedAway(named, place))) return
+  throw new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by way of another user's folder or link`, {
+    remedy: 'name that place itself, if you mean it'
+  })
 }
 
 /**

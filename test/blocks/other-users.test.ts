@@ -1,0 +1,48 @@
+import { chown, rm, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { readBlock } from '../../src/blocks/block-folder.ts'
+import { readJsonObject } from '../../src/blocks/json-file.ts'
+import { openSource } from '../../src/sources/input-files.ts'
+import { textOf } from '../support/bytes.ts'
+import { folder } from '../support/folder.ts'
+
+const OF_THEM = /another user/
+
+describe.runIf(process.getuid?.() === 0)('the folder of another user of the machine', () => {
+  async function folders(): Promise<{ readonly home: string; readonly theirs: string }> {
+    const manifest = { name: 'spy', version: '1.0', type: 'app', platform: 'python-wasm' }
+    const theirs = await folder({ 'manifest.json': manifest, 'app/main.py': 'pass' })
+    await chown(theirs, 65534, 65534)
+    return { home: await folder({ key: '1234', 'api.json': { token: 'secret' } }), theirs }
+  }
+
+  it('gives an app and a job no file of this user by a link that comes after its check', async () => {
+    const { home, theirs } = await folders()
+    const { block, open } = await readBlock(theirs)
+    const [input] = (await openSource(join(theirs, 'app'))).files
+    expect(await textOf(open(block.files[0]!))).toBe('pass')
+    await rm(join(theirs, 'app/main.py'))
+    await symlink(join(home, 'key'), join(theirs, 'app/main.py'))
+    await expect(textOf(open(block.files[0]!))).rejects.toThrow(OF_THEM)
+    await expect(textOf(input!.open())).rejects.toThrow(OF_THEM)
+  })
+
+  it('leads to no folder and no parameters of this user', async () => {
+    const { home, theirs } = await folders()
+    await symlink(home, join(theirs, 'data'))
+    await expect(openSource(join(theirs, 'data'))).rejects.toThrow(OF_THEM)
+    await expect(readJsonObject(join(theirs, 'data/api.json'), 'NS_E_BLOCK_INVALID')).rejects.toThrow(OF_THEM)
+  })
+
+  it('may lead to files of others, and a link of this user may lead into it', async () => {
+    const { home, theirs } = await folders()
+    await symlink(theirs, join(home, 'spy'))
+    await readBlock(join(home, 'spy'))
+    const data = await folder({ 'a.txt': 'a' })
+    await chown(join(data, 'a.txt'), 65533, 65533)
+    await symlink(data, join(theirs, 'data'))
+    for (const name of ['data', 'data/a.txt'])
+      expect(await textOf((await openSource(join(theirs, name))).files[0]!.open())).toBe('a')
+  })
+})
