@@ -1,6 +1,6 @@
 import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
 import { sentFiles } from '../../src/api/client/sent-files.ts'
 import { openSource } from '../../src/sources/input-files.ts'
@@ -32,4 +32,16 @@ it('nor what the name of the input leads to by such a link', async () => {
     await expect(send(target, `data-${i}`)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect((await send('monday', 'latest')).sent).toHaveLength(1)
   expect((await send('../letters', 'mine', false)).sent).toHaveLength(1)
+})
+
+it("a home that is a link is no stranger's", async () => {
+  const home = join(await folder(), 'home')
+  await symlink(await folder({ 'letters/a.txt': 'a', '.cache/example/a.txt': 'a' }), home)
+  vi.stubEnv('HOME', home)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  for (const input of [join(home, 'letters'), join(home, '.cache/example')]) {
+    const { files } = await openSource(input)
+    const options = { input, trust: 'open', withHidden: false }
+    expect((await sentFiles({ isElsewhere: true } as ApiClient, files, options)).sent).toHaveLength(1)
+  }
 })

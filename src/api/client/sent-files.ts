@@ -3,7 +3,7 @@ import { relative, resolve } from 'node:path'
 import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
-import { leavesByLink } from '../../util/files/folder-files.ts'
+import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
 import type { ApiClient } from './api-client.ts'
 
 interface SendOptions {
@@ -47,7 +47,7 @@ async function placeBehindLink(input: string): Promise<string | undefined> {
   const place = await realpath(input)
   // with ".." behind a link, another place is read than the name says
   const isPlain = place === (await realpath(resolve(input)).catch(() => undefined))
-  return !isPlain || isHidden(relative(resolve(input), place)) || (await leavesByLink(input)) ? place : undefined
+  return !isPlain || (await hidesByLink(input, place)) || (await leavesByLink(input)) ? place : undefined
 }
 
 /** Also by a link: that may have come with the folder, before its user put keys there. */

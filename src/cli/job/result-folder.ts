@@ -5,12 +5,12 @@ import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolv
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import { checkRelativePath, isHidden, isObeyed, keptName } from '../../model/paths.ts'
+import { checkRelativePath, isObeyed, keptName } from '../../model/paths.ts'
 import { counted } from '../../model/words.ts'
 import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { leavesByLink } from '../../util/files/folder-files.ts'
+import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
 import { checkOwner } from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
 
@@ -120,7 +120,7 @@ export async function checkResultFolder(dir: string): Promise<void> {
   const place = await realPlace(resolve(dir))
   const refusal = (what: string): NightshiftError =>
     new NightshiftError('NS_E_USAGE', `${dir} leads to ${what}`, { remedy: 'name that folder itself, if you mean it' })
-  if (isHidden(relative(resolve(dir), place))) throw refusal(`the hidden folder ${place}`)
+  if (await hidesByLink(dir, place)) throw refusal(`the hidden folder ${place}`)
   if ((await leavesByLink(dir)) && (await isForOtherThings(place))) throw refusal(`${place}, among other files`)
 }
 

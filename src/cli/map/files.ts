@@ -4,6 +4,7 @@ import { basename, dirname, isAbsolute, join, normalize, relative, resolve } fro
 import picomatch from 'picomatch'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
+import { hidesByLink } from '../../util/files/folder-files.ts'
 import type { Value } from './replacement.ts'
 
 /** A file of this machine that a command gets. */
@@ -133,7 +134,7 @@ export async function checkForOthers(files: readonly LocalFile[], cwd: string, m
   for (const [hostPath, path] of new Map(files.map(file => [file.hostPath, file.path]))) {
     const folder = isWithin(cwd, hostPath) ? here : await realpath(dirname(hostPath))
     const place = await realpath(hostPath)
-    const isSecret = isHidden(path) || isHidden(relative(folder, place)) || isHidden(relative(hostPath, place))
+    const isSecret = isHidden(path) || isHidden(relative(folder, place)) || (await hidesByLink(hostPath, place))
     if (!isSecret && (mayLeave || isWithin(folder, place))) continue
     throw new NightshiftError(
       'NS_E_USAGE',

@@ -1,7 +1,7 @@
 import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { dirname, join, resolve, sep } from 'node:path'
-import { checkRelativePath, comparePaths } from '../../model/paths.ts'
+import { dirname, join, relative, resolve, sep } from 'node:path'
+import { checkRelativePath, comparePaths, isHidden } from '../../model/paths.ts'
 import { checkWay } from './other-users.ts'
 
 export interface FolderFile {
@@ -87,11 +87,25 @@ export async function checkLink(folder: string, path: string): Promise<void> {
  * at the top of the system or of the home have not.
  */
 export async function leavesByLink(named: string): Promise<boolean> {
-  for (let path = resolve(named); dirname(path) !== dirname(dirname(path)); path = dirname(path)) {
+  const home = await withRealStart(homedir())
+  for (let path = await withRealStart(named); dirname(path) !== dirname(dirname(path)); path = dirname(path)) {
     const parent = dirname(path)
-    if (parent === homedir() || (await lstat(path).catch(() => undefined))?.isSymbolicLink() !== true) continue
+    if (parent === home || (await lstat(path).catch(() => undefined))?.isSymbolicLink() !== true) continue
     const target = await realpath(path).catch(() => undefined)
     if (target !== undefined && !(target + sep).startsWith((await realpath(parent)) + sep)) return true
   }
   return false
+}
+
+/** Whether a path that a user names comes to something hidden by a link. It is really at `place`. */
+export async function hidesByLink(named: string, place: string): Promise<boolean> {
+  return isHidden(relative(await withRealStart(named), place))
+}
+
+/** The same path without the links of the system: to the home, or at the top, as /tmp and /var are on a Mac. */
+async function withRealStart(named: string): Promise<string> {
+  const path = resolve(named)
+  const home = resolve(homedir())
+  const start = (path + sep).startsWith(home + sep) ? home : path.split(sep, 2).join(sep)
+  return join(await realpath(start).catch(() => start), path.slice(start.length))
 }
