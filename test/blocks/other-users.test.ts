@@ -3,6 +3,9 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { readJsonObject } from '../../src/blocks/json-file.ts'
+import { mapApp, readChunk, type RunSettings } from '../../src/cli/map/chunks.ts'
+import { FileFinder } from '../../src/cli/map/files.ts'
+import type { Manifest } from '../../src/model/block.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
@@ -26,6 +29,17 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await symlink(join(home, 'key'), join(theirs, 'app/main.py'))
     await expect(textOf(open(block.files[0]!))).rejects.toThrow(OF_THEM)
     await expect(textOf(input!.open())).rejects.toThrow(OF_THEM)
+  })
+
+  it('nor machines of others, with map', async () => {
+    const { home, theirs } = await folders()
+    await symlink(join(home, 'key'), join(theirs, 'data'))
+    const files = [(await new FileFinder(theirs).below('data'))!]
+    const settings: RunSettings = { token: 't', tries: 1, clock: false, env: {} }
+    const { block, open } = await mapApp({} as Manifest, [], files, settings, { byOthers: true })
+    await expect(textOf(open(block.files.find(({ path }) => path === 'files/0')!))).rejects.toThrow(OF_THEM)
+    await expect(textOf(readChunk({ commands: [], files }, { byOthers: true }))).rejects.toThrow(OF_THEM)
+    expect(await textOf(readChunk({ commands: [], files }))).toBe('1234')
   })
 
   it('leads to no folder and no parameters of this user', async () => {

@@ -5,6 +5,7 @@ import type { Manifest } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { comparePaths } from '../../model/paths.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
+import { fileBytes } from '../../util/files/other-users.ts'
 import type { LocalFile } from './files.ts'
 import { quoted, SHELL } from './replacement.ts'
 import { RUNNER } from './runner-script.ts'
@@ -68,11 +69,21 @@ export function chunkBytes({ files }: CommandChunk): number {
   return files.reduce((sum, { size }) => sum + size, 0)
 }
 
+interface Receivers {
+  /** machines of others may get the files */
+  readonly byOthers?: boolean
+}
+
+/** Own machines get files by any link; one of the others may belong to another user of this machine. */
+function readerFor({ byOthers }: Receivers): (...args: Parameters<typeof fileBytes>) => AsyncIterable<Uint8Array> {
+  return byOthers === true ? fileBytes : createReadStream
+}
+
 /** The bytes of the chunk's files, one after the other. */
-export async function* readChunk({ files }: CommandChunk): AsyncGenerator<Uint8Array> {
+export async function* readChunk({ files }: CommandChunk, to: Receivers = {}): AsyncGenerator<Uint8Array> {
   for (const { hostPath, size } of files) {
     // a file may grow meanwhile, and the commands know where each begins
-    if (size > 0) yield* createReadStream(hostPath, { end: size - 1, highWaterMark: 256 * 1024 })
+    if (size > 0) yield* readerFor(to)(hostPath, { end: size - 1, highWaterMark: 256 * 1024 })
   }
 }
 
@@ -94,7 +105,8 @@ export async function mapApp(
   manifest: Manifest,
   chunks: readonly CommandChunk[],
   base: readonly LocalFile[],
-  settings: RunSettings
+  settings: RunSettings,
+  to: Receivers = {}
 ): Promise<BlockFolder> {
   const texts = new Map([
     ['main.sh', RUNNER],
@@ -121,7 +133,7 @@ export async function mapApp(
     dir: '',
     open: ({ path }) => {
       const text = texts.get(path)
-      return text === undefined ? createReadStream(places.get(path) ?? '') : once(Buffer.from(text))
+      return text === undefined ? readerFor(to)(places.get(path) ?? '') : once(Buffer.from(text))
     }
   }
 }
