@@ -18,6 +18,7 @@ import { loadIdentity } from './identity.ts'
 import { type Joins, serveJoins } from './joining.ts'
 import { loadNetworkKey } from './network-key.ts'
 import { createNode, type NetworkNode, type Profile } from './node.ts'
+import { keepStrangersDirect } from './open-port.ts'
 import { Bans, PeerFault } from './peer-faults.ts'
 import { PortForwarding } from './reach/port-forwarding.ts'
 import { Reach } from './reach/reach.ts'
@@ -205,11 +206,16 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   const stopUnread = local
     ? undefined
     : boundUnread({ node, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
+  const stopDirect =
+    role === 'coordinator' && !local && protector === undefined
+      ? keepStrangersDirect({ node, policy, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
+      : undefined
 
   const close = async (): Promise<void> => {
     dialer.stop()
     places.stop()
     stopUnread?.()
+    stopDirect?.()
     connected.stop()
     client.close()
     await control.stop()

@@ -1,0 +1,47 @@
+import type { Connection } from '@libp2p/interface'
+import type { Logger } from '../util/logger.ts'
+import { isRelayed, publicNetwork } from './addresses.ts'
+import type { DialPolicy } from './dial-policy.ts'
+import type { NetworkNode } from './node.ts'
+
+interface OpenPortInit {
+  readonly node: NetworkNode
+  readonly policy: DialPolicy
+  readonly isNamed: (peer: string) => boolean
+  readonly log: Logger
+}
+
+/**
+ * Keeps strangers from coming through a relay to a coordinator that they can dial. Their hosts cannot be told apart
+ * there, and any of them can have it use a relay by saying that it found no way. So only a connection that has come
+ * from the internet counts as the sign of an open port: no peer can make that up, or take it back.
+ * @returns ends it
+ */
+export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit): () => void {
+  /** the addresses of this node when it was last dialled */
+  let openAt: readonly string[] | undefined
+  let hasWarned = false
+  const own = (): readonly string[] => node.services.own.listening().map(String)
+  const isFromOutside = ({ direction, remoteAddr }: Connection): boolean =>
+    // the policy knows the public addresses of this machine itself
+    direction === 'inbound' && publicNetwork(remoteAddr) !== undefined && policy.mayDial(remoteAddr)
+  const isOpen = (): boolean => {
+    const now = own()
+    return openAt?.every(address => now.includes(address)) === true || node.getConnections().some(isFromOutside)
+  }
+  const onOpen = ({ detail }: CustomEvent<Connection>): void => {
+    if (isFromOutside(detail)) openAt = own()
+    else if (!isRelayed(detail.remoteAddr) || !isOpen()) return
+    // also those that this node has dialled, as it does for the DHT
+    for (const connection of node.getConnections()) {
+      const peer = connection.remotePeer.toString()
+      if (!isRelayed(connection.remoteAddr) || isNamed(peer)) continue
+      const why = 'this coordinator has been dialled from the internet, so strangers have to dial it too'
+      log[hasWarned ? 'debug' : 'warn']({ peer, why }, 'a connection through a relay was closed')
+      hasWarned = true
+      connection.abort(new Error(why))
+    }
+  }
+  node.addEventListener('connection:open', onOpen)
+  return () => node.removeEventListener('connection:open', onOpen)
+}

@@ -1,0 +1,50 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { expect, it } from 'vitest'
+import { DialPolicy } from '../../src/network/dial-policy.ts'
+import { keepStrangersDirect } from '../../src/network/open-port.ts'
+import { createLogger } from '../../src/util/logger.ts'
+
+const DIRECT = '/ip4/11.22.33.66/tcp/1'
+const RELAYED = `${DIRECT}/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN/p2p-circuit`
+
+function coordinator() {
+  const all: { status: string }[] = []
+  const listening = ['/ip4/10.0.0.2/tcp/4600']
+  const node = Object.assign(new EventTarget(), {
+    getConnections: () => all.filter(({ status }) => status === 'open'),
+    services: { own: { listening: () => listening } }
+  })
+  keepStrangersDirect({
+    node: node as never,
+    policy: new DialPolicy(false, () => ({ eth: [{ address: '11.22.33.2' }] }) as never),
+    isNamed: peer => peer === 'own',
+    log: createLogger('silent')
+  })
+  const connect = (address: string, direction = 'inbound', remotePeer = 'stranger') => {
+    const abort = (): void => void (detail.status = 'aborted')
+    const detail = { remoteAddr: multiaddr(address), remotePeer, direction, status: 'open', abort }
+    all.push(detail)
+    node.dispatchEvent(new CustomEvent('connection:open', { detail }))
+    return detail
+  }
+  return { connect, listening }
+}
+
+it('strangers come through relays only until somebody has dialled from the internet', () => {
+  const { connect } = coordinator()
+  const before = connect(RELAYED)
+  connect(DIRECT, 'outbound')
+  connect('/ip4/10.0.0.3/tcp/1')
+  connect('/ip4/11.22.33.2/tcp/1')
+  expect(before.status).toBe('open')
+  connect(DIRECT).status = 'closed'
+  const later = [connect(RELAYED), connect(RELAYED, 'outbound'), connect(RELAYED, 'inbound', 'own')]
+  expect([before, ...later].map(({ status }) => status)).toEqual(['aborted', 'aborted', 'aborted', 'open'])
+})
+
+it('they do again when the coordinator has moved', () => {
+  const { connect, listening } = coordinator()
+  connect(DIRECT).status = 'closed'
+  listening[0] = '/ip4/192.168.1.2/tcp/4600'
+  expect(connect(RELAYED).status).toBe('open')
+})
