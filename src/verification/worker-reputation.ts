@@ -95,20 +95,30 @@ export function isHostName(name: string): boolean {
 
 /** A key of this host failed an audit: its passes for the app count from now on. */
 export function withCatch(host: WorkerReputation, app: string, at: number, accuser: string): WorkerReputation {
-  return withPasses({ ...withStrike(host, at, accuser), apps: host.apps }, app, 0, at)
+  // one batch may fail many audits
+  const isSameApp = hasRecordOf(host, app, at) && host.struckBy?.user === accuser && strikesInWindow(host, at) > 0
+  return withPasses(isSameApp ? host : { ...withStrike(host, at, accuser), apps: host.apps }, app, 0, at)
 }
 
-/** As with a ban, it counts for all apps once two say so: one may be wrong of all hosts. */
-export function wasCaughtIn(host: WorkerReputation, app: string, now: number): boolean {
-  return now - (host.apps[app]?.at ?? -Infinity) <= DECAY_MS || isBanned(host, now)
+function hasRecordOf(host: WorkerReputation, app: string, now: number): boolean {
+  return now - (host.apps[app]?.at ?? -Infinity) <= DECAY_MS
+}
+
+/**
+ * As with a ban, it counts for all apps once two say so: one may be wrong of all hosts. Two apps of one member count
+ * for all of theirs, and two versions of an app of the owner for all of it: else each would let a liar begin anew.
+ * @param accuser of the job that this is about
+ */
+export function wasCaughtIn(host: WorkerReputation, app: string, now: number, accuser?: string): boolean {
+  return hasRecordOf(host, app, now) || isBanned(host, now, accuser)
 }
 
 /**
  * The most passes that count for any key of a host. Between two catches a liar gets up to one lie through for every
  * four passes that it has, and finished jobs keep them. So after a catch twenty results make one pass.
  */
-export function mostPassesAt(host: WorkerReputation | undefined, app: string, now: number): number {
-  if (host === undefined || !wasCaughtIn(host, app, now)) return Infinity
+export function mostPassesAt(host: WorkerReputation | undefined, app: string, now: number, accuser?: string): number {
+  if (host === undefined || !wasCaughtIn(host, app, now, accuser)) return Infinity
   return Math.floor(passesOf(host, app, now) / RESULTS_PER_PASS)
 }
 

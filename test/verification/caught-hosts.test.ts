@@ -23,3 +23,10 @@ it('a catch counts for other apps only when two say so, and not for good', () =>
   expect(mostPassesAt(twice, 'other', 2)).toBe(0)
   expect(mostPassesAt(twice, 'one', 2 * STRIKE_WINDOW_MS)).toBe(Infinity)
 })
+
+it('two apps of one member count for all of theirs, and for none of others', () => {
+  const once = withCatch(newWorkerReputation(hostName('192.0.2.1')), 'one', 0, 'ana')
+  expect(mostPassesAt(withCatch(once, 'one', 1, 'ana'), 'other', 2, 'ana')).toBe(Infinity)
+  const twice = withCatch(once, 'two', 1, 'ana')
+  expect([mostPassesAt(twice, 'other', 2, 'ana'), mostPassesAt(twice, 'other', 2, 'ben')]).toEqual([0, Infinity])
+})

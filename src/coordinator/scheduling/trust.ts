@@ -63,7 +63,9 @@ export function passesFor(
   host = state.workers.get(worker)?.network
 ): number {
   const ofHost = host === undefined ? undefined : state.reputations.get(hostName(host))
-  return Math.min(passesOf(reputationOf(state, worker), job.appClass, now), mostPassesAt(ofHost, job.appClass, now))
+  const passes = passesOf(reputationOf(state, worker), job.appClass, now)
+  if (ofHost === undefined) return passes
+  return Math.min(passes, mostPassesAt(ofHost, job.appClass, now, accuserIn(state, job)))
 }
 
 export function reputationLevelOf(

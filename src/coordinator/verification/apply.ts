@@ -14,7 +14,7 @@ import {
   tellAccepted
 } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
-import { isAdaptive, reputationOf } from '../scheduling/trust.ts'
+import { accuserIn, isAdaptive, reputationOf } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type CoordinatorState, type Found, idOf, type Job, RETURN_MS } from '../state.ts'
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -193,7 +193,7 @@ function creditWorker(turn: Turn, found: Found): void {
   const isPass = wasChecked(job, chunk)
   turn.saveReputation(isPass ? withPass(reputation, job.appClass, turn.now) : withSuccess(reputation))
   const host = attempt.network === undefined ? undefined : turn.state.reputations.get(hostName(attempt.network))
-  if (isPass && host !== undefined && wasCaughtIn(host, job.appClass, turn.now))
+  if (isPass && host !== undefined && wasCaughtIn(host, job.appClass, turn.now, accuserIn(turn.state, job)))
     turn.saveReputation(withPass(host, job.appClass, turn.now))
   tellAccepted(turn, found)
 }

@@ -146,7 +146,7 @@ export function strike(turn: Turn, incident: Incident): void {
     distrustLeases(turn, job, worker)
     if (!isAdaptive(job)) continue
     if (isStruckFor(reputation, turn.now, job.record.user))
-      doubtHost(turn, job, worker, accuser ?? turn.state.self, job.record.id === jobId ? chunk : undefined)
+      doubtHost(turn, job, worker, accuser ?? accuserIn(turn.state, job), job.record.id === jobId ? chunk : undefined)
     reviewResults(turn, job, worker, evidence)
   }
   // a job that has failed may be retried
