@@ -247,13 +247,17 @@ function noneFits(job: Job, why: readonly Reason[]): Reason {
   return reason('NO_MATCHING_WORKER', `no connected machine takes it: ${texts.join('; ')}`)
 }
 
+/** For these `reviewStalled` changes chunks, so they are not for a worker to say. */
+const ACTED_ON: readonly ReasonCode[] = ['TOO_FEW_WORKERS', 'NUMERIC_CLASS_DIFFERS']
+
 function noBidFits(job: Job): Reason | undefined {
   if (job.round !== undefined && job.record.state !== 'STALLED') return undefined
   const why = [...job.explanations.values()].flat()
+  const code = why[0]?.code ?? 'NO_MATCHING_WORKER'
   return why.length === 0
     ? undefined
     : reason(
-        why[0]?.code ?? 'NO_MATCHING_WORKER',
+        ACTED_ON.includes(code) ? 'NO_MATCHING_WORKER' : code,
         `no bid fits: ${[...new Set(why.map(entry => entry.text))].slice(0, 5).join('; ')}`
       )
 }
