@@ -135,7 +135,7 @@ function tooFewToAgree(
   return reason(
     'TOO_FEW_WORKERS',
     `${needed} independent workers must agree on each chunk, ${most} can run this job: ` +
-      `start more, or submit with --replicas ${Math.max(1, most)}`
+      `start more, or submit with --replicas ${Math.max(1, most)}${ofOneHost(fitting)}`
   )
 }
 
@@ -214,8 +214,14 @@ function notCredible(job: Job, fitting: readonly WorkerView[], credible: number)
     'TOO_FEW_WORKERS',
     `${fitting.length} unproven workers that agree are right with ${percent(credible)}, ` +
       `${percent(1 - job.policy.epsilon)} is asked for: start more, ` +
-      'trust one with "coordinator --trust <peer>", or submit with a lower --confidence or with --replicas'
+      `trust one with "coordinator --trust <peer>", or submit with a lower --confidence or with --replicas` +
+      ofOneHost(fitting)
   )
+}
+
+function ofOneHost(workers: readonly WorkerView[]): string {
+  if (independentAmong(workers) === workers.length) return ''
+  return '; workers of one host count as one, and so do all that come through relays'
 }
 
 /** Reasons that may keep out all workers alike, and the remedy. */

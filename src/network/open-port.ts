@@ -12,9 +12,9 @@ interface OpenPortInit {
 }
 
 /**
- * Keeps strangers from coming through a relay to a coordinator that they can dial. Their hosts cannot be told apart
- * there, and any of them can have it use a relay by saying that it found no way. So only a connection that has come
- * from the internet counts as the sign of an open port: no peer can make that up, or take it back.
+ * Keeps strangers from coming through a relay to a coordinator that they can dial. Each would have a second host there,
+ * and any of them can have it use a relay by saying that it found no way. So only a connection that has come from the
+ * internet counts as the sign of an open port: no peer can make that up, or take it back.
  * @returns ends it
  */
 export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit): () => void {

@@ -3,7 +3,7 @@ import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
-import { parseAddresses, publicNetwork, sharedAddress } from './addresses.ts'
+import { parseAddresses, publicNetwork, sharedAddress, workerHost } from './addresses.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
 import { type Authorize, BlobServer } from './blob-server.ts'
@@ -116,6 +116,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   })
   const outranks = (peer: string): boolean =>
     role === 'worker' && !control.sessions().some(session => session.peer === peer && session.hello.role === role)
+  const takesStrangers = role === 'coordinator' && !local && protector === undefined
   const dialer = new Dialer({ node, clock, random, log, inPrivate: protector !== undefined, outranks })
 
   const isWanted = (peer: string): boolean =>
@@ -160,7 +161,8 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
         connected.add(session)
         reach.peerUp(session)
         const { remoteAddr } = session.connection
-        events.onPeerUp(peer, hello, publicNetwork(remoteAddr), local ? undefined : sharedAddress(remoteAddr))
+        const host = takesStrangers ? workerHost(remoteAddr) : publicNetwork(remoteAddr)
+        events.onPeerUp(peer, hello, host, local ? undefined : sharedAddress(remoteAddr))
         // last, as the peer is down before this returns
         if (hello.role === role && dialer.forget(peer)) void control.close(peer)
       },
@@ -206,10 +208,9 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   const stopUnread = local
     ? undefined
     : boundUnread({ node, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
-  const stopDirect =
-    role === 'coordinator' && !local && protector === undefined
-      ? keepStrangersDirect({ node, policy, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
-      : undefined
+  const stopDirect = takesStrangers
+    ? keepStrangersDirect({ node, policy, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
+    : undefined
 
   const close = async (): Promise<void> => {
     dialer.stop()

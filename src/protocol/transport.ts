@@ -13,7 +13,8 @@ export interface ReceivedFrame {
 export interface TransportEvents {
   /**
    * A control stream to this peer is ready. Called again after every reconnect.
-   * @param network names the host network of a peer that came over the internet
+   * @param network names the host network of a peer that came over the internet; at a coordinator that takes
+   * strangers, of any peer on another machine
    * @param shared names an address that many peers may have, where nothing more is known, see `SHARED_ADDRESS`
    */
   onPeerUp: (peer: string, hello: Hello, network: string | undefined, shared: string | undefined) => void

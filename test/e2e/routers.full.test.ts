@@ -50,5 +50,9 @@ describe.skipIf(why !== undefined)('nodes behind routers', () => {
     await Promise.all(['w1', 'w2'].map(async name => await start('worker', name, dial)))
     const id = await jobs.submit(api, CHUNKS)
     await jobs.expectRight(api, id ?? '', CHUNKS)
+    // through a relay nothing shows that they are of two hosts, so they cannot confirm each other
+    await api.call('PUT', `/v1/computing/machines/${relay.peerId}/dismissed`)
+    const next = await jobs.submit(api, CHUNKS)
+    await api.waitFor(next ?? '', job => job.reason?.text.includes('all that come through relays') === true, 60_000)
   })
 })

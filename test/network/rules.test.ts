@@ -5,7 +5,7 @@ import type { PeerId } from '@libp2p/interface'
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { publicNetwork, sharedAddress } from '../../src/network/addresses.ts'
+import { publicNetwork, sharedAddress, workerHost } from '../../src/network/addresses.ts'
 import { ConnectionPlaces } from '../../src/network/connection-places.ts'
 import { Dialer } from '../../src/network/dialer.ts'
 import { hostAt, HostRates, type Share } from '../../src/network/host-rates.ts'
@@ -353,4 +353,12 @@ describe('dialer', () => {
       code: 'NS_E_CONFIG'
     })
   })
+})
+
+it('counts all workers that come through relays as one host, and those of the local network by their address', () => {
+  const relayed = (ip: string): string =>
+    `/ip4/${ip}/tcp/1/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN/p2p-circuit`
+  const direct = ['11.22.33.44', '10.0.0.2', '127.0.0.1'].map(ip => `/ip4/${ip}/tcp/1`)
+  const hosts = [relayed('11.22.33.44'), relayed('11.22.33.45'), ...direct].map(text => workerHost(multiaddr(text)))
+  expect(hosts).toEqual(['relayed', 'relayed', '11.22.33.44', '10.0.0.2', undefined])
 })
