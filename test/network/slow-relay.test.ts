@@ -3,10 +3,11 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { type CircuitRelayService, RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { framed, StreamReader, write } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
+import { isKept } from '../support/memory.ts'
 import { carrier, FRAME, frameHead } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
@@ -169,6 +170,23 @@ describe('a relay keeps little for a stranger', () => {
     await circuit(near, relay, far)
     await near.node.stop()
     await until(() => kept() === before, 2500)
+  })
+
+  it.each([
+    ['that it was given', false],
+    ['whose answer it broke off', true]
+  ])('and nothing of a connection that has ended, for a reservation %s', async (_, breaksOff) => {
+    const [relay, peer] = [await rawPeer({ serveRelay: true }), await rawPeer()]
+    const connection = await peer.node.dial(relay.node.getMultiaddrs())
+    const { streamId } = (await connection.newStream(RELAY_V2_HOP_CODEC)) as Muxed
+    const [RESERVE, flags] = [framed(Uint8Array.of(0x08, 0)).subarray(), breaksOff ? RESET : 0]
+    carrier(peer).maConn.send(
+      Buffer.concat([frameHead(streamId, RESERVE.length), RESERVE, frameHead(streamId, 0, FRAME.window, flags)])
+    )
+    await peer.node.services.ping.ping(relay.node.peerId)
+    const kept = new WeakRef(relay.node.getConnections()[0]!)
+    await peer.node.stop()
+    await vi.waitFor(async () => expect(await isKept(kept)).toBe(false), { timeout: 2500 })
   })
 
   it('whose other end does not read', async () => {

@@ -6,6 +6,7 @@ import {
 } from '@libp2p/circuit-relay-v2'
 import type { PeerId, Stream, StreamHandler, StreamMessageEvent } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
+import { expectManyListeners, Watchdog } from '../../util/deadline.ts'
 import { publicNetwork } from '../addresses.ts'
 import { HostRates } from '../host-rates.ts'
 import { isOfKey } from '../library-bounds.ts'
@@ -52,7 +53,7 @@ interface RelayServer {
   readonly reservationStore: {
     reserve: (peer: PeerId, address: Multiaddr) => { readonly status: string }
     get: (peer: PeerId) => unknown
-    readonly removeReservation: (peer: PeerId) => void
+    removeReservation: (peer: PeerId) => void
   }
   onHop: StreamHandler
   readonly stopHop: (...about: unknown[]) => Promise<Stream | undefined>
@@ -63,6 +64,7 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
   const server = makeRelayServer(components) as CircuitRelayService & RelayServer
   // the one of the class, which can be called for another object
   const { onHop } = Object.getPrototypeOf(server) as RelayServer
+  timeReservations(server)
   const reserve = server.reservationStore.reserve.bind(server.reservationStore)
   server.reservationStore.reserve = (peer, address) => {
     const host = publicNetwork(address)
@@ -112,6 +114,31 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     await onHop.call(Object.create(server, own), stream, connection)
   }
   return server
+}
+
+/**
+ * Gives each reservation a timer that ends with it. That of libp2p keeps the connection that asked, with all that it
+ * has sent, for half an hour: also when the connection is gone, and the reservation too.
+ */
+function timeReservations({ reservations, reservationStore: store }: CircuitRelayService & RelayServer): void {
+  const [reserve, remove] = [store.reserve.bind(store), store.removeReservation.bind(store)]
+  store.reserve = (peer, address) => {
+    const isNew = !reservations.has(peer)
+    const answer = reserve(peer, address)
+    const reservation = reservations.get(peer)
+    if (isNew && reservation !== undefined) {
+      reservation.signal.clear()
+      const { signal, progress, close } = new Watchdog(RELAY_LIMITS.reservationMs, () => new Error('it has ended'))
+      signal.addEventListener('abort', () => remove(peer))
+      expectManyListeners(signal)
+      reservation.signal = Object.assign(signal, { reset: progress, clear: close })
+    }
+    return answer
+  }
+  store.removeReservation = peer => {
+    reservations.get(peer)?.signal.clear()
+    remove(peer)
+  }
 }
 
 /** The streams on which the peers of a host ask this relay, or are relayed. */
