@@ -9,7 +9,7 @@ import { deadline, Watchdog } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { HostRates, type Share, Throttle } from './host-rates.ts'
 import { PeerFault } from './peer-faults.ts'
-import { finish, framed, StreamReader, toError, write } from './stream-io.ts'
+import { finish, framed, StreamReader, toError, untilClosed, write } from './stream-io.ts'
 
 export const BLOB_PROTOCOL = '/nightshift/blob/1.0.0'
 /** a request or reply without its raw bytes */
@@ -76,12 +76,13 @@ export class BlobServer {
     const peer = connection.remotePeer.toString()
     const cursor = new BlobCursor(this.#init.blobs, this.#memory)
     const throttle = new Throttle(this.#shareOf(connection).take, this.#breaks)
+    const closed = untilClosed(stream, 'the peer closed the stream')
     try {
       for (;;) {
         const request = await this.#request(reader)
         if (request === undefined || !cursor.leadsTo(request)) break
         await this.#answer(stream, peer, request, cursor)
-        await throttle.after(1, this.#stop.signal)
+        await throttle.after(1, closed)
       }
       await finish(stream, deadline(PROGRESS_MS))
     } catch (error) {

@@ -9,7 +9,7 @@ import { TokenBucket } from '../util/token-bucket.ts'
 import { encodeMessage, openFrame, weightOf } from './control-frames.ts'
 import { type HostRates, type Share, Throttle } from './host-rates.ts'
 import { PeerFault } from './peer-faults.ts'
-import { drained, framed, StreamReader, toError } from './stream-io.ts'
+import { drained, framed, StreamReader, toError, untilClosed } from './stream-io.ts'
 
 const HELLO_DEADLINE_MS = 10_000
 const PART_DEADLINE_MS = 2_000
@@ -131,7 +131,7 @@ export class ControlSession {
       )
     }
     const throttle = this.#throttle()
-    const closed = this.#untilClosed()
+    const closed = AbortSignal.any([untilClosed(this.#stream, 'the peer closed its control stream'), signal])
     // before all else: a peer could open one stream after the other, and be greeted on each
     await throttle.after(weightOf(first.messages) + FRAME_WEIGHT, closed)
     if (!events.onUp(this)) return
@@ -164,15 +164,6 @@ export class ControlSession {
       const excess = took - LEEWAY * (weight + FRAME_WEIGHT)
       if (excess > 0 && this.#context.strangeness(this.peer) > 0) this.#asStranger.take(excess, now)
     }
-  }
-
-  /** Aborts when the stream is gone. Nothing reads it while the session waits, and those that wait take memory. */
-  #untilClosed(): AbortSignal {
-    const closed = new AbortController()
-    const onClose = (): void => closed.abort(new Error('the peer closed its control stream'))
-    if (this.#stream.status === 'open') this.#stream.addEventListener('close', onClose, { once: true })
-    else onClose()
-    return AbortSignal.any([closed.signal, this.#stop.signal])
   }
 
   #throttle(): Throttle {

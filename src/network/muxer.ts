@@ -138,6 +138,7 @@ export function halfFrameBytes(connection: Connection): number {
 function spender({ stream }: Encrypted, share: Share): (cost: number) => void {
   let waits = false
   let late = 0
+  let timer: NodeJS.Timeout | undefined
   let mostLate = share.take(0, performance.now()) > 0 ? MOST_LATE_AT_START : MOST_LATE
   const wait = (ms: number): void => {
     late = 0
@@ -147,11 +148,16 @@ function spender({ stream }: Encrypted, share: Share): (cost: number) => void {
       () => waits,
       error => stream.abort(error)
     )
-    if (waits) setTimeout(() => wait(share.take(0, performance.now())), ms).unref()
+    if (waits) timer = setTimeout(() => wait(share.take(0, performance.now())), ms).unref()
     else mostLate = MOST_LATE
   }
-  if (stream.status === 'open') stream.addEventListener('close', share.end, { once: true })
-  else share.end()
+  const end = (): void => {
+    // a host can owe hours, and the timer would keep each of its connections for so long
+    clearTimeout(timer)
+    share.end()
+  }
+  if (stream.status === 'open') stream.addEventListener('close', end, { once: true })
+  else end()
   return cost => {
     const ms = share.take(cost, performance.now())
     if (ms > 0 && !waits) wait(ms)

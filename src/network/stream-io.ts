@@ -207,6 +207,15 @@ export async function finish(stream: Stream, signal: AbortSignal): Promise<void>
   await stream.closeRead({ signal })
 }
 
+/** Aborts when a stream is gone. Nothing reads it while its peer has to wait, and those that wait take memory. */
+export function untilClosed(stream: Stream, why: string): AbortSignal {
+  const closed = new AbortController()
+  const onClose = (): void => closed.abort(new Error(why))
+  if (stream.status === 'open') stream.addEventListener('close', onClose, { once: true })
+  else onClose()
+  return closed.signal
+}
+
 /** A message with its varint length before it, and raw bytes after it when given. */
 export function framed(message: Uint8Array, payload?: Uint8Array): Uint8ArrayList {
   const list = new Uint8ArrayList(varint.encode(message.length), message)

@@ -1,16 +1,22 @@
 import { connect } from 'node:net'
 import { yamux } from '@chainsafe/libp2p-yamux'
 import { generateKeyPair } from '@libp2p/crypto/keys'
-import type { MessageStream, Upgrader } from '@libp2p/interface'
+import type { MessageStream, Stream, Upgrader } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { endpointOf } from '../../src/network/addresses.ts'
+import { BLOB_PROTOCOL, BlobServer } from '../../src/network/blob-server.ts'
 import { HostRates } from '../../src/network/host-rates.ts'
 import { createNode } from '../../src/network/node.ts'
 import { encryption } from '../../src/network/openings.ts'
+import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { Traffic } from '../../src/network/traffic.ts'
+import { BlobRequest } from '../../src/protocol/blob.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { isKept } from '../support/memory.ts'
 import { FRAME, frameHead } from './support/carrier.ts'
+import { memoryBlobs } from './support/memory-blobs.ts'
 import { until } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
@@ -57,4 +63,40 @@ it('a host that is over its share cannot have dozens of streams opened with each
   await until(() => a.node.getConnections().length === 1)
   lines[0]?.send(Buffer.concat(Array.from({ length: 40 }, (_, i) => frameHead(1001 + 2 * i, 0, FRAME.window, SYN))))
   await until(() => a.node.getConnections().length === 0, 3000)
+})
+
+/** From now on new shares have to wait for an hour, as those of a host that has been over its rate for long. */
+function makeWait(): void {
+  const shares = vi
+    .spyOn(HostRates.prototype, 'shareAt')
+    .mockReturnValue({ take: () => 3_600_000, end: () => undefined })
+  onTestFinished(() => shares.mockRestore())
+}
+
+it('a connection that ends while it has to wait is not kept for the rest of that time', async () => {
+  const [a, stranger] = [await rawPeer(), await rawPeer()]
+  makeWait()
+  await stranger.node.dial(a.node.getMultiaddrs())
+  const lineOf = (): Stream | undefined =>
+    (a.node.getConnections()[0] as unknown as { maConn: Stream } | undefined)?.maConn
+  await until(() => lineOf()?.readStatus === 'paused')
+  const kept = new WeakRef(lineOf()!)
+  for (const { node } of [a, stranger]) node.getConnections()[0]?.abort(new Error('it has ended'))
+  await vi.waitFor(async () => expect(await isKept(kept)).toBe(false), { timeout: 2500 })
+})
+
+it('nor is a stream for content', async () => {
+  const [{ node }, stranger] = [await rawPeer(), await rawPeer()]
+  const connection = await stranger.node.dial(node.getMultiaddrs())
+  await until(() => node.getConnections().length === 1)
+  const init = { node, blobs: memoryBlobs(), local: true, log: createLogger('silent') }
+  await new BlobServer({ ...init, authorize: () => false, onFault: () => undefined }).start()
+  makeWait()
+  const stream = await connection.newStream(BLOB_PROTOCOL)
+  const reader = new StreamReader(stream)
+  stream.send(framed(BlobRequest.encode({ sha256: new Uint8Array(32).fill(1), offset: 0, length: 1 })))
+  await reader.readMessage(256)
+  const kept = new WeakRef(node.getConnections()[0]!.streams.find(({ protocol }) => protocol === BLOB_PROTOCOL)!)
+  stream.abort(new Error('it has ended'))
+  await vi.waitFor(async () => expect(await isKept(kept)).toBe(false), { timeout: 2500 })
 })
