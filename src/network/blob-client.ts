@@ -219,6 +219,8 @@ class BlobStreams {
       if (usable(idle)) return { stream: idle.stream, reader: idle.reader, reused: true }
       this.discard(peer, idle, new Error('it cannot be used again'))
     }
+    // it was forgotten if its last stream has just been discarded
+    this.#pools.set(peer, pool)
     pool.open++
     try {
       return await this.#open(peer, signal)
