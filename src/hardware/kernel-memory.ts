@@ -6,7 +6,6 @@ const KIB = 1024
 const OTHERS = /^(?:MemFree|Active|Inactive|Unevictable|SReclaimable|PageTables|Hugetlb|Balloon):\s+(\d+)/gm
 /** Pages of `/proc/zoneinfo` that it names nowhere: free ones that each core keeps, and those of compressed swap. */
 const OTHER_PAGES = /^\s+(?:count:|nr_zspages)\s+(\d+)/gm
-const FREE_PAGES = /^\s+nr_free_pages\s+(\d+)/gm
 /** ZFS keeps files in memory by itself. */
 const ZFS_BYTES = /^size\s+\d+\s+(\d+)/gm
 
@@ -16,8 +15,9 @@ const ZFS_BYTES = /^size\s+\d+\s+(\d+)/gm
  */
 export function kernelBytes(read: (path: string) => string = textOf): number {
   const [memory, zones] = [read('/proc/meminfo'), read('/proc/zoneinfo')]
-  // pages have other sizes on some machines, and both files tell what is free
-  const pageKiB = 2 ** Math.round(Math.log2(sum(memory, /^MemFree:\s+(\d+)/gm) / sum(zones, FREE_PAGES)))
+  // pages have other sizes on some machines, and both files tell the size of this process
+  const [kib, pages] = [sum(read('/proc/self/status'), /^VmSize:\s+(\d+)/gm), sum(read('/proc/self/statm'), /^(\d+)/g)]
+  const pageKiB = 2 ** Math.round(Math.log2(kib / pages))
   const pageBytes = (Number.isFinite(pageKiB) ? pageKiB : 0) * KIB
   return (
     (sum(memory, /^MemTotal:\s+(\d+)/gm) - sum(memory, OTHERS)) * KIB -
