@@ -1,10 +1,9 @@
 import { once } from 'node:events'
-import { totalmem } from 'node:os'
+import os, { totalmem } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { KernelWatch } from '../../src/execution/containers/kernel-watch.ts'
 import * as memory from '../../src/hardware/kernel-memory.ts'
-import type { Limits } from '../../src/model/task.ts'
 
 const kernel = { bytes: 0 }
 
@@ -16,6 +15,7 @@ let watch: KernelWatch
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
   vi.spyOn(memory, 'kernelBytes').mockImplementation(() => kernel.bytes)
+  vi.spyOn(os, 'freemem').mockReturnValue(totalmem())
   kernel.bytes = 100 * MIB
   watch = new KernelWatch(() => undefined)
 })
@@ -25,11 +25,11 @@ afterEach(() => {
 })
 
 /** A container that runs until it is ended. */
-function start(): { state: string; end: () => Promise<void> } {
+function start(memoryMiB = 8, hasGpus = false): { state: string; end: () => Promise<void> } {
   const stop = new AbortController()
   const container = { state: 'waits', end: async () => (stop.abort(), await ended) }
   const ended = watch
-    .around({ memoryMiB: 8 } as Limits, stop.signal, async signal => {
+    .around({ memoryMiB, hasGpus }, stop.signal, async signal => {
       container.state = 'runs'
       await once(signal, 'abort')
       container.state = 'ended'
@@ -69,6 +69,28 @@ it('lets no container add to what those before it have left, and none wait for e
 
 it('ends all containers when the kernel keeps too much for long', async () => {
   const all = [start(), start()]
-  await grow(2 * SPARE, 6 * MINUTE_MS)
+  await grow(1.5 * SPARE, 6 * MINUTE_MS)
   expect(all.map(({ state }) => state)).toEqual(['ended', 'ended'])
+})
+
+it('lets no container take its memory a second time from the kernel', async () => {
+  const container = start((8 * SPARE) / MIB)
+  await grow(2.5 * SPARE)
+  expect(container.state).toBe('ended')
+})
+
+it('lets the driver of a GPU take the memory of its container, but not the last of the machine', async () => {
+  const container = start((8 * SPARE) / MIB, true)
+  await grow(8 * SPARE)
+  expect(container.state).toBe('runs')
+  vi.spyOn(os, 'freemem').mockReturnValue(SPARE / 4)
+  await grow(0)
+  expect(container.state).toBe('ended')
+})
+
+it('lets no container go on because younger ones end in its place', async () => {
+  const all = Array.from({ length: 16 }, () => start(1))
+  await grow(SPARE)
+  for (const _ of [1, 2, 3, 4]) await grow(SPARE / 3)
+  expect(all[0]?.state).toBe('ended')
 })

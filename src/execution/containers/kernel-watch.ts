@@ -1,7 +1,6 @@
-import { totalmem } from 'node:os'
+import os from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
 import { kernelBytes } from '../../hardware/kernel-memory.ts'
-import type { Limits } from '../../model/task.ts'
 import { cancelledFailure, TaskFailure } from '../failures.ts'
 
 const MIB = 1024 * 1024
@@ -10,7 +9,19 @@ const LOOK_MS = 100
 const LINGER_MS = 5 * 60_000
 const TOO_MUCH = 'the kernel of this machine has taken far more memory than its containers may use'
 
+/**
+ * What the kernel may grow by for a container, as a part of its memory. More would come on top of a full control group.
+ * Only the driver of a GPU needs all of it.
+ */
+const KERNEL_SHARE = 1 / 8
+
+interface Needs {
+  readonly memoryMiB: number
+  readonly hasGpus?: boolean
+}
+
 interface Running {
+  /** what the kernel may grow by for it */
   readonly bytes: number
   readonly stop: AbortController
 }
@@ -22,8 +33,8 @@ interface Running {
  */
 export class KernelWatch {
   readonly #log: (message: string) => void
-  /** what it may grow by for other programs, beside the memory of the containers */
-  readonly #spareBytes = Math.max(256 * MIB, totalmem() / 16)
+  /** what it may grow by for other programs, beside its share of the containers */
+  readonly #spareBytes = Math.max(256 * MIB, os.totalmem() / 16)
   /** the oldest first */
   readonly #running = new Set<Running>()
   #timer: NodeJS.Timeout | undefined
@@ -40,12 +51,13 @@ export class KernelWatch {
   }
 
   /** Has `run` run a container, and aborts its signal with a TaskFailure when that has to end. */
-  async around<T>({ memoryMiB }: Limits, signal: AbortSignal, run: (signal: AbortSignal) => Promise<T>): Promise<T> {
+  async around<T>(needs: Needs, signal: AbortSignal, run: (signal: AbortSignal) => Promise<T>): Promise<T> {
     while (this.#look()) {
       if (signal.aborted) throw new TaskFailure(cancelledFailure())
       await delay(LOOK_MS)
     }
-    const running = { bytes: memoryMiB * MIB, stop: new AbortController() }
+    const bytes = needs.memoryMiB * MIB * (needs.hasGpus === true ? 1 : KERNEL_SHARE)
+    const running = { bytes, stop: new AbortController() }
     this.#running.add(running)
     this.#timer ??= setInterval(() => this.#look(), LOOK_MS)
     try {
@@ -67,7 +79,11 @@ export class KernelWatch {
     // one look can be too low, when memory is freed in the middle of it
     this.#leastBytes = isClean ? bytes : Math.min(this.#leastBytes, Math.max(bytes, this.#lastBytes))
     this.#lastBytes = bytes
-    if (bytes - this.#leastBytes <= running.reduce((sum, { bytes }) => sum + bytes, this.#spareBytes)) {
+    // containers may have been lent nearly all memory, and then there is none for their share
+    const isShort = os.freemem() < this.#spareBytes / 2
+    const shareBytes = isShort ? 0 : running.reduce((sum, { bytes }) => sum + bytes, 0)
+    const overBytes = bytes - this.#leastBytes - shareBytes - this.#spareBytes
+    if (overBytes <= 0) {
       this.#markBytes = bytes
       this.#overSinceMs = undefined
       return false
@@ -75,10 +91,11 @@ export class KernelWatch {
     if (this.#overSinceMs === undefined) this.#log(`No container starts for now: ${TOO_MUCH}`)
     this.#overSinceMs ??= now
     const left = running.filter(({ stop }) => !stop.signal.aborted)
-    if (now - this.#overSinceMs > LINGER_MS) end(left)
+    if (isShort || now - this.#overSinceMs > LINGER_MS) end(left)
     else if (bytes > this.#markBytes + this.#spareBytes / 4) {
       this.#markBytes = bytes
-      end(left.slice(-1))
+      // else each young one that only waits would buy an older one more
+      end(overBytes > this.#spareBytes / 2 ? left : left.slice(-1))
     }
     return true
   }

@@ -109,7 +109,7 @@ class ContainerRun {
 
   /** Creates the container ahead, and starts it when there is a slot. */
   async #runToEnd(): Promise<ProgramEnd | Failure> {
-    const { host, task, io, container, folders } = this.#input
+    const { host, task, io, container, folders, devices } = this.#input
     const { slots, workspace } = host
     const created: Docker.Container[] = []
     let hasSlot = false
@@ -126,7 +126,7 @@ class ContainerRun {
         })
         try {
           return await host.kernel.around(
-            task.limits,
+            { memoryMiB: task.limits.memoryMiB, hasGpus: devices.length > 0 },
             io.signal,
             async signal =>
               await runContainer(next, {
