@@ -25,6 +25,17 @@ with socket.socket() as own:
     expect(seccompProfile()).toMatch(/"setsockopt"/)
   })
 
+  test('has no SCTP, whose closed sockets can keep each other, nor has one in a container', async () => {
+    const script = `
+import socket
+for kind in (2, 1, 132), (2, 5, 0), (10, 5, 0), (1, 5, 0), (2, 1, 0):
+    try: print(socket.socket(*kind).close())
+    except OSError as error: print(error.errno)`
+    const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
+    expect(outcome.logs.stdout).toBe('1\n1\n1\nNone\nNone\n')
+    expect(seccompProfile()).toMatch(/"socket"[^\]]*\][^\]]*"valueTwo":132/)
+  })
+
   test('cannot hold files in memory that count for others', async () => {
     const script = `
 import ctypes, os, resource

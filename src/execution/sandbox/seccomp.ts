@@ -122,7 +122,14 @@ const SET_LEASE = 1024
  * Options of sockets, by level and number. With these the kernel keeps a closed socket and all that waits in it for as
  * long as an app likes. They are said to be set, as some libraries give up without them.
  */
-const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47], sctpTimeouts: [132, 0] } as const
+const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47] } as const
+
+/**
+ * Closed sockets of SCTP still take data, so two of them can keep each other for as long as an app likes. It is asked
+ * for by its number, or by a kind of socket that no other protocol of the internet has.
+ */
+const SCTP = { protocol: 132, kind: 5, families: [2, 10] } as const
+const SOCKET_KIND = 0xf
 
 interface Architecture {
   /** the kernel's number for it */
@@ -254,7 +261,16 @@ export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architectu
           ]),
           ...refuseSome(known.socket, [
             [LOAD, 0, 0, FIRST_ARGUMENT],
-            ...Object.values(OPEN_FAMILIES).flatMap(family => refuse(IF_EQUAL, family, ERROR | EPERM))
+            ...Object.values(OPEN_FAMILIES).flatMap(family => refuse(IF_EQUAL, family, ERROR | EPERM)),
+            [LOAD, 0, 0, THIRD_ARGUMENT],
+            ...refuse(IF_EQUAL, SCTP.protocol, ERROR | EPERM),
+            ...SCTP.families.flatMap((family): Instruction[] => [
+              [LOAD, 0, 0, FIRST_ARGUMENT],
+              [IF_EQUAL, 0, 4, family],
+              [LOAD, 0, 0, SECOND_ARGUMENT],
+              [AND, 0, 0, SOCKET_KIND],
+              ...refuse(IF_EQUAL, SCTP.kind, ERROR | EPERM)
+            ])
           ]),
           ...refuseSome(
             known.setOption,
@@ -299,6 +315,10 @@ export function seccompProfile(): string {
       refuse(['fcntl'], EPERM, [isInt(1, SET_LEASE)]),
       refuse(['clone'], EPERM, [{ index: 0, value: CLONE_NEWUSER, valueTwo: CLONE_NEWUSER, op: 'SCMP_CMP_MASKED_EQ' }]),
       ...Object.values(OPEN_FAMILIES).map(family => refuse(['socket'], EPERM, [isInt(0, family)])),
+      refuse(['socket'], EPERM, [isInt(2, SCTP.protocol)]),
+      ...SCTP.families.map(family =>
+        refuse(['socket'], EPERM, [isInt(0, family), { ...isInt(1, SCTP.kind), value: SOCKET_KIND }])
+      ),
       ...Object.values(LASTING_OPTIONS).map(([level, option]) =>
         refuse(['setsockopt'], NO_ERROR, [isInt(1, level), isInt(2, option)])
       )
