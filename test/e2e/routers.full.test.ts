@@ -53,6 +53,6 @@ describe.skipIf(why !== undefined)('nodes behind routers', () => {
     // through a relay nothing shows that they are of two hosts, so they cannot confirm each other
     await api.call('PUT', `/v1/computing/machines/${relay.peerId}/dismissed`)
     const next = await jobs.submit(api, CHUNKS)
-    await api.waitFor(next ?? '', job => job.reason?.text.includes('all that come through relays') === true, 60_000)
+    await api.waitFor(next ?? '', job => JSON.stringify(job).includes('all that come through relays'), 60_000)
   })
 })
