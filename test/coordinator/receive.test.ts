@@ -5,6 +5,7 @@ import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
 import { newChunk } from '../../src/coordinator/state.ts'
 import { newWorker } from '../../src/coordinator/workers.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
+import type { BlobRef } from '../../src/model/services.ts'
 import type { Message, Reveal } from '../../src/protocol/control.ts'
 import { DiskReserve, noSpace } from '../../src/util/files/disk-reserve.ts'
 import { fromHex } from '../../src/util/hex.ts'
@@ -121,9 +122,10 @@ describe('reveals that point to more', () => {
   })
 
   it('keep no job for hours when they come slowly, one after the other', async () => {
+    let next = 0
     bench.fetch = async (_, __, into) => {
       bench.now += 50_000
-      for (let index = 0; index < CHUNKS; index++) await into.put(list(index))
+      await into.put(list(next++))
     }
     const [began, burst] = [bench.now, Array.from({ length: CHUNKS }, (_, chunk) => reveal('w1', chunk))]
     receive('w1', ...burst)
@@ -323,9 +325,10 @@ describe('reveals that point to more', () => {
     bench.fetch = async (_, __, into) => {
       await into.put(list(3))
     }
+    const put = vi.spyOn(bench.io.blobs, 'put')
     receive('w1', reveal('w1', 3))
     await posted('message', 1)
-    expect(await bench.io.blobs.has(createHash('sha256').update(list(3)).digest('hex'))).toBe(false)
+    expect(await bench.has((await put.mock.results[0]?.value) as BlobRef)).toBe(false)
     receive('w1', whole)
     await posted('message', 2)
     expect(bench.posted.at(-1)).toMatchObject({ stored: [sha256.toString('hex')] })
@@ -358,11 +361,26 @@ describe('reveals that point to more', () => {
     })
   })
 
+  it.each(['comes', 'never comes'])('remove no output that was named as a list which %s', async way => {
+    let output: BlobRef | undefined
+    bench.fetch = async (_, __, into) => {
+      // its job ends while the worker takes its time
+      output = await bench.io.blobs.put(list(3))
+      if (way !== 'comes') throw new NightshiftError('NS_E_UNREACHABLE', 'it fell silent')
+      await into.put(list(3))
+    }
+    receive('w1', reveal('w1', 3))
+    await posted(way === 'comes' ? 'message' : 'reveal-lost', 1)
+    expect(await bench.has(output ?? expect.fail())).toBe(true)
+  })
+
   it('are not read where they name other content that is here, and say that it is small', async () => {
     const { sha256 } = await bench.io.blobs.put(Buffer.alloc(1_000_000))
     const open = vi.spyOn(bench.io.blobs, 'open')
-    // as the network does with what is here
-    bench.fetch = () => Promise.resolve()
+    bench.fetch = async (_, ref, into) => {
+      // as the network does
+      if (!(await into.has(ref.sha256))) await into.put(Buffer.alloc(ref.size))
+    }
     const fileList = { sha256: fromHex(sha256), size: 10, inline: new Uint8Array() }
     receive('w1', { reveal: { ...(reveal('w1', 3).reveal as Reveal), fileList } })
     await posted('message', 1)

@@ -1,9 +1,10 @@
+import { createHash } from 'node:crypto'
 import { Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { asNightshiftError, type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import { type FileRef, FileRefSchema } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
-import type { BlobRef } from '../../model/services.ts'
+import type { BlobRef, BlobStore } from '../../model/services.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { refFromWire, refToWire } from '../../protocol/codec.ts'
 import type { Message, Ref, Reveal } from '../../protocol/control.ts'
@@ -206,12 +207,12 @@ const FETCH_MS = 60_000
  * each file. Others have their turn before the next one.
  */
 const REST_MS_PER_FILE = 0.1
+const MARK_BYTES = 16
 const FileList = Type.Array(FileRefSchema, { maxItems: LIMITS.resultFiles })
 
 /**
- * Fetches lists of result files. A list is kept with its attempt, and as content
- * nothing ever names it: it is removed once the last reveal that points to it was
- * read, for workers that agree show the same one at the same time.
+ * Fetches lists of result files. A list is kept with its attempt, and is content only until it was read. It has random
+ * bytes before it there: under the hash that its worker names, the output of a job could be removed in its place.
  */
 class ResultLists {
   readonly #io: CoordinatorIo
@@ -219,7 +220,6 @@ class ResultLists {
   readonly #reading = new Gate(LISTS_OF_ALL)
   /** strangers of one host take one place together */
   readonly #hosts = new Map<string, Gate>()
-  readonly #readers = new Map<string, { count: number; readonly isOurs: boolean }>()
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -235,26 +235,25 @@ class ResultLists {
         'NS_E_TOO_LARGE',
         `a list of result files of ${ref.size} bytes is over the limit of ${MOST_BYTES}`
       )
-    const { blobs, transport, reserve } = this.#io
+    const { blobs, transport, reserve, random } = this.#io
     await reserve.admit(LIST_COPIES * ref.size)
-    const done = await this.#read(ref.sha256)
+    let kept = ''
+    const put: BlobStore['put'] = async (data, options) => {
+      const list = marked(random.bytes(MARK_BYTES), data instanceof Uint8Array ? [data] : data, ref)
+      kept = (await blobs.put(list, { signal: options?.signal, maxBytes: MARK_BYTES + ref.size })).sha256
+      return ref
+    }
     try {
-      await transport.fetch(peer, ref, blobs, deadline(mostMs))
-      // what is here already is not fetched: it could be an input of gigabytes
-      if ((await blobs.size(ref.sha256)) !== ref.size)
-        throw new NightshiftError(
-          'NS_E_PROTOCOL',
-          `a list of result files has not the ${ref.size} bytes that were said`
-        )
+      await transport.fetch(peer, ref, { has: () => Promise.resolve(false), put }, deadline(mostMs))
       return await this.#inTurn(peer, async () => {
         const parts: Uint8Array[] = []
-        for await (const part of blobs.open(ref.sha256)) parts.push(part)
+        for await (const part of blobs.open(kept, { start: MARK_BYTES })) parts.push(part)
         const files = parseResultList(Buffer.concat(parts).toString('utf8'))
         await rest(files.length * REST_MS_PER_FILE)
         return files
       })
     } finally {
-      await done()
+      if (kept !== '') await blobs.delete(kept)
     }
   }
 
@@ -268,19 +267,22 @@ class ResultLists {
       if (gate.idle) this.#hosts.delete(host)
     }
   }
+}
 
-  async #read(sha256: string): Promise<() => Promise<void>> {
-    const { blobs, locks } = this.#io
-    const wasHere = await blobs.has(sha256)
-    const readers = this.#readers.get(sha256) ?? { count: 0, isOurs: !wasHere }
-    this.#readers.set(sha256, readers)
-    readers.count++
-    return async () => {
-      if (--readers.count > 0) return
-      this.#readers.delete(sha256)
-      if (readers.isOurs) await locks.delete(sha256, blobs)
-    }
+/** @throws NS_E_BLOB_CORRUPT at the end, when the list is not the one that was named */
+async function* marked(
+  mark: Uint8Array,
+  list: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+  { sha256 }: BlobRef
+): AsyncGenerator<Uint8Array> {
+  yield mark
+  const hash = createHash('sha256')
+  for await (const part of list) {
+    hash.update(part)
+    yield part
   }
+  if (hash.digest('hex') !== sha256)
+    throw new NightshiftError('NS_E_BLOB_CORRUPT', `a list of result files has not the SHA-256 ${sha256} that was said`)
 }
 
 /** One file as workers write it, with the mark before it. A character of a path may be written as six. */
