@@ -43,6 +43,27 @@ describe('cleaning up after a job', () => {
     expect([await bench.has(input), await bench.has(result)]).toEqual([false, false])
   })
 
+  it('leaves the output of a job that ends meanwhile, and receipts, whoever has named them as results', async () => {
+    const bytes = Buffer.from('output')
+    const output = { path: 'out.bin', size: bytes.length, sha256: createHash('sha256').update(bytes).digest('hex') }
+    const receipt = await bench.put('receipt')
+    const job = await bench.job('j-old', 'COMPLETED', await bench.put('input'), [output, receipt])
+    const other = await bench.job('j-other', 'COMPLETED')
+    other.record.receipt = receipt
+    const get = bench.io.store.get.bind(bench.io.store)
+    // the first that is read once it is known what is in use
+    vi.spyOn(bench.io.store, 'get').mockImplementationOnce(async key => {
+      const step = bench.io.locks.openStep('j-other', bench.io.blobs)
+      await step.put(bytes)
+      step.close()
+      await bench.io.store.batch([OUTPUTS.put('j-other', [output])])
+      bench.io.locks.releaseJob('j-other')
+      return await get(key)
+    })
+    await removeJobContent(bench.io, [job], never)
+    expect([await bench.has(output), await bench.has(receipt)]).toEqual([true, true])
+  })
+
   it('looks up once what is in use for jobs that end together, and removes what each has', async () => {
     const inputs = await Promise.all(['one', 'two', 'three'].map(async text => await bench.put(text)))
     const runner = new EffectRunner(bench.io)

@@ -306,7 +306,7 @@ describe('reveals that point to more', () => {
     }
   )
 
-  it('leave nothing behind: no list, and no file that came after its job had ended', async () => {
+  it('leave nothing behind: no list, and no lock on a file that came after its job had ended', async () => {
     const small = Buffer.from('a small result')
     const sha256 = createHash('sha256').update(small).digest()
     const whole: Message = {
@@ -338,9 +338,7 @@ describe('reveals that point to more', () => {
     receive('w1', whole)
     ends.record.state = 'CANCELLED'
     await posted('message', 3)
-    await vi.waitFor(async () => {
-      expect(await bench.io.blobs.has(sha256.toString('hex'))).toBe(false)
-    })
+    expect(bench.posted.at(-1)).toMatchObject({ stored: [sha256.toString('hex')] })
     expect(bench.io.locks.isLocked(sha256.toString('hex'))).toBe(false)
   })
 

@@ -33,17 +33,23 @@ const KNOWN_MS = 10_000
  * that was delivered without some chunks keeps their input. What is left when the signal aborts goes at the next start.
  */
 export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], signal: AbortSignal): Promise<void> {
-  let [used, knownAt] = [new HashSet(), -Infinity]
-  for (const { record } of jobs) {
-    const { id, spec, createdAt } = record
-    if (!isDone(record)) continue
-    io.locks.releaseJob(id)
-    if (io.clock.now() - knownAt > KNOWN_MS) [used, knownAt] = [await contentInUse(io), io.clock.now()]
-    await deleteContent(io, contentOf(io, id, spec.source), used, signal, createdAt)
-    for (const records of [RESULTS, REJECTED, LONG_LISTS]) await deleteRecords(io, records, id, signal)
-    await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
-    io.log.debug({ job: id, name: spec.name }, 'cleaned up after a job')
-  }
+  const done = jobs.filter(({ record }) => isDone(record))
+  if (done.length === 0) return
+  for (const { record } of done) io.locks.releaseJob(record.id)
+  await withContentInUse(io, async used => {
+    let knownAt = io.clock.now()
+    for (const { record } of done) {
+      const { id, spec, createdAt } = record
+      if (io.clock.now() - knownAt > KNOWN_MS) {
+        await addContentInUse(io, used)
+        knownAt = io.clock.now()
+      }
+      await deleteContent(io, contentOf(io, id, spec.source), used, signal, createdAt)
+      for (const records of [RESULTS, REJECTED, LONG_LISTS]) await deleteRecords(io, records, id, signal)
+      await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
+      io.log.debug({ job: id, name: spec.name }, 'cleaned up after a job')
+    }
+  })
 }
 
 /** Deletes what nothing needs any more, and what an earlier start did not come to delete. */
@@ -122,8 +128,9 @@ async function deleteLooseContent(io: CoordinatorIo): Promise<void> {
     if (due.length >= MOST_LOOSE) break
   }
   if (due.length === 0) return
-  const used = await contentInUse(io)
-  for (const sha256 of due) if (!used.has(sha256)) await io.locks.delete(sha256, io.blobs)
+  await withContentInUse(io, async used => {
+    for (const sha256 of due) if (!used.has(sha256)) await io.locks.delete(sha256, io.blobs)
+  })
   await io.store.batch(due.map(sha256 => LOOSE.delete(sha256)))
 }
 
@@ -137,17 +144,19 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
   for await (const [id, { source }] of JOB_SPECS.entries(store))
     if (!state.jobs.has(id) && (await JOBS.get(store, id)) === undefined) removed.push({ id, source })
   if (removed.length === 0) return
-  const used = await contentInUse(io)
-  for (const { id, source } of removed) {
-    signal.throwIfAborted()
-    io.locks.releaseJob(id)
-    await deleteContent(io, contentOf(io, id, source), used, signal)
-    await deleteContent(io, outputsOf(io, id), used, signal)
-    await io.logs.remove(id)
-    for (const records of [RESULTS, REJECTED, LONG_LISTS, CHUNKS, BATCHES]) await deleteRecords(io, records, id, signal)
-    await store.batch([UNCLEANED, CUTS, OUTPUTS, TASK_SPECS, JOB_SPECS].map(records => records.delete(id)))
-    io.log.info({ job: id }, 'a job was removed')
-  }
+  for (const { id } of removed) io.locks.releaseJob(id)
+  await withContentInUse(io, async used => {
+    for (const { id, source } of removed) {
+      signal.throwIfAborted()
+      await deleteContent(io, contentOf(io, id, source), used, signal)
+      await deleteContent(io, outputsOf(io, id), used, signal)
+      await io.logs.remove(id)
+      for (const records of [RESULTS, REJECTED, LONG_LISTS, CHUNKS, BATCHES])
+        await deleteRecords(io, records, id, signal)
+      await store.batch([UNCLEANED, CUTS, OUTPUTS, TASK_SPECS, JOB_SPECS].map(records => records.delete(id)))
+      io.log.info({ job: id }, 'a job was removed')
+    }
+  })
 }
 
 /** @param since what was sent or asked for later stays for a day: the job that it is for may not be there yet */
@@ -167,7 +176,8 @@ async function deleteContent(
     const held = [...batch].filter(sha256 => io.locks.isLocked(sha256))
     const notes = held.map(sha256 => LOOSE.put(sha256, 0))
     if (notes.length > 0) await io.store.batch(notes)
-    await Promise.all([...batch].map(async sha256 => await io.locks.delete(sha256, io.blobs)))
+    const unused = [...batch].filter(sha256 => !used.has(sha256))
+    await Promise.all(unused.map(async sha256 => await io.locks.delete(sha256, io.blobs)))
     batch.clear()
   }
   for await (const { sha256 } of content) {
@@ -252,19 +262,27 @@ export async function bytesOf(io: CoordinatorIo, record: JobRecord): Promise<num
   return [...sizes.values()].reduce((sum, size) => sum + size, record.receipt?.size ?? 0)
 }
 
-/** Content of blocks and of jobs that are known. */
-async function contentInUse(io: CoordinatorIo): Promise<HashSet> {
-  const { store, state } = io
+/** Runs a pass that deletes. What it is given grows by all that comes into use meanwhile. */
+async function withContentInUse(io: CoordinatorIo, pass: (used: HashSet) => Promise<void>): Promise<void> {
   const used = new HashSet()
+  await io.locks.noting(used, async () => {
+    await addContentInUse(io, used)
+    await pass(used)
+  })
+}
+
+/** Content of blocks and of jobs that are known. */
+async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> {
+  const { store, state } = io
   for await (const { files } of BLOCKS.values(store)) for (const { sha256 } of files) used.add(sha256)
   for await (const [id, files] of OUTPUTS.entries(store))
     if (state.jobs.has(id)) for (const { sha256 } of files) used.add(sha256)
   for (const { image } of await io.images.list())
     for (const { sha256 } of [image.config, ...image.layers]) used.add(sha256)
   for (const { record } of state.jobs.values()) {
+    if (record.receipt !== undefined) used.add(record.receipt.sha256)
     // most jobs need nothing any more: with thousands of them it would take long to find that out one by one
     if (isDone(record) && !lacksChunks(record)) continue
     for await (const { sha256 } of neededBy(io, record)) used.add(sha256)
   }
-  return used
 }

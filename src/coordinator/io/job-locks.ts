@@ -1,6 +1,7 @@
 import type { ByteRange } from '../../model/block.ts'
 import type { BlobRef, BlobStore, BorrowingStore, Clock, PutOptions } from '../../model/services.ts'
 import { ContentLocks } from '../../storage/content-locks.ts'
+import type { HashSet } from '../../util/hash-set.ts'
 
 /**
  * Content stays this long after it was uploaded, made or asked about, milliseconds: the record that names it may still
@@ -21,6 +22,8 @@ export class JobContentLocks {
   readonly #steps = new Map<string, Set<StepContent>>()
   /** content of the steps that run */
   readonly #locks = new ContentLocks()
+  /** see `noting` */
+  readonly #notes = new Set<HashSet>()
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -52,10 +55,27 @@ export class JobContentLocks {
   /** Ends all locks of a job that has ended. */
   releaseJob(jobId: string): void {
     const steps = this.#steps.get(jobId) ?? new Set()
+    for (const used of this.#notes) {
+      for (const step of steps) for (const sha256 of this.#locks.lockedBy(step)) used.add(sha256)
+      for (const sha256 of this.#until.get(jobId)?.keys() ?? []) used.add(sha256)
+    }
     for (const step of steps) this.#locks.unlock(step)
     steps.clear()
     this.#steps.delete(jobId)
     this.#until.delete(jobId)
+  }
+
+  /**
+   * Adds to `used` what is locked, or ceases to be, while a pass deletes by that set. Its records may come after the
+   * pass has looked: a stranger can name the output of another job in a long list of files, and let that job end then.
+   */
+  async noting(used: HashSet, pass: () => Promise<void>): Promise<void> {
+    this.#notes.add(used)
+    try {
+      await pass()
+    } finally {
+      this.#notes.delete(used)
+    }
   }
 
   isLocked(sha256: string): boolean {
@@ -71,6 +91,7 @@ export class JobContentLocks {
   }
 
   #lockForAWhile(sha256: string, jobId: string): void {
+    for (const used of this.#notes) used.add(sha256)
     const now = this.#clock.now()
     const ends = this.#until.get(jobId) ?? new Map<string, number>()
     this.#until.set(jobId, ends)

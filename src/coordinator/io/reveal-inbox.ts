@@ -118,7 +118,7 @@ export class RevealInbox {
         post({ kind: 'message', peer, message: { ...message, reveal: { ...reveal, nonce: new Uint8Array(32) } } })
       else post({ kind: 'reveal-lost', peer, attempt })
     }
-    await this.#forgetIfEnded(attempt.jobId, stored)
+    this.#unlockIfEnded(attempt.jobId)
   }
 
   async #filesOf(peer: string, list: Ref, key: string): Promise<Reveal['files']> {
@@ -130,17 +130,11 @@ export class RevealInbox {
     return files.map(file => ({ path: file.path, content: refToWire(file) }))
   }
 
-  /** What came too late for its job is removed again: the cleaning up after the job did not know of it. */
-  async #forgetIfEnded(jobId: string, stored: readonly string[]): Promise<void> {
-    const { state, locks, blobs, log } = this.#io
+  /** What came too late for its job goes with other loose content: only that pass knows who else needs it. */
+  #unlockIfEnded(jobId: string): void {
+    const { state, locks } = this.#io
     const ended = state.jobs.get(jobId)?.record.state
-    if (ended !== undefined && ended !== 'COMPLETED' && ended !== 'CANCELLED') return
-    locks.releaseJob(jobId)
-    try {
-      for (const sha256 of stored) await locks.delete(sha256, blobs)
-    } catch (error) {
-      log.error({ err: error, job: jobId }, 'a result that came after its job had ended could not be removed')
-    }
+    if (ended === undefined || ended === 'COMPLETED' || ended === 'CANCELLED') locks.releaseJob(jobId)
   }
 }
 
