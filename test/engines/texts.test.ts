@@ -135,10 +135,14 @@ describe('time and logs', () => {
       const mixed = Math.imul(undo(Math.imul(undo(i << 16, 16), 0xc8de0639), 4), 0xcccccccd)
       return Math.imul(undo(mixed, 12) + 1, 0xbfff7fff)
     }).filter(time => time >= 0)
-    const log = times.map(time => `${String(time).padStart(10, '0')}\n`).join('')
-    const startedAt = performance.now()
-    await partition('time', sourceOf({ 'a.log': log.repeat(3) }, 65_536), { every: 1 }, 1)
-    expect(performance.now() - startedAt).toBeLessThan(3000)
+    const workFor = async (seconds: readonly number[]): Promise<number> => {
+      const log = seconds.map(time => `${String(time).padStart(10, '0')}\n`).join('')
+      const before = process.cpuUsage()
+      await partition('time', sourceOf({ 'a.log': log.repeat(3) }, 65_536), { every: 1 }, 1)
+      return process.cpuUsage(before).user
+    }
+    const usual = await workFor(times.map((_, i) => 1_700_000_000 + i))
+    expect(await workFor(times)).toBeLessThan(4 * usual)
   })
 
   it('refuses a file without times', async () => {
