@@ -5,6 +5,7 @@ import { Agent, buildConnector } from 'undici'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { IDLE_MS, isInnerAddress } from '../sources/network-guard.ts'
 import { gather } from '../util/byte-queue.ts'
+import { headsOnly } from '../util/heads-only.ts'
 import { packedOnce } from '../util/packed-once.ts'
 import { unpadded } from '../util/unpadded.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
@@ -50,7 +51,7 @@ export class RegistryClient {
         }
       })
     )
-  }).compose(packedOnce)
+  }).compose(packedOnce, headsOnly)
 
   constructor(registry: string, credentials?: Credentials) {
     this.#host = registry

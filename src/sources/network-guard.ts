@@ -5,6 +5,7 @@ import { BlockList, isIP, isIPv6, type LookupFunction, Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { Agent, buildConnector, type Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
+import { headsOnly } from '../util/heads-only.ts'
 import { packedOnce } from '../util/packed-once.ts'
 import { unpadded } from '../util/unpadded.ts'
 
@@ -150,7 +151,7 @@ export function openConnections(allowInner: boolean): Connections {
   if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent)
   return {
     allowInner,
-    dispatcher: dispatcher.compose(packedOnce),
+    dispatcher: dispatcher.compose(packedOnce, headsOnly),
     httpAgent,
     httpsAgent,
     close: async () => {
