@@ -147,7 +147,10 @@ export function openConnections(allowInner: boolean): Connections {
   })
   const httpAgent = new HttpAgent(options)
   const httpsAgent = new HttpsAgent(options)
-  for (const agent of [httpAgent, httpsAgent]) refuseUpgrades(agent)
+  for (const agent of [httpAgent, httpsAgent]) {
+    refuseUpgrades(agent)
+    requireIdleSilence(agent)
+  }
   if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent)
   return {
     allowInner,
@@ -187,4 +190,15 @@ function refuseUpgrades(agent: HttpAgent): void {
     })
     add(request, ...rest)
   }
+}
+
+/** Node reads on where a connection is not in use, and each byte begins its idle time anew: it would never end. */
+function requireIdleSilence(agent: HttpAgent): void {
+  const keep = agent.keepSocketAlive.bind(agent)
+  const reuse = agent.reuseSocket.bind(agent)
+  function end(this: Socket): void {
+    this.destroy()
+  }
+  agent.keepSocketAlive = socket => keep(socket.on('data', end))
+  agent.reuseSocket = (socket, request) => reuse(socket.off('data', end), request)
 }

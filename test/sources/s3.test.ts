@@ -106,6 +106,24 @@ it.each([
   await vi.waitFor(() => expect(Object.values(connections.httpAgent.sockets).flat()).toHaveLength(0))
 })
 
+it('ends a connection on which a service goes on after its answer, as each byte would keep it open', async () => {
+  const sockets: Socket[] = []
+  const { connections, endpoint } = await startService((request, response) => {
+    sockets.push(request.socket)
+    response.end('<ListBucketResult></ListBucketResult>')
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  const idle = (): readonly unknown[] => Object.values(connections.httpAgent.freeSockets).flat()
+  for (let i = 0; i < 2; i++) {
+    await store.list(deadline(20_000))
+    await vi.waitFor(() => expect(idle()).toHaveLength(1))
+  }
+  expect(sockets).toHaveLength(2)
+  expect(sockets[1]).toBe(sockets[0])
+  sockets[0]?.write('\r\n')
+  await vi.waitFor(() => expect(idle()).toHaveLength(0))
+})
+
 it.each([
   ['of more than a few megabytes', `<!--${LONG}-->`.repeat(80), /without end/],
   ['with very many attributes', `<a${' b=""'.repeat(1000)}/>`.repeat(300), /very many parts/]
