@@ -85,12 +85,14 @@ export function sharedAddress(address: Multiaddr): string | undefined {
   return ip === undefined || publicNetwork(address) !== undefined ? undefined : SHARED_ADDRESS + siteOf(hostNetwork(ip))
 }
 
+export const RELAYED_HOST = 'relayed'
+
 /**
  * The host of a stranger that works for a coordinator. Nothing tells apart those who come through relays, so they are
  * one: else a single host could confirm its own results. Undefined on this machine, where people try several workers.
  */
 export function workerHost(address: Multiaddr): string | undefined {
-  if (isRelayed(address)) return 'relayed'
+  if (isRelayed(address)) return RELAYED_HOST
   const ip = endpointOf(address)?.ip
   return publicNetwork(address) ?? (ip === undefined || scopeOf(ip) === 'loopback' ? undefined : ip)
 }

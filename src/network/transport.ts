@@ -3,7 +3,7 @@ import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
-import { parseAddresses, publicNetwork, sharedAddress, workerHost } from './addresses.ts'
+import { parseAddresses, publicNetwork, sharedAddress } from './addresses.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
 import { type Authorize, BlobServer } from './blob-server.ts'
@@ -161,7 +161,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
         connected.add(session)
         reach.peerUp(session)
         const { remoteAddr } = session.connection
-        const host = takesStrangers ? workerHost(remoteAddr) : publicNetwork(remoteAddr)
+        const host = direct === undefined ? publicNetwork(remoteAddr) : direct.hostOf(session.connection)
         events.onPeerUp(peer, hello, host, local ? undefined : sharedAddress(remoteAddr))
         // last, as the peer is down before this returns
         if (hello.role === role && dialer.forget(peer)) void control.close(peer)
@@ -208,7 +208,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   const stopUnread = local
     ? undefined
     : boundUnread({ node, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
-  const stopDirect = takesStrangers
+  const direct = takesStrangers
     ? keepStrangersDirect({ node, policy, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
     : undefined
 
@@ -216,7 +216,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     dialer.stop()
     places.stop()
     stopUnread?.()
-    stopDirect?.()
+    direct?.stop()
     connected.stop()
     client.close()
     await control.stop()

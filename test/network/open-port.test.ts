@@ -14,7 +14,7 @@ function coordinator() {
     getConnections: () => all.filter(({ status }) => status === 'open'),
     services: { own: { listening: () => listening } }
   })
-  keepStrangersDirect({
+  const { hostOf } = keepStrangersDirect({
     node: node as never,
     policy: new DialPolicy(false, () => ({ eth: [{ address: '11.22.33.2' }] }) as never),
     isNamed: peer => peer === 'own',
@@ -27,7 +27,7 @@ function coordinator() {
     node.dispatchEvent(new CustomEvent('connection:open', { detail }))
     return detail
   }
-  return { connect, listening }
+  return { connect, listening, hostOf: (connection: object) => hostOf(connection as never) }
 }
 
 it('strangers come through relays only until somebody has dialled from the internet', () => {
@@ -47,4 +47,13 @@ it('they do again when the coordinator has moved', () => {
   connect(DIRECT).status = 'closed'
   listening[0] = '/ip4/192.168.1.2/tcp/4600'
   expect(connect(RELAYED).status).toBe('open')
+})
+
+it('a stranger that the coordinator has dialled is no second host beside its other keys', () => {
+  const { connect, hostOf } = coordinator()
+  const dialled = connect(DIRECT, 'outbound')
+  const others = [connect(RELAYED), connect(DIRECT, 'outbound', 'own'), connect('/ip4/10.0.0.3/tcp/1')]
+  expect([dialled, ...others].map(hostOf)).toEqual(['relayed', 'relayed', '11.22.33.66', '10.0.0.3'])
+  expect([connect(DIRECT), connect(DIRECT, 'outbound')].map(hostOf)).toEqual(['11.22.33.66', '11.22.33.66'])
+  expect(dialled.status).toBe('aborted')
 })
