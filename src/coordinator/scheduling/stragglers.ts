@@ -1,15 +1,16 @@
 import { isStraggler, mostCopies } from '../../market/auction.ts'
 import { attemptIsLive } from '../../model/states.ts'
-import { type Attempt, openAttempts } from '../attempt.ts'
+import { type Attempt, isOfHost, openAttempts } from '../attempt.ts'
 import type { Award } from '../awards.ts'
 import { canAfford } from '../payment/agreements.ts'
 import { type Chunk, idOf, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { startReferenceRun } from '../verification/reference-runs.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
 import { hostsThere, runsOnCredit, workersThere } from './credit.ts'
-import { mayRun, participants } from './eligibility.ts'
-import { usualMsOf } from './estimates.ts'
+import { canBeTaken, mayRun, participants } from './eligibility.ts'
+import { usualMsOf, workMs } from './estimates.ts'
 import { lease } from './leases.ts'
 import { isFull, longestPatienceOf, mayCheck, provenAwards } from './next-chunk.ts'
 import { canRunReference, drawByHost, independentAmong } from './trust.ts'
@@ -52,7 +53,10 @@ export function copyStragglers(turn: Turn, job: Job): void {
     if (budget <= 0) continue
     const award = copyist(turn, job, chunk, idle)
     const worker = award === undefined ? undefined : turn.state.workers.get(award.worker)
-    if (award === undefined || worker === undefined) continue
+    if (award === undefined || worker === undefined) {
+      if (isStraggler(ageMs / PATIENCE, workMs(job))) copyHere(turn, job, chunk, idle)
+      continue
+    }
     lease(turn, job, chunk, award, worker)
     const copy = chunk.attempts.at(-1) as Attempt
     // it was drawn among the idle alone, and a coalition keeps itself idle
@@ -63,6 +67,18 @@ export function copyStragglers(turn: Turn, job: Job): void {
       worker: worker.peer
     })
   }
+}
+
+/**
+ * Has the coordinator run a very late chunk whose idle workers all count as the host that has it, as those do that come
+ * through relays. Else one of them could sit on a few chunks, and keep all others from the job.
+ */
+function copyHere(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): void {
+  const { state } = turn
+  if (!canRunReference(state, job) || chunk.attempts.some(({ worker }) => worker === state.self)) return
+  const isNeighbour = ({ worker }: Award): boolean =>
+    openAttempts(chunk).some(attempt => isOfHost(attempt, state.workers.get(worker)?.network))
+  if (idle.some(isNeighbour) && !canBeTaken(state, job, chunk)) startReferenceRun(turn, job, chunk)
 }
 
 /**
