@@ -110,7 +110,7 @@ async function listFiles(path: string): Promise<SourceFile[]> {
   return files.map(sourceFile)
 }
 
-function sourceFile({ path, hostPath, size }: Omit<FolderFile, 'isOwn'>): SourceFile {
+function sourceFile({ path, hostPath, size }: Omit<FolderFile, 'rights'>): SourceFile {
   return { path, size, hostPath, open: range => readRange(hostPath, size, range) }
 }
 

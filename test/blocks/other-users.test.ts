@@ -1,4 +1,4 @@
-import { chown, rm, symlink } from 'node:fs/promises'
+import { chmod, chown, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
@@ -49,12 +49,29 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await expect(readJsonObject(join(theirs, 'data/api.json'), 'NS_E_BLOCK_INVALID')).rejects.toThrow(OF_THEM)
   })
 
+  it.each([
+    { of: 'a closed file', file: 0o640, around: 0o755 },
+    { of: 'a file in a closed folder', file: 0o644, around: 0o750 }
+  ])('leads to $of of a third user only where its group may read it', async ({ file, around }) => {
+    const { theirs } = await folders()
+    const data = await folder({ 'a.txt': 'a' })
+    await chmod(join(data, 'a.txt'), file)
+    await chmod(data, around)
+    await symlink(data, join(theirs, 'data'))
+    const read = async (name: string) => await textOf((await openSource(join(theirs, name))).files[0]!.open())
+    for (const path of [data, join(data, 'a.txt')]) await chown(path, 65533, 65533)
+    for (const name of ['data', 'data/a.txt']) await expect(read(name)).rejects.toThrow(OF_THEM)
+    for (const path of [data, join(data, 'a.txt')]) await chown(path, 65533, 65534)
+    for (const name of ['data', 'data/a.txt']) expect(await read(name)).toBe('a')
+  })
+
   it('may lead to files of others, and a link of this user may lead into it', async () => {
     const { home, theirs } = await folders()
     await symlink(theirs, join(home, 'spy'))
     await readBlock(join(home, 'spy'))
     const data = await folder({ 'a.txt': 'a' })
     await chown(join(data, 'a.txt'), 65533, 65533)
+    await chmod(data, 0o755)
     await symlink(data, join(theirs, 'data'))
     for (const name of ['data', 'data/a.txt'])
       expect(await textOf((await openSource(join(theirs, name))).files[0]!.open())).toBe('a')

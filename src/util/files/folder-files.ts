@@ -2,15 +2,14 @@ import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promi
 import { homedir } from 'node:os'
 import { dirname, join, relative, resolve, sep } from 'node:path'
 import { checkRelativePath, comparePaths, isHidden } from '../../model/paths.ts'
-import { checkWay } from './other-users.ts'
+import { checkWay, type Rights } from './other-users.ts'
 
 export interface FolderFile {
   /** below the folder, in NFC */
   readonly path: string
   readonly hostPath: string
   readonly size: number
-  /** it belongs to this user */
-  readonly isOwn: boolean
+  readonly rights: Rights
 }
 
 const MOST_DEPTH = 64
@@ -39,7 +38,7 @@ export async function folderFiles(
   const files: FolderFile[] = []
   const root = await realpath(folder)
   await list('', 0, { root, ignored, most, files, visits: new Map() })
-  if (files.some(({ isOwn }) => isOwn)) await checkWay(folder, root)
+  await checkWay(folder, root, files)
   return files.sort((a, b) => comparePaths(a.path, b.path))
 }
 
@@ -61,7 +60,8 @@ async function list(folder: string, depth: number, listing: Listing): Promise<vo
       await list(path, depth + 1, listing)
     } else if (info.isFile()) {
       await access(hostPath, constants.R_OK)
-      files.push({ path: checkRelativePath(path), hostPath, size: info.size, isOwn: info.uid === process.getuid?.() })
+      const { size, uid, gid, mode } = info
+      files.push({ path: checkRelativePath(path), hostPath, size, rights: { uid, gid, mode } })
     } else throw new Error(`${path} is neither a file nor a folder`)
   }
 }

@@ -1,3 +1,4 @@
+import type { Stats } from 'node:fs'
 import { lstat, open, readlink, realpath, stat } from 'node:fs/promises'
 import { dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
@@ -8,13 +9,16 @@ import { NightshiftError } from '../../model/errors.ts'
 const SHARED = 0o1002
 /** As many as the kernel follows. */
 const MOST_LINKS = 40
+const [READ, ENTER] = [4, 1]
+
+export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
 
 /**
  * Checks the way to a file or folder that is there, before files are written or removed.
  * @throws NS_E_PATH_UNSAFE where another user was first in a shared folder, unless this process works in theirs
  */
 export async function checkOwner(path: string): Promise<void> {
-  for (const theirs of await theirsOnWay(resolve(path))) {
+  for (const { theirs } of await theirsOnWay(resolve(path))) {
     if (((await stat(dirname(theirs))).mode & SHARED) !== SHARED) continue
     if (isWithin(theirs, await realpath('.').catch(() => ''))) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${theirs} belongs to another user`, {
@@ -25,7 +29,7 @@ export async function checkOwner(path: string): Promise<void> {
 
 /**
  * The bytes of a file for an app or a job, from `start` to `end`, both included.
- * @throws NS_E_PATH_UNSAFE where another user has led its name to a file of this one
+ * @throws NS_E_PATH_UNSAFE where another user has led its name to a file that is not for them
  */
 export async function* fileBytes(
   path: string,
@@ -37,7 +41,8 @@ export async function* fileBytes(
     const place = await readlink(`/proc/self/fd/${file.fd}`).catch(async () => await realpath(path))
     const info = place === path ? undefined : await file.stat()
     // no link leads to a pipe of a shell, or to a file without a name
-    if (info?.isFile() === true && info.nlink > 0 && info.uid === process.getuid?.()) await checkWay(path, place)
+    if (info !== undefined && (info.isFile() || info.isBlockDevice()) && info.nlink > 0)
+      await checkWay(path, place, [{ hostPath: place, rights: info }])
     yield* file.createReadStream({ ...options, autoClose: false })
   } finally {
     await file.close()
@@ -45,14 +50,33 @@ export async function* fileBytes(
 }
 
 /**
- * To be called before files of this user are read that a name has led to.
- * @throws NS_E_PATH_UNSAFE where another user has led it there
+ * To be called before files are read at the place that a name has led to.
+ * @throws NS_E_PATH_UNSAFE where another user has led it there, and one is this user's or closed to that one
  */
-export async function checkWay(named: string, place: string): Promise<void> {
-  if (!(await isLedAway(named, place))) return
-  throw new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by way of another user's folder or link`, {
-    remedy: 'name that place itself, if you mean it'
-  })
+export async function checkWay(
+  named: string,
+  place: string,
+  files: readonly { readonly hostPath: string; readonly rights: Rights }[]
+): Promise<void> {
+  for (const { owner } of await leadingAway(named, place)) {
+    let isOpen = files.every(({ rights }) => rights.uid !== process.getuid?.() && allows(rights, owner, READ))
+    const folders = new Set(files.map(({ hostPath }) => dirname(hostPath)))
+    for (const folder of folders) {
+      isOpen &&= allows(await stat(folder), owner, ENTER)
+      folders.add(dirname(folder))
+    }
+    if (isOpen) continue
+    throw new NightshiftError(
+      'NS_E_PATH_UNSAFE',
+      `${named} leads to ${place} by way of another user's folder or link`,
+      { remedy: 'name that place itself, if you mean it' }
+    )
+  }
+}
+
+/** Whether the owner of something has a right to a file or folder. The group that they gave it counts as theirs. */
+function allows({ uid, gid, mode }: Rights, owner: Rights, right: number): boolean {
+  return uid === owner.uid || ((gid === owner.gid ? mode >> 3 : mode) & right) !== 0
 }
 
 /**
@@ -60,16 +84,25 @@ export async function checkWay(named: string, place: string): Promise<void> {
  * @param place the real path at which the name was found; it may lead elsewhere by now
  */
 export async function isLedAway(named: string, place: string): Promise<boolean> {
+  return (await leadingAway(named, place)).length > 0
+}
+
+interface Passed {
+  readonly theirs: string
+  readonly owner: Rights
+}
+
+async function leadingAway(named: string, place: string): Promise<readonly Passed[]> {
   // ".." goes up from where a link has led, so only those at the start can be resolved
   const [up = ''] = /^(\.\.?(\/|$))*/.exec(named) ?? []
   const path = isAbsolute(named) ? named : resolve(up) + sep + named.slice(up.length)
-  return (await theirsOnWay(path)).some(theirs => !isWithin(theirs, place))
+  return (await theirsOnWay(path)).filter(({ theirs }) => !isWithin(theirs, place))
 }
 
 /** What the system passes on its way along an absolute path, and belongs neither to this user nor to root. */
-async function theirsOnWay(path: string): Promise<readonly string[]> {
+async function theirsOnWay(path: string): Promise<readonly Passed[]> {
   if (process.platform === 'win32') return []
-  const found: string[] = []
+  const found: Passed[] = []
   const names = path.split(sep)
   let at: string = sep
   let links = 0
@@ -77,7 +110,7 @@ async function theirsOnWay(path: string): Promise<readonly string[]> {
     if (name === '') continue
     const next = join(at, name)
     const info = await lstat(next)
-    if (info.uid !== 0 && info.uid !== process.getuid?.()) found.push(next)
+    if (info.uid !== 0 && info.uid !== process.getuid?.()) found.push({ theirs: next, owner: info })
     if (info.isSymbolicLink()) {
       if (++links > MOST_LINKS) throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} has links without end`)
       const target = await readlink(next)
