@@ -1,12 +1,14 @@
-import { chmod, chown, rm, symlink } from 'node:fs/promises'
+import { chmod, chown, readdir, rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { readJsonObject } from '../../src/blocks/json-file.ts'
+import { moveResult } from '../../src/cli/job/result-folder.ts'
 import { mapApp, readChunk, type RunSettings } from '../../src/cli/map/chunks.ts'
 import { FileFinder } from '../../src/cli/map/files.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import { openSource } from '../../src/sources/input-files.ts'
+import { withHeldFolder } from '../../src/util/files/other-users.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
 
@@ -63,6 +65,19 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     for (const name of ['data', 'data/a.txt']) await expect(read(name)).rejects.toThrow(OF_THEM)
     for (const path of [data, join(data, 'a.txt')]) await chown(path, 65533, 65534)
     for (const name of ['data', 'data/a.txt']) expect(await read(name)).toBe('a')
+  })
+
+  it('leads no result away, also by a link that comes after the check', async () => {
+    const { home, theirs } = await folders()
+    await withHeldFolder(join(theirs, 'app/result'), async file => {
+      await rename(join(theirs, 'app'), join(theirs, 'old'))
+      await symlink(home, join(theirs, 'app'))
+      await writeFile(file, '')
+    })
+    expect(await readdir(join(theirs, 'old'))).toContain('result')
+    const moved = moveResult(join(theirs, 'app'), [{ path: 'key', size: 4, sha256: '' }], await folder())
+    await expect(moved).rejects.toThrow(OF_THEM)
+    expect((await readdir(home)).sort()).toEqual(['api.json', 'key'])
   })
 
   it('may lead to files of others, and a link of this user may lead into it', async () => {

@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { mkdtemp, open, rm } from 'node:fs/promises'
+import { mkdtemp, open } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -10,6 +10,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { InputFile, TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
+import { removeTree } from '../../util/files/remove-tree.ts'
 import { checkResultFolder, folderBelow, moveResult } from '../job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 
@@ -58,7 +59,8 @@ export async function runRepeatedly(
       // not earlier, as files may get other names there
       if (out !== undefined && kept !== undefined) await moveResult(kept.dir, kept.files, out)
     } finally {
-      await rm(scratch, { recursive: true, force: true })
+      // it may be in the folder of another user, who can swap it for theirs
+      await removeTree(scratch)
     }
   }
 }

@@ -29,6 +29,7 @@ import { openBlobStore } from '../../storage/blob-store.ts'
 import { openDurableStore } from '../../storage/durable-store.ts'
 import { deadline } from '../../util/deadline.ts'
 import { createLogger } from '../../util/logger.ts'
+import { withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew } from '../../util/files/replace-file.ts'
 import { withByteProgress } from '../progress.ts'
 import { requireConsent } from '../consent.ts'
@@ -179,7 +180,7 @@ export async function saveBelow(
     for await (const _ of file.data) continue
     return
   }
-  const target = await openNew(await placeBelow(dir, file.path))
+  const target = await withHeldFolder(await placeBelow(dir, file.path), openNew)
   await pipeline(file.data, target.createWriteStream())
 }
 

@@ -11,7 +11,7 @@ import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
-import { checkOwner } from '../../util/files/other-users.ts'
+import { checkOwner, withHeldFolder } from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
@@ -67,7 +67,12 @@ export async function moveResult(from: string, files: readonly FileRef[], dir: s
   const nameOf = namesIn(files)
   const given = new Map(files.map(({ path }) => [nameOf(path), path]))
   await replaceResult(dir, 'test', files, async files => {
-    for (const { path } of files) await rename(join(from, given.get(path) ?? path), await placeBelow(dir, path))
+    for (const { path } of files)
+      await withHeldFolder(
+        await placeBelow(dir, path),
+        async target =>
+          await withHeldFolder(join(from, given.get(path) ?? path), async made => await rename(made, target))
+      )
   })
 }
 
@@ -224,7 +229,11 @@ export async function downloadFiles(
   await mkdir(dir, { recursive: true })
   const total = files.reduce((sum, { size }) => sum + size, 0)
   await withByteProgress(`fetching ${what}`, total, async counter => {
-    for (const file of files) await downloadFile(client, file, await placeBelow(dir, file.path), counter, signal)
+    for (const file of files)
+      await withHeldFolder(
+        await placeBelow(dir, file.path),
+        async target => await downloadFile(client, file, target, counter, signal)
+      )
   })
 }
 
@@ -301,7 +310,7 @@ async function setOwnFilesAside(dir: string, files: readonly FileRef[]): Promise
     const there = await stat(full).catch(() => undefined)
     if (there?.isFile() !== true || there.mtimeMs === earlier.get(path) || (await fileSha256(full)) === sha256) continue
     const name = await freeName(full)
-    await rename(full, name)
+    await withHeldFolder(full, async held => await rename(held, join(dirname(held), basename(name))))
     say(`warning: ${full} was not a result of a job, or was changed: it is ${name} now`)
   }
 }
@@ -321,7 +330,7 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
   for (const { path } of await earlierFiles(dir)) {
     const full = join(dir, checkRelativePath(path))
     if (kept.has(path) || (await leadsOut(dir, dirname(full)))) continue
-    await rm(full)
+    await withHeldFolder(full, rm)
     removed++
     // only empty folders can be removed this way
     for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder))

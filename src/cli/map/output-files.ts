@@ -5,6 +5,7 @@ import type { ApiClient } from '../../api/client/api-client.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { isHidden, keptName } from '../../model/paths.ts'
+import { withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew } from '../../util/files/replace-file.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { folderBelow, freeName, obeyedIn, unfinishedName } from '../job/result-folder.ts'
@@ -119,21 +120,22 @@ export class OutputFiles {
       await this.#write(client, file, `${path}.new`, from, signal)
       return
     }
-    if (!isSame) {
-      const beside = unfinishedName(target, file)
-      try {
-        await pipeline(await client.download(file, 0, signal), (await openNew(beside)).createWriteStream())
-        if ((await fileSha256(beside)) !== file.sha256)
-          throw new NightshiftError('NS_E_BLOB_CORRUPT', `${path} arrived with other content than its hash says`)
-        if (isOwn) {
-          await rename(target, await freeName(target))
-          this.setAside.push(path)
+    if (!isSame)
+      await withHeldFolder(target, async held => {
+        const beside = unfinishedName(held, file)
+        try {
+          await pipeline(await client.download(file, 0, signal), (await openNew(beside)).createWriteStream())
+          if ((await fileSha256(beside)) !== file.sha256)
+            throw new NightshiftError('NS_E_BLOB_CORRUPT', `${path} arrived with other content than its hash says`)
+          if (isOwn) {
+            await rename(held, await freeName(held))
+            this.setAside.push(path)
+          }
+          await rename(beside, held)
+        } finally {
+          await rm(beside, { force: true })
         }
-        await rename(beside, target)
-      } finally {
-        await rm(beside, { force: true })
-      }
-    }
+      })
     const { mode, mtimeMs } = await stat(target)
     // who may read it may run it
     if (isProgram) await chmod(target, mode | ((mode & 0o444) >> 2))

@@ -1,6 +1,6 @@
-import type { Stats } from 'node:fs'
+import { constants, type Stats } from 'node:fs'
 import { lstat, open, readlink, realpath, stat } from 'node:fs/promises'
-import { dirname, isAbsolute, join, resolve, sep } from 'node:path'
+import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 
 // Other users of the machine can swap what is theirs for a link at any time: between a look at it and its use, too.
@@ -65,13 +65,32 @@ export async function checkWay(
       isOpen &&= allows(await stat(folder), owner, ENTER)
       folders.add(dirname(folder))
     }
-    if (isOpen) continue
-    throw new NightshiftError(
-      'NS_E_PATH_UNSAFE',
-      `${named} leads to ${place} by way of another user's folder or link`,
-      { remedy: 'name that place itself, if you mean it' }
-    )
+    if (!isOpen) throw ledAway(named, place)
   }
+}
+
+/**
+ * Gives `use` a name for a file that stays in the folder where it is now, whatever another user does on the way there.
+ * @throws NS_E_PATH_UNSAFE where they have led the way elsewhere
+ */
+export async function withHeldFolder<T>(file: string, use: (file: string) => Promise<T>): Promise<T> {
+  const named = dirname(file)
+  if (process.platform !== 'linux' || (await theirsOnWay(resolve(named))).length === 0) return await use(file)
+  const folder = await open(named, constants.O_DIRECTORY)
+  try {
+    const held = `/proc/self/fd/${folder.fd}`
+    const place = await readlink(held)
+    if (await isLedAway(named, place)) throw ledAway(named, place)
+    return await use(join(held, basename(file)))
+  } finally {
+    await folder.close()
+  }
+}
+
+function ledAway(named: string, place: string): NightshiftError {
+  return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by way of another user's folder or link`, {
+    remedy: 'name that place itself, if you mean it'
+  })
 }
 
 /** Whether the owner of something has a right to a file or folder. The group that they gave it counts as theirs. */
