@@ -42,7 +42,7 @@ export function signalProcess(pid: number, signal: NodeJS.Signals): boolean {
  */
 export const GIVE_WAY = 'echo 500 2> /dev/null > /proc/self/oom_score_adj; ulimit -c 0'
 
-/** What each process of a program may lock in memory. The files that it was given count for whoever wrote them. */
+/** What each process of a program may lock in memory. The files that it was given count for its node. */
 export const LOCKED_KIB = 64
 
 /**

@@ -192,7 +192,7 @@ function refuseUpgrades(agent: HttpAgent): void {
   }
 }
 
-/** Node reads on where a connection is not in use, and each byte begins its idle time anew: it would never end. */
+/** Node reads on where a connection is not in use, and each byte restarts its idle time: it would never end. */
 function requireIdleSilence(agent: HttpAgent): void {
   const keep = agent.keepSocketAlive.bind(agent)
   const reuse = agent.reuseSocket.bind(agent)

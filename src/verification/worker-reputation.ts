@@ -106,7 +106,7 @@ function hasRecordOf(host: WorkerReputation, app: string, now: number): boolean 
 
 /**
  * As with a ban, it counts for all apps once two say so: one may be wrong of all hosts. Two apps of one member count
- * for all of theirs, and two versions of an app of the owner for all of it: else each would let a liar begin anew.
+ * for all of theirs, and two versions of an app of the owner for all of it: else each would let a liar start again.
  * @param accuser of the job that this is about
  */
 export function wasCaughtIn(host: WorkerReputation, app: string, now: number, accuser?: string): boolean {

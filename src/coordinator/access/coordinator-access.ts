@@ -122,7 +122,7 @@ export class CoordinatorAccess {
 
   #find(end: string): string {
     const all = this.workers()
-    // a stranger can take the id of one of its keys as the name of another, so that nobody can send the first away
+    // a stranger can take the id of one of its keys as the name of another, so that the first cannot be sent away
     if (all.some(({ peer }) => peer === end)) return end
     const found = all.filter(({ peer, name }) => peer.endsWith(end) || name === end)
     const [worker] = found
