@@ -32,5 +32,5 @@ it.runIf(canRunAsNobody).each([
   const machines = async (): Promise<string> => JSON.stringify(await api.call('GET', '/v1/computing/machines'))
   await expect.poll(machines, { timeout: 60_000 }).toContain('"wasm"')
   expect((await machines()).includes('"docker"')).toBe(isOwn)
-  expect(worker.log()).toContain('this machine takes no containers of strangers')
+  expect(worker.log()).toContain('this machine takes no containers of other people')
 })
