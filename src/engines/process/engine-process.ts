@@ -1,4 +1,5 @@
 import { fork } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import type { Assembler, ByteRange, ChunkData, Partitioner, ResultSet } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -97,7 +98,12 @@ async function start(
   try {
     signal.throwIfAborted()
     const words = [process.pid, limits.memoryMiB * 1024 ** 2, limits.silentMs].map(String)
-    const child = fork(builtProgram('engines/process/main.js'), words, {
+    const program = builtProgram('engines/process/main.js')
+    if (!existsSync(program))
+      throw new NightshiftError('NS_E_PLATFORM', `the engine ${name} cannot start: the files of Nightshift are gone`, {
+        remedy: 'finish the upgrade, start the coordinator again, and use "nightshift job retry"'
+      })
+    const child = fork(program, words, {
       // the folder in which the node was started may be gone, and then no thread starts
       cwd: PROGRAM_FOLDER,
       // Ctrl-C is for the node
