@@ -89,7 +89,8 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   parseAddresses([...options.listen, ...(options.announce ?? [])])
   const identity = await loadIdentity(options.dataDir)
   const protector = options.networkKey === undefined ? undefined : await loadNetworkKey(options.networkKey)
-  const bans: Bans = new Bans(clock, peer => isNamed(peer) || dialer.isTold(peer))
+  const isNamedOrTold = (peer: string): boolean => isNamed(peer) || dialer.isTold(peer)
+  const bans = new Bans(clock, isNamedOrTold)
   const traffic = new Traffic()
   const policy = new DialPolicy(local)
   for (const address of peers) policy.allow(address)
@@ -116,7 +117,6 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   })
   const outranks = (peer: string): boolean =>
     role === 'worker' && !control.sessions().some(session => session.peer === peer && session.hello.role === role)
-  const takesStrangers = role === 'coordinator' && !local && protector === undefined
   const dialer = new Dialer({ node, clock, random, log, inPrivate: protector !== undefined, outranks })
 
   const isWanted = (peer: string): boolean =>
@@ -205,12 +205,9 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   })
   const client = new BlobClient(node)
   const forwarding = options.upnp === true ? new PortForwarding({ own: node.services.own, log }) : undefined
-  const stopUnread = local
-    ? undefined
-    : boundUnread({ node, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
-  const direct = takesStrangers
-    ? keepStrangersDirect({ node, policy, isNamed: peer => isNamed(peer) || dialer.isTold(peer), log })
-    : undefined
+  const stopUnread = local ? undefined : boundUnread({ node, isNamed: isNamedOrTold, log })
+  const takesStrangers = role === 'coordinator' && !local && protector === undefined
+  const direct = takesStrangers ? keepStrangersDirect({ node, policy, isNamed: isNamedOrTold, log }) : undefined
 
   const close = async (): Promise<void> => {
     dialer.stop()
