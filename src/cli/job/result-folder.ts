@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { lstat, mkdir, open, readdir, readFile, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve, sep } from 'node:path'
+import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -11,7 +11,7 @@ import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
-import { checkOwner, withHeldFolder } from '../../util/files/other-users.ts'
+import { checkOwner, folderContains, withHeldFolder } from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
@@ -156,8 +156,7 @@ export async function folderBelow(dir: string, path: string): Promise<string> {
 }
 
 async function leadsOut(dir: string, folder: string): Promise<boolean> {
-  const [root, place] = [await realPlace(resolve(dir)), await realPlace(resolve(folder))]
-  return place !== root && !place.startsWith(root === sep ? sep : root + sep)
+  return !folderContains(await realPlace(resolve(dir)), await realPlace(resolve(folder)))
 }
 
 /** Where a path really leads: the part of it that exists tells. */

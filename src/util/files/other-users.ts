@@ -20,7 +20,7 @@ export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
 export async function checkOwner(path: string): Promise<void> {
   for (const { theirs } of await theirsOnWay(resolve(path))) {
     if (((await stat(dirname(theirs))).mode & SHARED) !== SHARED) continue
-    if (isWithin(theirs, await realpath('.').catch(() => ''))) continue
+    if (folderContains(theirs, await realpath('.').catch(() => ''))) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${theirs} belongs to another user`, {
       remedy: 'choose another folder'
     })
@@ -115,7 +115,7 @@ async function leadingAway(named: string, place: string): Promise<readonly Passe
   // ".." goes up from where a link has led, so only those at the start can be resolved
   const [up = ''] = /^(\.\.?(\/|$))*/.exec(named) ?? []
   const path = isAbsolute(named) ? named : resolve(up) + sep + named.slice(up.length)
-  return (await theirsOnWay(path)).filter(({ theirs }) => !isWithin(theirs, place))
+  return (await theirsOnWay(path)).filter(({ theirs }) => !folderContains(theirs, place))
 }
 
 /** What the system passes on its way along an absolute path, and belongs neither to this user nor to root. */
@@ -140,6 +140,7 @@ async function theirsOnWay(path: string): Promise<readonly Passed[]> {
   return found
 }
 
-function isWithin(folder: string, place: string): boolean {
+/** Whether a place is this folder or below it. Both are real paths. */
+export function folderContains(folder: string, place: string): boolean {
   return (place + sep).startsWith(join(folder, sep))
 }
