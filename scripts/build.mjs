@@ -58,6 +58,8 @@ async function build(input) {
   })
   const { output } = await bundle.write({
     dir: dist,
+    // a process is started from its text alone
+    codeSplitting: input === PROGRAM,
     chunkFileNames: 'parts/[name]-[hash].js',
     sourcemap: true,
     sourcemapExcludeSources: true

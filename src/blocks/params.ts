@@ -1,11 +1,9 @@
-import { type ChildProcess, spawn } from 'node:child_process'
+import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { readFile } from 'node:fs/promises'
-import { sep } from 'node:path'
 import pLimit, { type LimitFunction } from 'p-limit'
 import { NightshiftError } from '../model/errors.ts'
 import { Watchdog } from '../util/deadline.ts'
-import { builtProgram } from '../util/program-files.ts'
+import { startHeldProgram } from '../util/program-files.ts'
 import type { ParamsAnswer, Question } from './params-process.ts'
 
 type Schema = Readonly<Record<string, unknown>>
@@ -128,28 +126,12 @@ async function nextOf<T>(child: ChildProcess, ms: number): Promise<T | 'late' | 
   }
 }
 
-let program: Promise<Buffer> | undefined
-
-/** Reads the program of that process into memory, so that a node can start one when an upgrade has removed the file. */
-export async function loadCheckingProgram(): Promise<Buffer> {
-  program ??= readFile(builtProgram('blocks/params-process.js'))
-  return await program
-}
+export const CHECKING_PROGRAM = 'blocks/params-process.js'
 
 async function startProcess(): Promise<ChildProcess> {
-  const text = await loadCheckingProgram()
-  const limits = [`--max-old-space-size=${MEMORY_MIB}`, '--max-semi-space-size=8']
-  const child = spawn(process.execPath, [...limits, '--input-type=module', '-'], {
-    // other folders may be gone
-    cwd: sep,
-    // Ctrl-C is for the node
-    detached: true,
-    env: {},
-    stdio: ['pipe', 'ignore', 'ignore', 'ipc']
-  })
+  const child = startHeldProgram(CHECKING_PROGRAM, [`--max-old-space-size=${MEMORY_MIB}`, '--max-semi-space-size=8'])
   // where somebody waits for an answer, the error is thrown there
   child.on('error', () => undefined)
-  child.stdin?.on('error', () => undefined).end(text)
   if ((await nextOf(child, START_MS)) === 'ready') return child
   throw new NightshiftError('NS_E_INTERNAL', 'the process that checks parameters did not start')
 }

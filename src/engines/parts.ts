@@ -9,7 +9,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { InputFile } from '../model/task.ts'
 import { ModelHub } from '../images/recipes/model-hub.ts'
 import { enginePartsFolder } from '../util/paths.ts'
-import { builtProgram, PROGRAM_FOLDER } from '../util/program-files.ts'
+import { heldProgram, PROGRAM_FOLDER } from '../util/program-files.ts'
 
 interface PartContent {
   readonly name: string
@@ -119,13 +119,17 @@ export async function loadPart(part: EnginePart, signal: AbortSignal): Promise<u
   return createRequire(join(packages, 'index.js'))(ENGINE_PARTS[part].name)
 }
 
+export function programOfEngine(engine: ProgramEngine): string {
+  return `engines/programs/${engine.program.name}.js`
+}
+
 /** The files of an engine's program with its packages, and a key that changes with them. */
 export async function programBundle(engine: ProgramEngine): Promise<{ files: readonly InputFile[]; key: string }> {
   await checkPart(engine)
-  const { name, part } = engine.program
-  const path = builtProgram(`engines/programs/${name}.js`)
-  const files = [await inputFile(path, PROGRAM_ENTRY)]
-  const hash = createHash('sha256').update(await readFile(path))
+  const { part } = engine.program
+  const bytes = heldProgram(programOfEngine(engine))
+  const files: InputFile[] = [{ path: PROGRAM_ENTRY, size: bytes.length, content: bytes }]
+  const hash = createHash('sha256').update(bytes)
   const packages = part === undefined ? undefined : await packagesOf(part)
   if (part !== undefined && packages !== undefined) {
     const { name: first, model } = ENGINE_PARTS[part]

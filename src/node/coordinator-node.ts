@@ -1,5 +1,4 @@
 import { join } from 'node:path'
-import { loadCheckingProgram } from '../blocks/params.ts'
 import { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../coordinator/coordinator.ts'
 import type { CoordinatorEvent } from '../coordinator/events.ts'
@@ -12,6 +11,7 @@ import { JobListeners, JobLogs } from '../coordinator/io/job-logs.ts'
 import { RevealInbox } from '../coordinator/io/reveal-inbox.ts'
 import { ImageCredentials, imagesInUse } from '../coordinator/io/job-images.ts'
 import { SANDBOX_RUNS } from '../coordinator/io/run-block.ts'
+import { holdPrograms } from '../coordinator/io/run-engine.ts'
 import { contentOfLeases, secretsOfLeases } from '../coordinator/io/served-content.ts'
 import { StepProgress } from '../coordinator/io/step-progress.ts'
 import { loadCoordinator, openingTransfer } from '../coordinator/restore.ts'
@@ -124,7 +124,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
   try {
     await privateFolder(dataDir)
     const identity = await loadIdentity(dataDir)
-    await loadCheckingProgram()
+    holdPrograms()
     // tried while the ledger is read back; a failure is thrown where it is awaited
     const giveUp = new AbortController()
     const machine = tryMachine(options, giveUp.signal)

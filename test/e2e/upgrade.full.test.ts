@@ -36,12 +36,16 @@ it('nodes go on with a job when the files of their installation are gone', async
 
   await nightshift('app', 'new', join(folder, 'hello'))
   await writeFile(join(folder, 'in.txt'), 'a\nb\nc\nd\n')
-  const ran = await nightshift(
-    ...['job', 'run', '--data', coordinator.dataDir, '--app', join(folder, 'hello'), '--input', join(folder, 'in.txt')],
-    ...['--partitioner', 'lines', '--param', 'partitioner.count=1', '--replicas', '1', '--out', join(folder, 'out')]
-  )
-  expect(ran, nodes.map(node => node.log()).join('\n')).toMatchObject({ code: 0 })
-  expect(await readdir(join(folder, 'out'), { recursive: true })).not.toEqual([])
+  const job = ['job', 'run', '--data', coordinator.dataDir, '--app', join(folder, 'hello'), '--replicas', '1']
+  const engines = {
+    'in processes': ['--partitioner', 'document', '--assembler', 'sum'],
+    'in a sandbox': ['--partitioner', 'lines', '--assembler', 'schema', '--param', 'assembler.schema={}']
+  }
+  for (const [out, named] of Object.entries(engines)) {
+    const ran = await nightshift(...job, ...named, '--input', join(folder, 'in.txt'), '--out', join(folder, out))
+    expect(ran, nodes.map(node => node.log()).join('\n')).toMatchObject({ code: 0 })
+    expect(await readdir(join(folder, out), { recursive: true })).not.toEqual([])
+  }
 })
 
 /** An installation of its own, whose libraries are links except those that run in sandboxes. */

@@ -1,16 +1,24 @@
+import { CHECKING_PROGRAM } from '../../blocks/params.ts'
 import { blockEnvironment, type EnvironmentInput } from '../../blocks/task-files.ts'
 import { builtinEngines } from '../../engines/engines.ts'
-import { checkPart, PROGRAM_ENTRY, programBundle } from '../../engines/parts.ts'
-import type { ProcessLimits } from '../../engines/process/engine-process.ts'
+import { checkPart, PROGRAM_ENTRY, programBundle, programOfEngine } from '../../engines/parts.ts'
+import { ENGINE_PROCESS, type ProcessLimits } from '../../engines/process/engine-process.ts'
 import { FAILURE_MARK } from '../../engines/programs/program.ts'
 import type { Block, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
 import { missingTools } from '../../model/machine-tools.ts'
 import type { Executor, Limits, Task, TaskIo, Usage } from '../../model/task.ts'
+import { heldProgram } from '../../util/program-files.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { runBlock, runInTurn } from './run-block.ts'
 import { takeTurn } from './user-turns.ts'
+
+/** Reads all programs that a job may need, so that an upgrade can replace their files. */
+export function holdPrograms(): void {
+  const ofEngines = builtinEngines.list().flatMap(engine => ('program' in engine ? [programOfEngine(engine)] : []))
+  for (const name of [CHECKING_PROGRAM, ENGINE_PROCESS, ...ofEngines]) heldProgram(name)
+}
 
 /** A step of a job that runs in a sandbox of the coordinator: a block, or a built-in engine that is a program. */
 export interface EngineRun extends Pick<Task, 'input' | 'extraFiles' | 'extraInputs'>, Pick<TaskIo, 'collect'> {

@@ -1,9 +1,7 @@
-import { fork } from 'node:child_process'
-import { existsSync } from 'node:fs'
 import type { Assembler, ByteRange, ChunkData, Partitioner, ResultSet } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import { builtProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { startHeldProgram } from '../../util/program-files.ts'
 import { ProcessLink, type LinkMessage, type Methods } from './link.ts'
 
 // An engine that looks into data runs in a process of its own. Whatever a stranger's file makes of it, the job fails
@@ -11,6 +9,8 @@ import { ProcessLink, type LinkMessage, type Methods } from './link.ts'
 
 /** Engines that only pass bytes on. They need no process, which takes a tenth of a second to start. */
 const PLAIN: readonly string[] = ['passthrough', 'replicate', 'bytes', 'lines', 'concat']
+
+export const ENGINE_PROCESS = 'engines/process/main.js'
 
 export interface ProcessLimits {
   readonly memoryMiB: number
@@ -98,21 +98,7 @@ async function start(
   try {
     signal.throwIfAborted()
     const words = [process.pid, limits.memoryMiB * 1024 ** 2, limits.silentMs].map(String)
-    const program = builtProgram('engines/process/main.js')
-    if (!existsSync(program))
-      throw new NightshiftError('NS_E_PLATFORM', `the engine ${name} cannot start: the files of Nightshift are gone`, {
-        remedy: 'finish the upgrade, start the coordinator again, and use "nightshift job retry"'
-      })
-    const child = fork(program, words, {
-      // the folder in which the node was started may be gone, and then no thread starts
-      cwd: PROGRAM_FOLDER,
-      // Ctrl-C is for the node
-      detached: true,
-      env: {},
-      execArgv: [`--max-old-space-size=${limits.memoryMiB}`],
-      serialization: 'advanced',
-      stdio: ['ignore', 'ignore', 'ignore', 'ipc']
-    })
+    const child = startHeldProgram(ENGINE_PROCESS, [`--max-old-space-size=${limits.memoryMiB}`], words, 'advanced')
     // where a message cannot be sent the process has ended, which says why
     const link = new ProcessLink(message => child.connected && child.send(message, () => undefined), methods)
     const ended = new Promise<Error>(resolve => {
