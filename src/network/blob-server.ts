@@ -7,7 +7,7 @@ import { BlobReply, BlobRequest, BlobStatus } from '../protocol/blob.ts'
 import { Breaks } from '../util/breaks.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
-import { HostRates, type Share, Throttle } from './host-rates.ts'
+import { HostRates, type Share, Throttle } from './limits/host-rates.ts'
 import { PeerFault } from './peer-faults.ts'
 import { finish, framed, StreamReader, toError, untilClosed, write } from './stream-io.ts'
 

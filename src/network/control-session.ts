@@ -7,7 +7,7 @@ import type { ReceivedFrame } from '../protocol/transport.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import { TokenBucket } from '../util/token-bucket.ts'
 import { encodeMessage, openFrame, weightOf } from './control-frames.ts'
-import { type HostRates, type Share, Throttle } from './host-rates.ts'
+import { type HostRates, type Share, Throttle } from './limits/host-rates.ts'
 import { PeerFault } from './peer-faults.ts'
 import { drained, framed, StreamReader, toError, untilClosed } from './stream-io.ts'
 

@@ -9,7 +9,7 @@ import { BoundedMap } from '../util/bounded-map.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { endpointOf, hostNetwork, dialTargetOf, isRelayed, remembering } from './addresses.ts'
-import { TOLD } from './dial-policy.ts'
+import { TOLD } from './limits/dial-policy.ts'
 import { type DialTrouble, dialTrouble } from './dial-trouble.ts'
 import { toError } from './stream-io.ts'
 

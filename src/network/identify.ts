@@ -7,7 +7,7 @@ import {
   type IdentifyPushComponents
 } from '@libp2p/identify'
 import type { IdentifyResult, StreamHandler } from '@libp2p/interface'
-import { hostAt, HostRates } from './host-rates.ts'
+import { hostAt, HostRates } from './limits/host-rates.ts'
 
 /** Tells peers the addresses and protocols of this node when they connect, and asks for theirs. */
 export function identifyService(components: IdentifyComponents): Identify {

@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { encodeMessage, openFrame, weightOf } from '../../src/network/control-frames.ts'
-import { HostRates } from '../../src/network/host-rates.ts'
+import { HostRates } from '../../src/network/limits/host-rates.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { refToWire } from '../../src/protocol/codec.ts'

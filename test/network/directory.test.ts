@@ -1,7 +1,7 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { Key } from 'interface-datastore'
 import { describe, expect, it, vi } from 'vitest'
-import { DialPolicy } from '../../src/network/dial-policy.ts'
+import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
 import { BoundedDatastore } from '../../src/network/peer-records.ts'
 import { startNode } from './support/nodes.ts'
 

@@ -1,7 +1,7 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it } from 'vitest'
-import { DialPolicy } from '../../src/network/dial-policy.ts'
-import { keepStrangersDirect } from '../../src/network/open-port.ts'
+import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
+import { keepStrangersDirect } from '../../src/network/limits/open-port.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
 const DIRECT = '/ip4/11.22.33.66/tcp/1'

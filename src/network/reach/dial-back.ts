@@ -17,10 +17,10 @@ import {
   parsedAddress,
   scopeOf
 } from '../addresses.ts'
-import { HostRates } from '../host-rates.ts'
+import { HostRates } from '../limits/host-rates.ts'
 import { boundedMuxer } from '../muxer.ts'
 import type { Protector } from '../network-key.ts'
-import { encryption } from '../openings.ts'
+import { encryption } from '../limits/openings.ts'
 import { answerQuestions } from '../questions.ts'
 
 /** addresses in one request */

@@ -5,7 +5,7 @@ import { networkInterfaces } from 'node:os'
 import type { PeerDiscovery, PeerInfo, Startable } from '@libp2p/interface'
 import { mdns, type MulticastDNSComponents, type MulticastDNSInit } from '@libp2p/mdns'
 import { scopeOf } from '../addresses.ts'
-import { HostRates } from '../host-rates.ts'
+import { HostRates } from '../limits/host-rates.ts'
 
 /** Packets of one host. A node answers each question of every other, and one answer now and then is enough. */
 const PACKETS = { perSecond: 10, atOnce: 32 } as const

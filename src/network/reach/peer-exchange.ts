@@ -8,7 +8,7 @@ import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
-import type { DialPolicy } from '../dial-policy.ts'
+import type { DialPolicy } from '../limits/dial-policy.ts'
 import { answerQuestions, askPeer } from '../questions.ts'
 
 /** peers in one list */

@@ -8,9 +8,9 @@ import type { PeerId, Stream, StreamHandler, StreamMessageEvent } from '@libp2p/
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { expectManyListeners, Watchdog } from '../../util/deadline.ts'
 import { publicNetwork } from '../addresses.ts'
-import { HostRates } from '../host-rates.ts'
-import { isOfKey } from '../library-bounds.ts'
-import { carriesConnection } from '../openings.ts'
+import { HostRates } from '../limits/host-rates.ts'
+import { isOfKey } from '../limits/library-bounds.ts'
+import { carriesConnection } from '../limits/openings.ts'
 import { pace } from '../stream-io.ts'
 
 /** Limits of a node that serves as a relay. */

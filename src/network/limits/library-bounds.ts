@@ -3,8 +3,8 @@ import { LengthPrefixedDecoder } from '@libp2p/utils'
 import { CODE_P2P, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
 // the package does not export this file
-import { KeyType, PublicKey } from '../../node_modules/@libp2p/crypto/dist/src/keys/keys.js'
-import { PeerFault } from './peer-faults.ts'
+import { KeyType, PublicKey } from '../../../node_modules/@libp2p/crypto/dist/src/keys/keys.js'
+import { PeerFault } from '../peer-faults.ts'
 
 // libp2p takes ids and addresses of any length from strangers, and turning them into text takes time by the square of
 // that: four seconds for 32 KB, in which nothing else runs. Importing this file bounds them for the whole process.

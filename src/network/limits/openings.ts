@@ -2,9 +2,9 @@ import type { Socket } from 'node:net'
 import { noise } from '@chainsafe/libp2p-noise'
 import type { MessageStream, Stream } from '@libp2p/interface'
 import type { Libp2pOptions } from 'libp2p'
-import type { Protector } from './network-key.ts'
-import { PeerFault } from './peer-faults.ts'
-import { drainTruly } from './stream-io.ts'
+import type { Protector } from '../network-key.ts'
+import { PeerFault } from '../peer-faults.ts'
+import { drainTruly } from '../stream-io.ts'
 
 // libp2p reads the length of a message byte by byte, and takes names of protocols without end. Each byte costs it ten
 // microseconds in which nothing else runs: without these checks, one stranger on a slow line could stop a node.

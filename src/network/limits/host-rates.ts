@@ -1,9 +1,9 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import { BoundedMap } from '../util/bounded-map.ts'
-import { Breaks } from '../util/breaks.ts'
-import { TokenBucket } from '../util/token-bucket.ts'
-import { endpointOf, hostNetwork, isRelayed, remembering, siteOf } from './addresses.ts'
+import { BoundedMap } from '../../util/bounded-map.ts'
+import { Breaks } from '../../util/breaks.ts'
+import { TokenBucket } from '../../util/token-bucket.ts'
+import { endpointOf, hostNetwork, isRelayed, remembering, siteOf } from '../addresses.ts'
 
 /** Connections that others may open: one key, and the strangers of one host. */
 export const PER_KEY = 2

@@ -4,8 +4,8 @@ import type { OpenConnectionOptions } from '@libp2p/interface-internal'
 import { PriorityQueue } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { dnsaddrResolver } from 'libp2p'
-import { BoundedMap } from '../util/bounded-map.ts'
-import { endpointOf, hostNetwork, isRelayed, dialTargetOf, scopeOf } from './addresses.ts'
+import { BoundedMap } from '../../util/bounded-map.ts'
+import { endpointOf, hostNetwork, isRelayed, dialTargetOf, scopeOf } from '../addresses.ts'
 import { hostAt, HostRates } from './host-rates.ts'
 
 /** addresses of the local network */

@@ -1,8 +1,8 @@
 import type { Connection } from '@libp2p/interface'
-import type { Logger } from '../util/logger.ts'
-import { isRelayed, publicNetwork, RELAYED_HOST, workerHost } from './addresses.ts'
+import type { Logger } from '../../util/logger.ts'
+import { isRelayed, publicNetwork, RELAYED_HOST, workerHost } from '../addresses.ts'
 import type { DialPolicy } from './dial-policy.ts'
-import type { NetworkNode } from './node.ts'
+import type { NetworkNode } from '../node.ts'
 
 interface OpenPortInit {
   readonly node: NetworkNode

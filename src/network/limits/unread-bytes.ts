@@ -1,9 +1,9 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
-import type { Logger } from '../util/logger.ts'
-import { BLOB_PROTOCOL } from './blob-server.ts'
+import type { Logger } from '../../util/logger.ts'
+import { BLOB_PROTOCOL } from '../blob-server.ts'
 import { siteAt } from './connection-places.ts'
-import { halfFrameBytes } from './muxer.ts'
-import { unreadBytes } from './stream-io.ts'
+import { halfFrameBytes } from '../muxer.ts'
+import { unreadBytes } from '../stream-io.ts'
 
 /** Of all strangers together. Each connection can have megabytes, and one host hundreds of connections. */
 export const UNREAD = { mostBytes: 128 * 1024 * 1024, lookMs: 1000 } as const

@@ -1,7 +1,7 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
-import type { Clock } from '../model/services.ts'
-import type { Logger } from '../util/logger.ts'
-import { isRelayed, publicNetwork, relayOf, siteOf } from './addresses.ts'
+import type { Clock } from '../../model/services.ts'
+import type { Logger } from '../../util/logger.ts'
+import { isRelayed, publicNetwork, relayOf, siteOf } from '../addresses.ts'
 import { hostAt, HOSTS_PER_SITE, PER_KEY, STRANGERS_PER_HOST } from './host-rates.ts'
 
 /** Strangers of all hosts that may be connected. */
