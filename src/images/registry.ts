@@ -1,13 +1,11 @@
 import { createHash } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
-import { Agent, buildConnector } from 'undici'
+import { buildConnector } from 'undici'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { IDLE_MS, isInnerAddress } from '../sources/network-guard.ts'
 import { gather } from '../util/byte-queue.ts'
-import { headsOnly } from '../util/heads-only.ts'
-import { packedOnce } from '../util/packed-once.ts'
-import { unpadded } from '../util/unpadded.ts'
+import { boundedDispatcher } from '../util/http-client.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
 
@@ -38,20 +36,18 @@ export class RegistryClient {
   readonly #credentials: Credentials | undefined
   readonly #authorization = new Map<string, string>()
   readonly #addresses = new Map<string, Promise<LookupAddress[]>>()
-  readonly #dispatcher = new Agent({
+  readonly #dispatcher = boundedDispatcher({
     keepAliveMaxTimeout: IDLE_MS,
-    connect: unpadded(
-      buildConnector({
-        autoSelectFamily: true,
-        lookup: (host, _options, done) => {
-          this.#addressesOf(host).then(
-            found => done(null, found),
-            (error: NodeJS.ErrnoException) => done(error, '')
-          )
-        }
-      })
-    )
-  }).compose(packedOnce, headsOnly)
+    connect: buildConnector({
+      autoSelectFamily: true,
+      lookup: (host, _options, done) => {
+        this.#addressesOf(host).then(
+          found => done(null, found),
+          (error: NodeJS.ErrnoException) => done(error, '')
+        )
+      }
+    })
+  })
 
   constructor(registry: string, credentials?: Credentials) {
     this.#host = registry

@@ -3,11 +3,9 @@ import { type ClientRequest, Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import { BlockList, isIP, isIPv6, type LookupFunction, Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { Agent, buildConnector, type Dispatcher } from 'undici'
+import { buildConnector, type Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
-import { headsOnly } from '../util/heads-only.ts'
-import { packedOnce } from '../util/packed-once.ts'
-import { unpadded } from '../util/unpadded.ts'
+import { boundedDispatcher } from '../util/http-client.ts'
 
 const INNER = new BlockList()
 for (const [address, bits] of [
@@ -130,8 +128,8 @@ export function openConnections(allowInner: boolean): Connections {
     timeout: IDLE_MS,
     ...(allowInner ? {} : { lookup: guardedLookup })
   }
-  const dial = unpadded(buildConnector(allowInner ? {} : { lookup: guardedLookup }))
-  const dispatcher = new Agent({
+  const dial = buildConnector(allowInner ? {} : { lookup: guardedLookup })
+  const dispatcher = boundedDispatcher({
     bodyTimeout: SILENCE_MS,
     headersTimeout: SILENCE_MS,
     keepAliveMaxTimeout: IDLE_MS,
@@ -154,7 +152,7 @@ export function openConnections(allowInner: boolean): Connections {
   if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent)
   return {
     allowInner,
-    dispatcher: dispatcher.compose(packedOnce, headsOnly),
+    dispatcher,
     httpAgent,
     httpsAgent,
     close: async () => {

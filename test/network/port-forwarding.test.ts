@@ -86,6 +86,16 @@ describe('a router', () => {
     await vi.waitFor(() => expect(said).toHaveLength(1), 10_000)
     expect(said[0]?.about).toMatchObject({ why: expect.stringContaining(why) as string })
   })
+
+  it('keeps no connection open by a refusal without an end', async () => {
+    const open = new Set<ServerResponse>()
+    const { said } = await begin((_request, response) => {
+      open.add(response.on('close', () => open.delete(response)))
+      response.writeHead(421).write('and more')
+    })
+    await vi.waitFor(() => expect(said).toHaveLength(1), 10_000)
+    await vi.waitFor(() => expect(open.size).toBe(0), 10_000)
+  })
 })
 
 async function endless(response: ServerResponse): Promise<void> {

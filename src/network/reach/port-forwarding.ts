@@ -2,12 +2,11 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { isIPv4 } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
-import { Agent, buildConnector } from 'undici'
+import { buildConnector } from 'undici'
 import { errorMessage } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
-import { packedOnce } from '../../util/packed-once.ts'
-import { unpadded } from '../../util/unpadded.ts'
+import { boundedDispatcher } from '../../util/http-client.ts'
 import { endpointOf, scopeOf } from '../addresses.ts'
 import type { OwnAddresses } from './own-addresses.ts'
 
@@ -212,7 +211,9 @@ async function call(
 }
 
 function bounded(signal: AbortSignal): RequestInit {
-  const dispatcher = new Agent({ pipelining: 0, connect: unpadded(buildConnector({})) }).compose(packedOnce)
+  // with 500 a router says why it refuses
+  const isRead = (status: number): boolean => status === 200 || status === 500
+  const dispatcher = boundedDispatcher({ pipelining: 0, connect: buildConnector({}), isRead })
   // the types of browsers do not know a dispatcher
   return { signal: deadline(ANSWER_MS, signal), redirect: 'error', ...({ dispatcher } as object) }
 }
