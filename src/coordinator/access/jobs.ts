@@ -6,7 +6,6 @@ import type { Submission, JobSpec, JobView } from '../../model/job.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
 import { chunkTaskId } from '../../model/task.ts'
-import { rest } from '../../util/breaks.ts'
 import { deadline } from '../../util/deadline.ts'
 import { openAttempts } from '../attempt.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
@@ -21,15 +20,14 @@ import { explainJob, type Explanation } from '../reports/explain.ts'
 import { type JobPlan, planOf } from '../reports/plan.ts'
 import { viewJob } from '../reports/views.ts'
 import { type Chunk, chunksAt, type Job, type JobRecord } from '../state.ts'
-import { CHUNKS, OUTPUTS, RESULTS } from '../tables.ts'
+import { CHUNKS, OUTPUTS } from '../tables.ts'
 import { type AttemptView, attemptViews, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
+import { acceptedResults, idsOfChangedJobs, JobNews, linesOfJob, viewsOfJob } from './job-feeds.ts'
 
 /** Longest time to wait for a receipt that is being made, milliseconds. */
 const RECEIPT_MS = 60_000
 /** What a chunk that waits takes in the database. */
 const CHUNK_BYTES = 256
-/** Shortest time between two looks at a job that changes, or at its log, milliseconds. */
-const CHANGES_MS = 100
 
 /** The states that a job goes through, last first; one that stalls comes back. */
 const STAGES = [
@@ -238,7 +236,7 @@ export class JobAccess {
         `job ${record.id} is ${record.state}: its receipt is made when it has ended`
       )
     const tooLong = deadline(RECEIPT_MS)
-    const news = new News(this.#io, record.id, tooLong)
+    const news = new JobNews(this.#io, record.id, tooLong)
     try {
       while (record.receipt === undefined && record.receiptDue === true && !tooLong.aborted) await news.next()
     } finally {
@@ -253,21 +251,8 @@ export class JobAccess {
   /** The job now and after every change, until it has ended or `signal` aborts. */
   changes(id: string, signal: AbortSignal): AsyncIterable<JobView> {
     // found here, so that an unknown id is an error of the call and not of the first read
-    return this.#changesOf(this.#find(id), signal)
-  }
-
-  async *#changesOf(job: Job, signal: AbortSignal): AsyncGenerator<JobView> {
-    const news = new News(this.#io, job.record.id, signal)
-    try {
-      while (!signal.aborted) {
-        yield this.#view(job)
-        if (jobEnded(job.record.state)) return
-        await news.next()
-        await rest(CHANGES_MS)
-      }
-    } finally {
-      news.stop()
-    }
+    const job = this.#find(id)
+    return viewsOfJob(this.#io, job, () => this.#view(job), signal)
   }
 
   /** Calls `listener` with the id of each job that changes, until the returned function is called. */
@@ -276,28 +261,8 @@ export class JobAccess {
   }
 
   /** Ids of jobs that change, a few times a second at most, until `signal` aborts. */
-  async *changedJobs(signal: AbortSignal): AsyncGenerator<string> {
-    const changed = new Set<string>()
-    let wake: () => void = () => undefined
-    const stop = this.#io.changes.addForAll(id => {
-      changed.add(id)
-      wake()
-    })
-    signal.addEventListener('abort', () => wake())
-    try {
-      while (!signal.aborted) {
-        if (changed.size === 0)
-          await new Promise<void>(resolve => {
-            wake = resolve
-          })
-        const ids = [...changed]
-        changed.clear()
-        yield* ids
-        await rest(CHANGES_MS)
-      }
-    } finally {
-      stop()
-    }
+  changedJobs(signal: AbortSignal): AsyncGenerator<string> {
+    return idsOfChangedJobs(this.#io, signal)
   }
 
   /**
@@ -305,34 +270,7 @@ export class JobAccess {
    * its result was revoked and it has another.
    */
   results(id: string, signal: AbortSignal): AsyncIterable<ChunkResult> {
-    return this.#resultsOf(this.#find(id), signal)
-  }
-
-  async *#resultsOf(job: Job, signal: AbortSignal): AsyncGenerator<ChunkResult> {
-    const { id } = job.record
-    const news = new News(this.#io, id, signal)
-    /** the last attempt of each chunk when its result was given */
-    const seen = new Map<number, number>()
-    try {
-      while (!signal.aborted) {
-        const isLast = jobEnded(job.record.state)
-        const fresh = job.chunks.filter(
-          ({ index, state, epoch }) => seen.get(index) !== epoch && (state === 'VERIFIED' || state === 'DECIDED')
-        )
-        if (fresh.length > 0) await this.#io.flushed()
-        for (const { index, epoch } of fresh) {
-          const files = await RESULTS.get(this.#io.store, [id, index])
-          if (files === undefined) continue
-          seen.set(index, epoch)
-          yield { chunk: index, files }
-        }
-        if (isLast) return
-        await news.next()
-        await rest(CHANGES_MS)
-      }
-    } finally {
-      news.stop()
-    }
+    return acceptedResults(this.#io, this.#find(id), signal)
   }
 
   /** Log lines of a job; with `follow` new ones too, until the job has ended or `signal` aborts. */
@@ -341,33 +279,7 @@ export class JobAccess {
     { chunk, follow }: { readonly chunk?: number; readonly follow: boolean },
     signal: AbortSignal
   ): AsyncIterable<LogLine> {
-    return this.#logOf(this.#find(id), line => chunk === undefined || line.chunk === chunk, follow, signal)
-  }
-
-  async *#logOf(
-    job: Job,
-    isWanted: (line: LogLine) => boolean,
-    follow: boolean,
-    signal: AbortSignal
-  ): AsyncGenerator<LogLine> {
-    const { logs } = this.#io
-    const news = new News(this.#io, job.record.id, signal)
-    const stopLines = logs.fresh.add(job.record.id, () => news.tell())
-    try {
-      for (let position = 0; ;) {
-        const isLast = !follow || signal.aborted || jobEnded(job.record.state)
-        for await (const { line, end } of logs.read(job.record.id, position)) {
-          position = end
-          if (isWanted(line)) yield line
-        }
-        if (isLast) return
-        await news.next()
-        await rest(CHANGES_MS)
-      }
-    } finally {
-      stopLines()
-      news.stop()
-    }
+    return linesOfJob(this.#io, this.#find(id), line => chunk === undefined || line.chunk === chunk, follow, signal)
   }
 
   #view(job: Job): JobView {
@@ -411,36 +323,4 @@ export interface RunningTask {
   readonly attempt: number
   readonly worker: string
   readonly state: string
-}
-
-/** Changes of a job, for one reader. A change that comes while the reader is busy is kept for its next call. */
-class News {
-  readonly stop: () => void
-  #isNew = false
-  #wake: (() => void) | undefined
-
-  /** @param signal counts as a change when it aborts */
-  constructor(io: CoordinatorIo, jobId: string, signal: AbortSignal) {
-    const tell = (): void => this.tell()
-    const stop = io.changes.add(jobId, tell)
-    signal.addEventListener('abort', tell, { once: true })
-    this.stop = () => {
-      stop()
-      signal.removeEventListener('abort', tell)
-    }
-  }
-
-  tell(): void {
-    this.#isNew = true
-    this.#wake?.()
-  }
-
-  async next(): Promise<void> {
-    if (!this.#isNew)
-      await new Promise<void>(resolve => {
-        this.#wake = resolve
-      })
-    this.#isNew = false
-    this.#wake = undefined
-  }
 }

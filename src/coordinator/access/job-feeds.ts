@@ -1,0 +1,142 @@
+import type { ChunkResult } from '../../model/block.ts'
+import type { JobView } from '../../model/job.ts'
+import { jobEnded } from '../../model/states.ts'
+import { rest } from '../../util/breaks.ts'
+import type { CoordinatorIo } from '../io/coordinator-io.ts'
+import type { LogLine } from '../io/job-logs.ts'
+import type { Job } from '../state.ts'
+import { RESULTS } from '../tables.ts'
+
+// What readers get who follow jobs while these run. `JobAccess` says what each feed promises.
+
+/** Shortest time between two looks at a job that changes, or at its log, milliseconds. */
+const CHANGES_MS = 100
+
+export async function* viewsOfJob(
+  io: CoordinatorIo,
+  job: Job,
+  view: () => JobView,
+  signal: AbortSignal
+): AsyncGenerator<JobView> {
+  const news = new JobNews(io, job.record.id, signal)
+  try {
+    while (!signal.aborted) {
+      yield view()
+      if (jobEnded(job.record.state)) return
+      await news.next()
+      await rest(CHANGES_MS)
+    }
+  } finally {
+    news.stop()
+  }
+}
+
+export async function* idsOfChangedJobs(io: CoordinatorIo, signal: AbortSignal): AsyncGenerator<string> {
+  const changed = new Set<string>()
+  let wake: () => void = () => undefined
+  const stop = io.changes.addForAll(id => {
+    changed.add(id)
+    wake()
+  })
+  signal.addEventListener('abort', () => wake())
+  try {
+    while (!signal.aborted) {
+      if (changed.size === 0)
+        await new Promise<void>(resolve => {
+          wake = resolve
+        })
+      const ids = [...changed]
+      changed.clear()
+      yield* ids
+      await rest(CHANGES_MS)
+    }
+  } finally {
+    stop()
+  }
+}
+
+export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: AbortSignal): AsyncGenerator<ChunkResult> {
+  const { id } = job.record
+  const news = new JobNews(io, id, signal)
+  /** the last attempt of each chunk when its result was given */
+  const seen = new Map<number, number>()
+  try {
+    while (!signal.aborted) {
+      const isLast = jobEnded(job.record.state)
+      const fresh = job.chunks.filter(
+        ({ index, state, epoch }) => seen.get(index) !== epoch && (state === 'VERIFIED' || state === 'DECIDED')
+      )
+      if (fresh.length > 0) await io.flushed()
+      for (const { index, epoch } of fresh) {
+        const files = await RESULTS.get(io.store, [id, index])
+        if (files === undefined) continue
+        seen.set(index, epoch)
+        yield { chunk: index, files }
+      }
+      if (isLast) return
+      await news.next()
+      await rest(CHANGES_MS)
+    }
+  } finally {
+    news.stop()
+  }
+}
+
+export async function* linesOfJob(
+  io: CoordinatorIo,
+  job: Job,
+  isWanted: (line: LogLine) => boolean,
+  follow: boolean,
+  signal: AbortSignal
+): AsyncGenerator<LogLine> {
+  const { logs } = io
+  const news = new JobNews(io, job.record.id, signal)
+  const stopLines = logs.fresh.add(job.record.id, () => news.tell())
+  try {
+    for (let position = 0; ;) {
+      const isLast = !follow || signal.aborted || jobEnded(job.record.state)
+      for await (const { line, end } of logs.read(job.record.id, position)) {
+        position = end
+        if (isWanted(line)) yield line
+      }
+      if (isLast) return
+      await news.next()
+      await rest(CHANGES_MS)
+    }
+  } finally {
+    stopLines()
+    news.stop()
+  }
+}
+
+/** Changes of a job, for one reader. A change that comes while the reader is busy is kept for its next call. */
+export class JobNews {
+  readonly stop: () => void
+  #isNew = false
+  #wake: (() => void) | undefined
+
+  /** @param signal counts as a change when it aborts */
+  constructor(io: CoordinatorIo, jobId: string, signal: AbortSignal) {
+    const tell = (): void => this.tell()
+    const stop = io.changes.add(jobId, tell)
+    signal.addEventListener('abort', tell, { once: true })
+    this.stop = () => {
+      stop()
+      signal.removeEventListener('abort', tell)
+    }
+  }
+
+  tell(): void {
+    this.#isNew = true
+    this.#wake?.()
+  }
+
+  async next(): Promise<void> {
+    if (!this.#isNew)
+      await new Promise<void>(resolve => {
+        this.#wake = resolve
+      })
+    this.#isNew = false
+    this.#wake = undefined
+  }
+}
