@@ -33,7 +33,12 @@ export function moveJob(id: string, from: JobState, to: JobState): JobState {
 }
 
 export function jobEnded(state: JobState): boolean {
-  return state === 'COMPLETED' || state === 'FAILED' || state === 'CANCELLED'
+  return state === 'FAILED' || jobFinal(state)
+}
+
+/** Whether a job has ended and cannot be retried. */
+export function jobFinal(state: JobState): boolean {
+  return state === 'COMPLETED' || state === 'CANCELLED'
 }
 
 /**

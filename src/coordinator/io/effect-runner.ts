@@ -1,6 +1,7 @@
 import { Slots } from '../../execution/slots.ts'
 import { asNightshiftError, errorView, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
+import { jobFinal } from '../../model/states.ts'
 import { attemptKey } from '../../model/task.ts'
 import type { Message } from '../../protocol/control.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
@@ -216,7 +217,7 @@ export class EffectRunner {
     logs.ended(jobId)
     const job = state.jobs.get(jobId)
     if (job === undefined) return
-    if (job.record.state === 'COMPLETED' || job.record.state === 'CANCELLED') job.chunks = []
+    if (jobFinal(job.record.state)) job.chunks = []
     locks.releaseJob(jobId)
     this.#ended.push(job)
     if (this.#ended.length === 1) this.#removeContent()

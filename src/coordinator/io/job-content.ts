@@ -1,5 +1,6 @@
 import type { Collection } from '../../kernel/collection.ts'
 import type { BlobRef, DurableBlobStore, Write } from '../../model/services.ts'
+import { jobFinal } from '../../model/states.ts'
 import { HashSet } from '../../util/hash-set.ts'
 import type { CoordinatorState, Job, JobRecord } from '../state.ts'
 import {
@@ -33,7 +34,7 @@ const KNOWN_MS = 10_000
  * that was delivered without some chunks keeps their input. What is left when the signal aborts goes at the next start.
  */
 export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], signal: AbortSignal): Promise<void> {
-  const done = jobs.filter(({ record }) => isDone(record))
+  const done = jobs.filter(({ record }) => jobFinal(record.state))
   if (done.length === 0) return
   for (const { record } of done) io.locks.releaseJob(record.id)
   await withContentInUse(io, async used => {
@@ -216,11 +217,6 @@ export function jobsWithInput({ openJobs }: CoordinatorState, sha256: string): r
     .map(({ record }) => record.id)
 }
 
-/** True when a job needs its pieces no more. */
-function isDone({ state }: JobRecord): boolean {
-  return state === 'COMPLETED' || state === 'CANCELLED'
-}
-
 /** All that a job was cut into and made, but for its output. */
 async function* contentOf({ store }: CoordinatorIo, id: string, source: readonly BlobRef[]): AsyncGenerator<BlobRef> {
   yield* source
@@ -251,7 +247,7 @@ async function* inputsOfLostChunks({ store }: CoordinatorIo, record: JobRecord):
 
 /** What a job needs as it stands. Pieces that are the same are there twice. */
 async function* neededBy(io: CoordinatorIo, record: JobRecord): AsyncGenerator<BlobRef> {
-  yield* isDone(record) ? inputsOfLostChunks(io, record) : contentOf(io, record.id, record.spec.source)
+  yield* jobFinal(record.state) ? inputsOfLostChunks(io, record) : contentOf(io, record.id, record.spec.source)
 }
 
 /** Bytes that a job takes on this disk. */
@@ -282,7 +278,7 @@ async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> 
   for (const { record } of state.jobs.values()) {
     if (record.receipt !== undefined) used.add(record.receipt.sha256)
     // most jobs need nothing any more: with thousands of them it would take long to find that out one by one
-    if (isDone(record) && !lacksChunks(record)) continue
+    if (jobFinal(record.state) && !lacksChunks(record)) continue
     for await (const { sha256 } of neededBy(io, record)) used.add(sha256)
   }
 }

@@ -5,6 +5,7 @@ import { asNightshiftError, type ErrorCode, NightshiftError } from '../../model/
 import { type FileRef, FileRefSchema } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { BlobRef, BlobStore } from '../../model/services.ts'
+import { jobFinal } from '../../model/states.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { refFromWire, refToWire } from '../../protocol/codec.ts'
 import type { Message, Ref, Reveal } from '../../protocol/control.ts'
@@ -134,7 +135,7 @@ export class RevealInbox {
   #unlockIfEnded(jobId: string): void {
     const { state, locks } = this.#io
     const ended = state.jobs.get(jobId)?.record.state
-    if (ended === undefined || ended === 'COMPLETED' || ended === 'CANCELLED') locks.releaseJob(jobId)
+    if (ended === undefined || jobFinal(ended)) locks.releaseJob(jobId)
   }
 }
 
