@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs'
+import { constants, existsSync } from 'node:fs'
 import { lstat, mkdir, open, readdir, readFile, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path'
@@ -257,12 +257,12 @@ async function downloadFile(
   }
   const partial = unfinishedName(target, file)
   const begun = await lstat(partial).catch(() => undefined)
-  // another user could swap a file of theirs for a link
   const isOwn = begun?.isFile() === true && begun.uid === (process.getuid?.() ?? begun.uid)
   const start = isOwn && begun.size < file.size ? begun.size : 0
   if (start === 0) await rm(partial, { force: true })
   counter.skip(start)
-  const handle = await open(partial, start > 0 ? 'a' : 'wx')
+  // another user may have swapped it for a link by now
+  const handle = await open(partial, start > 0 ? constants.O_WRONLY | constants.O_APPEND | constants.O_NOFOLLOW : 'wx')
   try {
     if (file.size > 0)
       for await (const part of counter.count(await client.download(file, start, signal))) await handle.write(part)

@@ -1,0 +1,52 @@
+import { createHash } from 'node:crypto'
+import { promises as system } from 'node:fs'
+import { readFile, rm, symlink } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { afterEach, expect, it, vi } from 'vitest'
+import type { Nightshift } from '../../src/api/client/nightshift.ts'
+import { downloadFiles, unfinishedName } from '../../src/cli/job/result-folder.ts'
+import { folder } from '../support/folder.ts'
+
+// What another user can do in a folder that they may write to, at the worst moment.
+
+const TEXT = '#\ntheir key\n'
+const FILE = { path: 'b', size: TEXT.length, sha256: createHash('sha256').update(TEXT).digest('hex') }
+const client = {
+  download: async (_: unknown, start: number) => Readable.from([Buffer.from(TEXT.slice(start))])
+} as unknown as Nightshift
+
+afterEach(() => {
+  vi.restoreAllMocks()
+  syncBuiltinESMExports()
+  vi.unstubAllEnvs()
+})
+
+/** Does something once, right after the first look that finds a file. */
+function afterLook(look: 'stat' | 'lstat', file: string, act: () => Promise<void>): void {
+  const real = system[look] as (...args: unknown[]) => Promise<never>
+  let isDone = false
+  vi.spyOn(system, look).mockImplementation(async (...args) => {
+    const info = await real(...args)
+    if (args[0] !== file || isDone) return info
+    isDone = true
+    await act()
+    return info
+  })
+  syncBuiltinESMExports()
+}
+
+async function swap(path: string, target: string): Promise<void> {
+  await rm(path, { recursive: true })
+  await symlink(target, path)
+}
+
+it('a download that was begun goes on in no file that a link leads to', async () => {
+  const keys = join(await folder({ keys: 'mine' }), 'keys')
+  const begun = unfinishedName('b', FILE)
+  const out = await folder({ [begun]: '#' })
+  afterLook('lstat', join(out, begun), async () => await swap(join(out, begun), keys))
+  await expect(downloadFiles(client, [FILE], out, 'it')).rejects.toThrow(begun)
+  expect(await readFile(keys, 'utf8')).toBe('mine')
+})
