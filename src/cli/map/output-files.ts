@@ -1,4 +1,4 @@
-import { chmod, rename, rm, stat } from 'node:fs/promises'
+import { rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname, join, normalize, posix, sep } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { ApiClient } from '../../api/client/api-client.ts'
@@ -120,11 +120,13 @@ export class OutputFiles {
       await this.#write(client, file, `${path}.new`, from, signal)
       return
     }
-    if (!isSame)
+    if (!isSame || (isProgram && (there.mode & 0o100) === 0))
       await withHeldFolder(target, async held => {
         const beside = unfinishedName(held, file)
         try {
-          await pipeline(await client.download(file, 0, signal), (await openNew(beside)).createWriteStream())
+          // rights that are given later would go to a file that another user links to by then
+          const mode = isProgram ? 0o777 : 0o666
+          await pipeline(await client.download(file, 0, signal), (await openNew(beside, mode)).createWriteStream())
           if ((await fileSha256(beside)) !== file.sha256)
             throw new NightshiftError('NS_E_BLOB_CORRUPT', `${path} arrived with other content than its hash says`)
           if (isOwn) {
@@ -136,9 +138,7 @@ export class OutputFiles {
           await rm(beside, { force: true })
         }
       })
-    const { mode, mtimeMs } = await stat(target)
-    // who may read it may run it
-    if (isProgram) await chmod(target, mode | ((mode & 0o444) >> 2))
+    const { mtimeMs } = await stat(target)
     this.#count++
     this.#placed.add({ file: target, modifiedMs: mtimeMs, ...(byOthers ? { byOthers } : {}) })
   }
