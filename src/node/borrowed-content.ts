@@ -1,10 +1,10 @@
-import { createReadStream } from 'node:fs'
 import { access, constants, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ByteRange } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { BlobRef, BorrowingStore, FileContent, Store } from '../model/services.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
+import { fileBytes } from '../util/files/other-users.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
 import { BORROWED, type Borrowed, type LentFile } from '../coordinator/tables.ts'
 
@@ -160,7 +160,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     await this.#checkUnchanged(file)
     const last = Math.min(end, file.size)
     if (start < last)
-      yield* createReadStream(join(this.#options.dir, file.name), { start, end: last - 1, highWaterMark: READ_BYTES })
+      yield* fileBytes(join(this.#options.dir, file.name), { start, end: last - 1, highWaterMark: READ_BYTES })
     await this.#checkUnchanged(file)
   }
 

@@ -1,6 +1,9 @@
-import { chmod, chown, readdir, rename, rm, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, rename, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import type { ApiClient } from '../../src/api/client/api-client.ts'
+import { placeFile } from '../../src/api/client/lent-file.ts'
+import { uploadFile } from '../../src/api/client/uploads.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { readJsonObject } from '../../src/blocks/json-file.ts'
 import { moveResult } from '../../src/cli/job/result-folder.ts'
@@ -35,13 +38,32 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
 
   it('nor machines of others, with map', async () => {
     const { home, theirs } = await folders()
-    await symlink(join(home, 'key'), join(theirs, 'data'))
+    await writeFile(join(theirs, 'data'), 'ours')
     const files = [(await new FileFinder(theirs).below('data'))!]
     const settings: RunSettings = { token: 't', tries: 1, clock: false, env: {} }
-    const { block, open } = await mapApp({} as Manifest, [], files, settings, { byOthers: true })
+    const make = async () => await mapApp({} as Manifest, [], files, settings, { byOthers: true })
+    const { block, open } = await make()
+    await rm(join(theirs, 'data'))
+    await symlink(join(home, 'key'), join(theirs, 'data'))
+    await expect(make()).rejects.toThrow(OF_THEM)
     await expect(textOf(open(block.files.find(({ path }) => path === 'files/0')!))).rejects.toThrow(OF_THEM)
     await expect(textOf(readChunk({ commands: [], files }, { byOthers: true }))).rejects.toThrow(OF_THEM)
     expect(await textOf(readChunk({ commands: [], files }))).toBe('1234')
+  })
+
+  it('nor a file that the coordinator has already, or would read where it is', async () => {
+    const { home, theirs } = await folders()
+    await writeFile(join(home, 'mail'), Buffer.alloc(16 * 1024 ** 2))
+    await mkdir(join(home, 'lent'))
+    await symlink(join(home, 'mail'), join(theirs, 'data'))
+    const [file] = (await openSource(join(theirs, 'data'))).files
+    const client = { hasContent: async () => true } as unknown as ApiClient
+    await expect(uploadFile(client, file!, undefined)).rejects.toThrow(OF_THEM)
+    expect(await placeFile(home, file!)).toBeUndefined()
+    // a file that is really in their folder needs no copy
+    await rename(join(home, 'mail'), join(theirs, 'data'))
+    await placeFile(home, file!)
+    expect((await stat(join(theirs, 'data'))).nlink).toBe(2)
   })
 
   it('leads to no folder and no parameters of this user', async () => {

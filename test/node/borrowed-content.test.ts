@@ -1,5 +1,5 @@
 import { createHash, randomBytes, randomUUID } from 'node:crypto'
-import { link, mkdtemp, readdir, rename, rm, stat, utimes, writeFile } from 'node:fs/promises'
+import { lchown, link, mkdtemp, readdir, rename, rm, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
@@ -130,4 +130,15 @@ it('takes no file that is not in its folder, or is not as it was when its hash w
   await link(path, join(dir, 'lent', name))
   await expect(content.lend(name, { ...ref, changed: '1' })).rejects.toMatchObject({ code: 'NS_E_BLOB_MISSING' })
   expect([await content.has(ref.sha256), await readdir(join(dir, 'lent'))]).toEqual([false, []])
+})
+
+it.runIf(process.getuid?.() === 0)('reads no file of its user that another one has linked to since', async () => {
+  const ref = await lend()
+  // on another disk a file is only pointed to, and its owner can put a link in its place
+  const [name = ''] = await readdir(join(dir, 'lent'))
+  await symlink(path, join(dir, 'theirs'))
+  await lchown(join(dir, 'theirs'), 65534, 65534)
+  await rm(join(dir, 'lent', name))
+  await symlink(join(dir, 'theirs'), join(dir, 'lent', name))
+  await expect(bytesOf(content.open(ref.sha256))).rejects.toThrow(/another user/)
 })

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { BlobRef } from '../../model/services.ts'
+import { isLedAway, openChecked, withHeldFolder } from '../../util/files/other-users.ts'
 import { lentFolder } from '../../util/paths.ts'
 import type { ApiClient } from './api-client.ts'
 
@@ -30,10 +31,15 @@ export async function placeFile(
   const name = randomUUID()
   const place = join(lentFolder(dataDir), name)
   const path = await realpath(hostPath)
+  // it is sent then, if it is for them
+  if (await isLedAway(hostPath, path)) return undefined
   try {
     // with a second name it stays when its owner removes or replaces it; on another disk it can only be pointed to
-    await link(path, place).catch(async () => await symlink(path, place))
+    await withHeldFolder(path, async held => await link(held, place).catch(async () => await symlink(path, place)))
+    // as the coordinator will
+    await (await openChecked(place)).close()
   } catch {
+    await rm(place, { force: true }).catch(() => undefined)
     return undefined
   }
   const changed = String((await stat(place, { bigint: true })).mtimeNs)

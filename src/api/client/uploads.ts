@@ -3,6 +3,7 @@ import type { BlockFolder } from '../../blocks/block-folder.ts'
 import type { SourceFile } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { fileSha256, sha256Of } from '../../util/files/file-hash.ts'
+import { openChecked } from '../../util/files/other-users.ts'
 import type { ApiClient } from './api-client.ts'
 import { placeFile } from './lent-file.ts'
 
@@ -27,10 +28,11 @@ export async function uploadFile(
   const lent = await placeFile(client.dataDir, file)
   let isTaken = false
   try {
+    // a hash is as good as the file where the coordinator has that
     const sha256 =
       file.hostPath === undefined
         ? await pipe(abortable(file.open(), signal), sha256Of)
-        : await fileSha256(file.hostPath, signal)
+        : await fileSha256(file.hostPath, signal, openChecked)
     const ref = { path: file.path, size: file.size, sha256 }
     const isThere = await client.hasContent(sha256)
     isTaken = !isThere && (await lent?.give(client, ref)) === true

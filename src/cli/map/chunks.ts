@@ -5,7 +5,7 @@ import type { Manifest } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { comparePaths } from '../../model/paths.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { fileBytes } from '../../util/files/other-users.ts'
+import { fileBytes, openChecked } from '../../util/files/other-users.ts'
 import type { LocalFile } from './files.ts'
 import { quoted, SHELL } from './replacement.ts'
 import { RUNNER } from './runner-script.ts'
@@ -125,7 +125,11 @@ export async function mapApp(
   for (const [i, { hostPath, size }] of base.entries()) {
     const path = `files/${i}`
     places.set(path, hostPath)
-    files.push({ path, size, sha256: await fileSha256(hostPath) })
+    files.push({
+      path,
+      size,
+      sha256: await fileSha256(hostPath, undefined, to.byOthers === true ? openChecked : undefined)
+    })
   }
   files.sort((a, b) => comparePaths(a.path, b.path))
   return {

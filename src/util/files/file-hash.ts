@@ -1,12 +1,16 @@
 import { createHash } from 'node:crypto'
-import { open } from 'node:fs/promises'
+import { type FileHandle, open } from 'node:fs/promises'
 
 const HASH_BYTES = 1024 ** 2
 
 /** The hex SHA-256 of a file. Reads into the same memory again and again: new memory costs as much as the hash. */
-export async function fileSha256(path: string, signal?: AbortSignal): Promise<string> {
+export async function fileSha256(
+  path: string,
+  signal?: AbortSignal,
+  opener: (path: string) => Promise<FileHandle> = open
+): Promise<string> {
   const hash = createHash('sha256')
-  const file = await open(path)
+  const file = await opener(path)
   try {
     let [buffer, other] = [Buffer.allocUnsafeSlow(HASH_BYTES), Buffer.allocUnsafeSlow(HASH_BYTES)]
     let reading = file.read(buffer)

@@ -1,5 +1,5 @@
 import { constants, type Stats } from 'node:fs'
-import { lstat, open, readlink, realpath, stat } from 'node:fs/promises'
+import { type FileHandle, lstat, open, readlink, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 
@@ -28,13 +28,10 @@ export async function checkOwner(path: string): Promise<void> {
 }
 
 /**
- * The bytes of a file for an app or a job, from `start` to `end`, both included.
+ * Opens a file for an app or a job.
  * @throws NS_E_PATH_UNSAFE where another user has led its name to a file that is not for them
  */
-export async function* fileBytes(
-  path: string,
-  options: { readonly start?: number; readonly end?: number; readonly highWaterMark?: number } = {}
-): AsyncGenerator<Uint8Array> {
+export async function openChecked(path: string): Promise<FileHandle> {
   const file = await open(path)
   try {
     // only Linux tells which file it has opened
@@ -43,6 +40,20 @@ export async function* fileBytes(
     // no link leads to a pipe of a shell, or to a file without a name
     if (info !== undefined && (info.isFile() || info.isBlockDevice()) && info.nlink > 0)
       await checkWay(path, place, [{ hostPath: place, rights: info }])
+    return file
+  } catch (error) {
+    await file.close()
+    throw error
+  }
+}
+
+/** The bytes of such a file, from `start` to `end`, both included. */
+export async function* fileBytes(
+  path: string,
+  options: { readonly start?: number; readonly end?: number; readonly highWaterMark?: number } = {}
+): AsyncGenerator<Uint8Array> {
+  const file = await openChecked(path)
+  try {
     yield* file.createReadStream({ ...options, autoClose: false })
   } finally {
     await file.close()
