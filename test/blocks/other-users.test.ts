@@ -6,12 +6,12 @@ import { placeFile } from '../../src/api/client/lent-file.ts'
 import { uploadFile } from '../../src/api/client/uploads.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { readJsonObject } from '../../src/blocks/json-file.ts'
-import { moveResult } from '../../src/cli/job/result-folder.ts'
+import { checkResultFolder, moveResult } from '../../src/cli/job/result-folder.ts'
 import { mapApp, readChunk, type RunSettings } from '../../src/cli/map/chunks.ts'
 import { FileFinder } from '../../src/cli/map/files.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import { openSource } from '../../src/sources/input-files.ts'
-import { withHeldFolder } from '../../src/util/files/other-users.ts'
+import { checkOwner, isLedAway, withHeldFolder } from '../../src/util/files/other-users.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
 
@@ -100,6 +100,32 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     const moved = moveResult(join(theirs, 'app'), [{ path: 'key', size: 4, sha256: '' }], await folder())
     await expect(moved).rejects.toThrow(OF_THEM)
     expect((await readdir(home)).sort()).toEqual(['api.json', 'key'])
+  })
+
+  it.each(['2775', '777'])('is also one of this user that they may write to, with the mode %s', async mode => {
+    const [home, shared] = [await folder(), await folder({ 'result/a': '' })]
+    await chown(shared, 0, 65534)
+    await chmod(shared, mode)
+    await withHeldFolder(join(shared, 'result/keys'), async file => {
+      await rename(join(shared, 'result'), join(shared, 'old'))
+      await symlink(home, join(shared, 'result'))
+      await writeFile(file, '')
+    })
+    expect(await readdir(home)).toEqual([])
+    await expect(checkResultFolder(join(shared, 'result/new'))).rejects.toThrow(OF_THEM)
+    await checkOwner(join(shared, 'old'))
+  })
+
+  it('is none that only the own group of this user may write to', async () => {
+    const [home, own] = [await folder(), await folder()]
+    await chmod(own, 0o775)
+    await symlink(home, join(own, 'result'))
+    expect(await isLedAway(join(own, 'result'), home)).toBe(false)
+  })
+
+  it('leads no name away that is a file of this user again when it is checked', async () => {
+    const home = await folder({ key: '1234', data: '' })
+    expect(await isLedAway(join(home, 'data'), join(home, 'key'))).toBe(true)
   })
 
   it('may lead to files of others, and a link of this user may lead into it', async () => {

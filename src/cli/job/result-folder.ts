@@ -11,7 +11,7 @@ import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
-import { checkOwner, folderContains, withHeldFolder } from '../../util/files/other-users.ts'
+import { checkOwner, folderContains, isLedAway, withHeldFolder } from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
@@ -127,12 +127,17 @@ export async function checkResultFolder(dir: string): Promise<void> {
     new NightshiftError('NS_E_USAGE', `${dir} leads to ${what}`, { remedy: 'name that folder itself, if you mean it' })
   if (await hidesByLink(dir, place)) throw refusal(`the hidden folder ${place}`)
   if ((await leavesByLink(dir)) && (await isForOtherThings(place))) throw refusal(`${place}, among other files`)
+  const there = existingPart(resolve(dir))
+  if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
+}
+
+function existingPart(path: string): string {
+  return existsSync(path) ? path : existingPart(dirname(path))
 }
 
 /** A new folder counts as the one that it is made in: Python would take it for a package there. */
 async function isForOtherThings(place: string): Promise<boolean> {
-  let there = place
-  while (!existsSync(there)) there = dirname(there)
+  const there = existingPart(place)
   const names = (await readdir(there)).filter(name => !name.endsWith('.part'))
   const forResults = there === place ? ['.'] : ['.', ...names]
   return names.length > 0 && !forResults.some(name => existsSync(join(there, name, RECORD)))

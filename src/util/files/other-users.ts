@@ -1,15 +1,20 @@
-import { constants, type Stats } from 'node:fs'
+import { constants, readFileSync, type Stats } from 'node:fs'
 import { type FileHandle, lstat, open, readlink, realpath, stat } from 'node:fs/promises'
+import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 
-// Other users of the machine can swap what is theirs for a link at any time: between a look at it and its use, too.
+// Other users of the machine can swap what is theirs, or in a folder that they may write to, for a link at any time:
+// between a look at it and its use, too.
 
 /** The mode of folders like /tmp, where all users make theirs. */
 const SHARED = 0o1002
 /** As many as the kernel follows. */
 const MOST_LINKS = 40
 const [READ, ENTER] = [4, 1]
+const [STICKY, GROUP_WRITES, ALL_WRITE] = [0o1000, 0o20, 0o2]
+/** The id of a user or group that is not known. */
+const UNKNOWN = -1
 
 export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
 
@@ -18,8 +23,8 @@ export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
  * @throws NS_E_PATH_UNSAFE where another user was first in a shared folder, unless this process works in theirs
  */
 export async function checkOwner(path: string): Promise<void> {
-  for (const { theirs } of await theirsOnWay(resolve(path))) {
-    if (((await stat(dirname(theirs))).mode & SHARED) !== SHARED) continue
+  for (const { theirs, owner } of (await wayAlong(resolve(path))).passed) {
+    if (owner.uid === UNKNOWN || ((await stat(dirname(theirs))).mode & SHARED) !== SHARED) continue
     if (folderContains(theirs, await realpath('.').catch(() => ''))) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${theirs} belongs to another user`, {
       remedy: 'choose another folder'
@@ -86,7 +91,7 @@ export async function checkWay(
  */
 export async function withHeldFolder<T>(file: string, use: (file: string) => Promise<T>): Promise<T> {
   const named = dirname(file)
-  if (process.platform !== 'linux' || (await theirsOnWay(resolve(named))).length === 0) return await use(file)
+  if (process.platform !== 'linux' || (await wayAlong(resolve(named))).passed.length === 0) return await use(file)
   const folder = await open(named, constants.O_DIRECTORY)
   try {
     const held = `/proc/self/fd/${folder.fd}`
@@ -126,13 +131,17 @@ async function leadingAway(named: string, place: string): Promise<readonly Passe
   // ".." goes up from where a link has led, so only those at the start can be resolved
   const [up = ''] = /^(\.\.?(\/|$))*/.exec(named) ?? []
   const path = isAbsolute(named) ? named : resolve(up) + sep + named.slice(up.length)
-  return (await theirsOnWay(path)).filter(({ theirs }) => !folderContains(theirs, place))
+  const { passed, end } = await wayAlong(path)
+  // they have put something else in the place of their link by now; some disks know no case
+  if (process.platform === 'linux' && end.toLowerCase() !== place.toLowerCase())
+    return [{ theirs: end, owner: { uid: UNKNOWN, gid: UNKNOWN, mode: 0 } }]
+  return passed.filter(({ theirs }) => !folderContains(theirs, place))
 }
 
-/** What the system passes on its way along an absolute path, and belongs neither to this user nor to root. */
-async function theirsOnWay(path: string): Promise<readonly Passed[]> {
-  if (process.platform === 'win32') return []
-  const found: Passed[] = []
+/** What other users can change on the way of the system along an absolute path, and where that ends. */
+async function wayAlong(path: string): Promise<{ readonly passed: readonly Passed[]; readonly end: string }> {
+  if (process.platform === 'win32') return { passed: [], end: path }
+  const passed: Passed[] = []
   const names = path.split(sep)
   let at: string = sep
   let links = 0
@@ -140,7 +149,8 @@ async function theirsOnWay(path: string): Promise<readonly Passed[]> {
     if (name === '') continue
     const next = join(at, name)
     const info = await lstat(next)
-    if (info.uid !== 0 && info.uid !== process.getuid?.()) found.push({ theirs: next, owner: info })
+    const owner = otherOwner(info)
+    if (owner !== undefined) passed.push({ theirs: next, owner })
     if (info.isSymbolicLink()) {
       if (++links > MOST_LINKS) throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} has links without end`)
       const target = await readlink(next)
@@ -148,7 +158,30 @@ async function theirsOnWay(path: string): Promise<readonly Passed[]> {
       if (isAbsolute(target)) at = sep
     } else at = next
   }
-  return found
+  return { passed, end: at }
+}
+
+/** Who can change something, beside this user and root. In a sticky folder each can change only their own. */
+function otherOwner(info: Stats): Rights | undefined {
+  const { uid, gid, mode } = info
+  if (uid !== 0 && uid !== process.getuid?.()) return info
+  if (!info.isDirectory() || (mode & STICKY) !== 0) return undefined
+  if ((mode & ALL_WRITE) !== 0) return { uid: UNKNOWN, gid: UNKNOWN, mode }
+  return (mode & GROUP_WRITES) !== 0 && !isOwnGroup(gid) ? { uid: UNKNOWN, gid, mode } : undefined
+}
+
+/** Many systems give each user a group of the same number or name, and let it write to all that the user makes. */
+function isOwnGroup(gid: number): boolean {
+  if (gid === 0) return true
+  if (gid !== process.getgid?.()) return false
+  try {
+    return (
+      gid === process.getuid?.() ||
+      `\n${readFileSync('/etc/group', 'utf8')}`.includes(`\n${userInfo().username}:x:${gid}:`)
+    )
+  } catch {
+    return false
+  }
 }
 
 /** Whether a place is this folder or below it. Both are real paths. */
