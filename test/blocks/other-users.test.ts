@@ -1,15 +1,19 @@
-import { chmod, chown, mkdir, readdir, rename, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { describe, expect, it } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
 import { placeFile } from '../../src/api/client/lent-file.ts'
 import { uploadFile } from '../../src/api/client/uploads.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { readJsonObject } from '../../src/blocks/json-file.ts'
+import { runRepeatedly } from '../../src/cli/app/app-determinism.ts'
+import { type BlockSandbox, saveBelow } from '../../src/cli/app/block-sandbox.ts'
 import { checkResultFolder, moveResult } from '../../src/cli/job/result-folder.ts'
 import { mapApp, readChunk, type RunSettings } from '../../src/cli/map/chunks.ts'
 import { FileFinder } from '../../src/cli/map/files.ts'
 import type { Manifest } from '../../src/model/block.ts'
+import { readContent, type TaskOutcome } from '../../src/model/task.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { checkOwner, isLedAway, withHeldFolder } from '../../src/util/files/other-users.ts'
 import { textOf } from '../support/bytes.ts'
@@ -126,6 +130,30 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
   it('leads no name away that is a file of this user again when it is checked', async () => {
     const home = await folder({ key: '1234', data: '' })
     expect(await isLedAway(join(home, 'data'), join(home, 'key'))).toBe(true)
+  })
+
+  it('gives the checker of their app no file of this user in the place of a result', async () => {
+    const { home, theirs } = await folders()
+    const seen: string[] = []
+    const run: BlockSandbox['run'] = async ({ out = '', extraInputs }) => {
+      const [given] = extraInputs?.['RESULT_DIR'] ?? []
+      if (given === undefined) await saveBelow({ path: 'key', data: Readable.from(['good']) }, out)
+      else {
+        const [scratch = ''] = await readdir(join(theirs, 'out'))
+        await rm(join(theirs, 'out', scratch, '0'), { recursive: true })
+        await symlink(home, join(theirs, 'out', scratch, '0'))
+        const content = await readContent(given)
+        seen.push(String(content instanceof Uint8Array ? content : await readFile(content.hostPath)))
+      }
+      return { outcome: { ok: true } as TaskOutcome, files: [{ path: 'key', size: 4 }] }
+    }
+    const manifest = { type: 'app', determinism: 'self-checked', checker: 'check.py' } as Manifest
+    const given = { params: {}, input: [], out: join(theirs, 'out') }
+    // not in /tmp, where it would be refused
+    await chown(theirs, 0, 65534)
+    await chmod(theirs, 0o2775)
+    await expect(runRepeatedly({ run } as BlockSandbox, manifest, given, 1)).rejects.toThrow(OF_THEM)
+    expect(seen).toEqual([])
   })
 
   it('may lead to files of others, and a link of this user may lead into it', async () => {

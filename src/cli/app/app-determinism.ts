@@ -3,13 +3,15 @@ import { mkdtemp, open } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
+import { sandboxFile } from '../../blocks/block-folder.ts'
 import { likelyCause } from '../../blocks/differences.ts'
 import { check, compare, type Opinion, type RunChecker } from '../../blocks/result-checker.ts'
 import { CHECKER_EXIT, type Manifest, resultCheckerOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
-import type { InputFile, TaskOutcome } from '../../model/task.ts'
+import type { TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
+import { fileBytes } from '../../util/files/other-users.ts'
 import { removeTree } from '../../util/files/remove-tree.ts'
 import { checkResultFolder, folderBelow, moveResult } from '../job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
@@ -104,7 +106,7 @@ async function problemsOf(
     return (await sandbox.run({ ...rest, entrypoint: script, extraInputs }, signal)).outcome
   }
   const [first, ...others] = runs.map(({ dir, files }) =>
-    files.map((file): InputFile => ({ path: file.path, size: file.size, content: { hostPath: pathIn(dir, file) } }))
+    files.map(file => sandboxFile(file, () => fileBytes(pathIn(dir, file), { end: file.size })))
   )
   if (first === undefined) return []
   const problems: (string | undefined)[] = []
