@@ -203,6 +203,20 @@ it.runIf(process.getuid?.() === 0)('no app is made where another user was first 
   await scaffoldBlock('app', join(dir, 'mine'), { name: 'mine' })
 })
 
+it.runIf(process.getuid?.() === 0).each(['CACHE', 'CONFIG', 'DATA'])(
+  'no command believes what is in a NIGHTSHIFT_%s that another user made first in a shared folder',
+  async name => {
+    await chmod(dir, 0o1777)
+    await mkdir(join(dir, 'theirs'))
+    await chown(join(dir, 'theirs'), 65534, 65534)
+    vi.stubEnv(`NIGHTSHIFT_${name}`, join(dir, 'theirs/nightshift'))
+    expect((await nightshift('example', 'list')).stderr).toContain('belongs to another user')
+    vi.stubEnv(`NIGHTSHIFT_${name}`, join(dir, 'free'))
+    expect(await nightshift('example', 'list')).toMatchObject({ code: 0 })
+    expect(existsSync(join(dir, 'free'))).toBe(true)
+  }
+)
+
 it.runIf(process.getuid?.() === 0)(
   'another user gets no trust by a link, nor by a name in a shared folder',
   async () => {
