@@ -120,6 +120,15 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await checkOwner(join(shared, 'old'))
   })
 
+  it('has no files of this user removed by a record of a result that they put into it', async () => {
+    const shared = await folder({ 'mine/thesis': 'years' })
+    const files = [{ path: 'mine/thesis', modifiedMs: (await stat(join(shared, 'mine/thesis'))).mtimeMs }]
+    await writeFile(join(shared, '.nightshift-result.json'), JSON.stringify({ files }))
+    await chown(join(shared, '.nightshift-result.json'), 65534, 65534)
+    await moveResult(await folder(), [], shared)
+    expect(await readdir(join(shared, 'mine'))).toEqual(['thesis'])
+  })
+
   it('is none that only the own group of this user may write to', async () => {
     const [home, own] = [await folder(), await folder()]
     await chmod(own, 0o775)

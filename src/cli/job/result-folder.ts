@@ -1,5 +1,5 @@
 import { constants, existsSync } from 'node:fs'
-import { lstat, mkdir, open, readdir, readFile, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
+import { lstat, mkdir, open, readdir, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path'
 import type { Nightshift } from '../../api/client/nightshift.ts'
@@ -11,7 +11,7 @@ import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
-import { checkOwner, folderContains, isLedAway, withHeldFolder } from '../../util/files/other-users.ts'
+import { checkOwner, folderContains, isLedAway, ownText, withHeldFolder } from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
@@ -363,7 +363,7 @@ async function readRecord(dir: string): Promise<ResultRecord['files']> {
   if (!existsSync(file)) return []
   // another user of the machine does know the times
   await checkOwner(file)
-  const text = await readFile(file, 'utf8').catch(() => undefined)
+  const text = await ownText(file).catch(() => undefined)
   if (text === undefined) return []
   try {
     const { files } = JSON.parse(text) as ResultRecord

@@ -65,6 +65,17 @@ export async function* fileBytes(
   }
 }
 
+/** The text of a file that this user wrote; undefined for that of another. */
+export async function ownText(path: string): Promise<string | undefined> {
+  const file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK)
+  try {
+    const { uid } = await file.stat()
+    return uid === (process.getuid?.() ?? uid) ? await file.readFile('utf8') : undefined
+  } finally {
+    await file.close()
+  }
+}
+
 /**
  * To be called before files are read at the place that a name has led to.
  * @throws NS_E_PATH_UNSAFE where another user has led it there, and one is this user's or closed to that one
