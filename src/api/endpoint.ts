@@ -3,6 +3,7 @@ import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isAlive, processMark } from '../execution/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { checkOwner } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 
 /** The address of a node's HTTP API, and the token it asks for. */
@@ -54,6 +55,8 @@ export async function readEndpoint(dataDir: string): Promise<Endpoint | undefine
     )
   })
   if (text === undefined) return undefined
+  // another user may have taken the name since the node ran there, and would be sent jobs and secrets
+  await checkOwner(dataDir)
   const { url, token, ca, pid, boot, mark } = readObject(text, file)
   // the HTTP client would reject a token that no header can carry, and quote it in its message
   if (typeof url !== 'string' || !URL.canParse(url) || typeof token !== 'string' || !/^[\w-]{1,256}$/.test(token)) {

@@ -5,6 +5,7 @@ import { describe, expect, it } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
 import { placeFile } from '../../src/api/client/lent-file.ts'
 import { uploadFile } from '../../src/api/client/uploads.ts'
+import { readEndpoint } from '../../src/api/endpoint.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { readJsonObject } from '../../src/blocks/json-file.ts'
 import { runRepeatedly } from '../../src/cli/app/app-determinism.ts'
@@ -127,6 +128,12 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await chown(join(shared, '.nightshift-result.json'), 65534, 65534)
     await moveResult(await folder(), [], shared)
     expect(await readdir(join(shared, 'mine'))).toEqual(['thesis'])
+  })
+
+  it('tells no command where a coordinator is, where they were first in a shared one', async () => {
+    const { theirs } = await folders()
+    await writeFile(join(theirs, 'api.json'), JSON.stringify({ url: 'http://127.0.0.1:1', token: 'a' }))
+    await expect(readEndpoint(theirs)).rejects.toThrow(OF_THEM)
   })
 
   it('is none that only the own group of this user may write to', async () => {
