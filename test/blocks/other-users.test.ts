@@ -1,7 +1,19 @@
-import { chmod, chown, mkdir, readdir, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import {
+  chmod,
+  chown,
+  mkdir,
+  open as openFile,
+  readdir,
+  readFile,
+  rename,
+  rm,
+  stat,
+  symlink,
+  writeFile
+} from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
 import { placeFile } from '../../src/api/client/lent-file.ts'
 import { uploadFile } from '../../src/api/client/uploads.ts'
@@ -16,7 +28,7 @@ import { FileFinder } from '../../src/cli/map/files.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import { readContent, type TaskOutcome } from '../../src/model/task.ts'
 import { openSource } from '../../src/sources/input-files.ts'
-import { checkOwner, isLedAway, withHeldFolder } from '../../src/util/files/other-users.ts'
+import { checkOwner, fileBytes, isLedAway, withHeldFolder } from '../../src/util/files/other-users.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
 
@@ -39,6 +51,16 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await symlink(join(home, 'key'), join(theirs, 'app/main.py'))
     await expect(textOf(open(block.files[0]!))).rejects.toThrow(OF_THEM)
     await expect(textOf(input!.open())).rejects.toThrow(OF_THEM)
+  })
+
+  it.runIf(process.platform === 'linux')('nor one without a name that a program of this user has open', async () => {
+    const { home, theirs } = await folders()
+    const file = await openFile(join(home, 'key'))
+    onTestFinished(async () => await file.close())
+    await rm(join(home, 'key'))
+    await symlink(`/proc/${process.pid}/fd/${file.fd}`, join(theirs, 'data'))
+    await expect(textOf(fileBytes(join(theirs, 'data')))).rejects.toThrow('key (deleted)')
+    expect(await textOf(fileBytes(`/dev/fd/${file.fd}`))).toBe('1234')
   })
 
   it('nor machines of others, with map', async () => {

@@ -15,6 +15,8 @@ const [READ, ENTER] = [4, 1]
 const [STICKY, GROUP_WRITES, ALL_WRITE] = [0o1000, 0o20, 0o2]
 /** The id of a user or group that is not known. */
 const UNKNOWN = -1
+/** How a shell names its pipes, to which no way leads that could be checked. */
+const OF_SHELL = /^\/(dev|proc\/self)\/(stdin|fd\/\d+)$/
 
 export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
 
@@ -41,10 +43,8 @@ export async function openChecked(path: string): Promise<FileHandle> {
   try {
     // only Linux tells which file it has opened
     const place = await readlink(`/proc/self/fd/${file.fd}`).catch(async () => await realpath(path))
-    const info = place === path ? undefined : await file.stat()
-    // no link leads to a pipe of a shell, or to a file without a name
-    if (info !== undefined && (info.isFile() || info.isBlockDevice()) && info.nlink > 0)
-      await checkWay(path, place, [{ hostPath: place, rights: info }])
+    if (place !== path && !OF_SHELL.test(path))
+      await checkWay(path, place, [{ hostPath: place, rights: await file.stat() }])
     return file
   } catch (error) {
     await file.close()
