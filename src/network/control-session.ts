@@ -23,8 +23,8 @@ export interface SessionContext {
   readonly clock: Clock
   /** the part of what a peer sends that counts against the strangers of its host, however many keys it has there */
   readonly strangeness: (peer: string) => number
-  /** the rate of all strangers of a host, see `STRANGERS_RATE` */
-  readonly strangers: HostRates
+  /** the rates of hosts that a peer counts in, see `STRANGERS_RATE` */
+  readonly ratesOf: (peer: string) => HostRates
   /** what waits to be sent to all strangers */
   readonly backlogs: Backlogs
   /** called for every frame, in and out */
@@ -32,6 +32,8 @@ export interface SessionContext {
 }
 
 interface SessionEvents {
+  /** The peer has said Hello, and may have to wait for its turn. */
+  readonly onHello: (session: ControlSession) => void
   /** Both have said Hello. Returns false when another stream to this peer is kept instead. */
   readonly onUp: (session: ControlSession) => boolean
   /** The next frame is read once this resolves. */
@@ -63,7 +65,7 @@ export class ControlSession {
     this.#context = context
     this.heardAt = context.clock.now()
     this.#reader = new StreamReader(stream, READ_AHEAD_BYTES)
-    this.#asStranger = context.strangers.shareAt(connection.remoteAddr)
+    this.#asStranger = context.ratesOf(this.peer).shareAt(connection.remoteAddr)
     const isStranger = context.strangeness(this.peer) > 0
     this.#outbox = new Outbox({
       stream,
@@ -130,6 +132,7 @@ export class ControlSession {
         `the peer speaks version ${this.#hello.version}, this node ${own.version}`
       )
     }
+    events.onHello(this)
     const throttle = this.#throttle()
     const closed = AbortSignal.any([untilClosed(this.#stream, 'the peer closed its control stream'), signal])
     // before all else: a peer could open one stream after the other, and be greeted on each

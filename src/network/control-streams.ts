@@ -151,6 +151,7 @@ export class ControlStreams {
     const why = this.#stop.signal.aborted
       ? toError(this.#stop.signal.reason)
       : await session.run({
+          onHello: greeted => this.#init.onHello?.(greeted),
           onUp: up => this.#up(up),
           onFrame: async frame => {
             await this.#tell(async () => await this.#init.events.onFrame(frame))
@@ -163,7 +164,6 @@ export class ControlStreams {
   }
 
   #up(session: ControlSession): boolean {
-    this.#init.onHello?.(session)
     if (session.connection.direction === 'outbound' && !this.#init.isUseful(session.peer, session.hello)) {
       session.useless = true
       return false

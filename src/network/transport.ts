@@ -132,6 +132,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   })
 
   let frames = 0
+  const [knownRates, strangerRates] = [new HostRates(STRANGERS_RATE), new HostRates(STRANGERS_RATE)]
   const ready = Promise.withResolvers<void>()
   const control = new ControlStreams({
     node,
@@ -142,7 +143,8 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       // coordinators pay with money that they make: to have paid gives none a right to a worker's time
       strangeness: peer =>
         local || isNamed(peer) ? 0 : role === 'coordinator' && isKnown(peer) ? KNOWN_STRANGENESS : 1,
-      strangers: new HostRates(STRANGERS_RATE),
+      // behind a relay or a proxy all have one address, and a new connection goes on with what an old one there owes
+      ratesOf: peer => (isKnown(peer) || dialer.isTold(peer) ? knownRates : strangerRates),
       backlogs: new Backlogs(),
       countFrame: () => {
         frames++

@@ -1,3 +1,6 @@
+/** What would take longer to pay back is forgiven: others at the address of a stranger wait for its debt, too. */
+const MOST_DEBT_MS = 5 * 60_000
+
 /** A rate with room for bursts. */
 export class TokenBucket {
   readonly #perMs: number
@@ -18,7 +21,7 @@ export class TokenBucket {
   /** Takes tokens, more than there are if need be. Returns the milliseconds to wait then, 0 within the rate. */
   take(tokens: number, now: number): number {
     this.#refill(now)
-    this.#tokens -= tokens
+    this.#tokens = Math.max(this.#tokens - tokens, -MOST_DEBT_MS * this.#perMs)
     const waitMs = this.#tokens >= 0 ? 0 : -this.#tokens / this.#perMs
     return this.#around === undefined ? waitMs : Math.max(waitMs, this.#around.take(tokens, now))
   }

@@ -1,0 +1,49 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { ConnectionPlaces } from '../../src/network/connection-places.ts'
+import { HostRates } from '../../src/network/host-rates.ts'
+import { framed } from '../../src/network/stream-io.ts'
+import { hello, startNode, type TestNode, until } from './support/nodes.ts'
+import { greet, rawPeer } from './support/raw-peer.ts'
+
+/** Has the address of all peers here owe much, by greetings that count as forty each, and leaves. */
+async function runUpDebt(node: TestNode): Promise<void> {
+  const stranger = await rawPeer()
+  const frame = stranger.frame([{ hello: hello() }, ...Array.from({ length: 38 }, () => ({ resume: { live: [] } }))])
+  for (let i = 0; i < 10; i++) {
+    const stream = await stranger.open(node)
+    stream.send(framed(frame))
+    await stranger.node.services.ping.ping(stranger.node.getConnections()[0]!.remotePeer)
+    stream.abort(new Error('it does not wait'))
+  }
+  await stranger.node.stop()
+}
+
+describe('a stranger at the address of others, as all are behind a relay or a proxy,', () => {
+  it('leaves them a debt of five minutes at most', () => {
+    const rates = new HostRates({ perSecond: 3200, atOnce: 3200 })
+    const address = multiaddr('/ip4/192.0.2.7/tcp/4001')
+    const [share, now] = [rates.shareAt(address), performance.now()]
+    share.take(1e9, now)
+    share.end()
+    const next = rates.shareAt(address)
+    expect([next.take(0, now) > 0, next.take(0, now + 300_001)]).toEqual([true, 0])
+  })
+
+  it('leaves none to a peer that the node has dealings with', async () => {
+    const known = await rawPeer()
+    const a = await startNode({ role: 'coordinator', profile: 'open', isKnown: peer => peer === known.peerId })
+    await runUpDebt(a)
+    await greet(known, a)
+    await until(() => a.ups.some(({ peer }) => peer === known.peerId), 3000)
+  })
+
+  it('does not have a newcomer taken for silent while it waits', async () => {
+    const [a, newcomer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
+    await runUpDebt(a)
+    const greeted = vi.spyOn(ConnectionPlaces.prototype, 'greeted')
+    onTestFinished(() => greeted.mockRestore())
+    await greet(newcomer, a)
+    await until(() => greeted.mock.calls.some(([{ remotePeer }]) => remotePeer.equals(newcomer.node.peerId)), 3000)
+  })
+})
