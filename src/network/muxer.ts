@@ -1,6 +1,7 @@
 import { yamux, type YamuxMuxerInit } from '@chainsafe/libp2p-yamux'
 import { RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Connection, MessageStream, Stream } from '@libp2p/interface'
+import type { SendResult } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
 import { HostRates, type Share } from './limits/host-rates.ts'
@@ -35,6 +36,8 @@ const COST = { packet: 20, frame: 5, stream: 2000, readByte: 1 / 2, byte: -1 / 1
 const MOST_LATE = 100_000
 /** The same for a connection that has to wait from its start: a host can open ten a second. Nodes begin with less. */
 const MOST_LATE_AT_START = 20_000
+/** The same for a relay of this node: strangers say how many streams it opens at once, and it can have 256. */
+const MOST_LATE_OF_RELAY = 600_000
 
 /** Has what came of a packet or a frame, until that is whole. */
 interface Gathering {
@@ -77,7 +80,7 @@ export function boundedMuxer(
         }
       }
       const encrypted = connection as unknown as Encrypted
-      const spend = spender(encrypted, work.shareAt(encrypted.stream.remoteAddr))
+      const spend = spender(encrypted, work.shareAt(encrypted.stream.remoteAddr), () => muxer.streams.some(isOfRelay))
       const onBytes = (count: number): void => spend(COST.readByte * count)
       const accept = muxer.onRemoteStream.bind(muxer)
       muxer.onRemoteStream = stream => {
@@ -101,7 +104,9 @@ export function boundedMuxer(
         internals.decoder.buffer.consume(internals.decoder.buffer.length)
       })
       const make = internals._newStream.bind(muxer)
-      internals._newStream = (...about) => grantSeldom(make(...about))
+      internals._newStream = (...about) => grantSeldom(waitForRoom(make(...about), connection))
+      // streams go on in this order, and the first could take all the room each time
+      connection.addEventListener('drain', () => muxer.streams.push(...muxer.streams.splice(0, 1)))
       const decrypted = encrypted.onData.bind(encrypted)
       encrypted.onData = data => {
         spend(COST.packet + COST.byte * data.byteLength)
@@ -131,11 +136,16 @@ export function halfFrameBytes(connection: Connection): number {
   return (connection as Connection & { readonly muxer: Gathering }).muxer.decoder.buffer.length
 }
 
+/** Only the relays that this node has chosen keep such a stream. */
+function isOfRelay({ direction, protocol }: Stream): boolean {
+  return direction === 'inbound' && protocol === RELAY_V2_STOP_CODEC
+}
+
 /**
  * Has a peer wait that keeps this node busier than its share allows.
  * @returns what counts the work for it, and throws a PeerFault when too much came at once
  */
-function spender({ stream }: Encrypted, share: Share): (cost: number) => void {
+function spender({ stream }: Encrypted, share: Share, isRelay: () => boolean): (cost: number) => void {
   let waits = false
   let late = 0
   let timer: NodeJS.Timeout | undefined
@@ -152,7 +162,7 @@ function spender({ stream }: Encrypted, share: Share): (cost: number) => void {
     else mostLate = MOST_LATE
   }
   const end = (): void => {
-    // a host can owe hours, and the timer would keep each of its connections for so long
+    // a host can owe minutes, and the timer would keep each of its connections for so long
     clearTimeout(timer)
     share.end()
   }
@@ -161,7 +171,8 @@ function spender({ stream }: Encrypted, share: Share): (cost: number) => void {
   return cost => {
     const ms = share.take(cost, performance.now())
     if (ms > 0 && !waits) wait(ms)
-    else if (waits && (late += cost) > mostLate) throw new PeerFault('MISBEHAVED', 'the peer keeps this node too busy')
+    else if (waits && (late += cost) > mostLate && (late > MOST_LATE_OF_RELAY || !isRelay()))
+      throw new PeerFault('MISBEHAVED', 'the peer keeps this node too busy')
   }
 }
 
@@ -178,6 +189,17 @@ interface MuxedStream {
   readonly recvWindowCapacity: number
   maxStreamWindowSize: number
   sendWindowUpdate: () => void
+  sendData: (data: Uint8ArrayList) => SendResult
+}
+
+/**
+ * Has a stream send nothing while its connection is full. The library lets it go on whenever the peer grants it room:
+ * with a few streams of a relay, a stranger could fill `UNREAD_BYTES` and end the connection for all that it carries.
+ */
+function waitForRoom(stream: MuxedStream, connection: MessageStream): MuxedStream {
+  const send = stream.sendData.bind(stream)
+  stream.sendData = data => (connection.writableNeedsDrain ? { sentBytes: 0, canSendMore: false } : send(data))
+  return stream
 }
 
 /** The state of a stream that both ends have agreed on. */
@@ -209,12 +231,12 @@ const MOST_CRUMBS = 16_384
 class Crumbs {
   readonly #unread = new WeakMap<object, number>()
 
-  /** @throws PeerFault when there are more than an honest peer sends */
-  count(stream: { readonly readBufferLength: number } | undefined): void {
+  /** Ends a stream with more than an honest peer sends. Its connection stays: a relay only passes them on. */
+  count(stream: Stream | undefined): void {
     if (stream === undefined) return
     const unread = stream.readBufferLength === 0 ? 0 : (this.#unread.get(stream) ?? 0) + 1
-    if (unread > MOST_CRUMBS) throw new PeerFault('MISBEHAVED', 'the peer cuts what it sends into too small frames')
     this.#unread.set(stream, unread)
+    if (unread > MOST_CRUMBS) stream.abort(new PeerFault('MISBEHAVED', 'the peer cuts a stream into too small frames'))
   }
 }
 

@@ -5,23 +5,17 @@ import type { Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
-import { framed, StreamReader, write } from '../../src/network/stream-io.ts'
+import { framed, write } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { isKept } from '../support/memory.ts'
 import { carrier, FRAME, frameHead } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+import { answerRelay, behindRelay, circuit, type Muxed, TAKEN } from './support/relayed.ts'
 
 const MIB = 1024 * 1024
 const LITTLE_BYTES = 1000
-
-/** libp2p's class has these properties, its type does not. */
-interface Muxed extends Stream {
-  readonly streamId: number
-  recvWindowCapacity: number
-  sendWindowUpdate: () => void
-  readonly sendFrame: (header: { type: number; flag: number; streamID: number; length: number }) => void
-}
+const RESET = 8
 
 function grant(stream: Stream, length: number): void {
   const muxed = stream as Muxed
@@ -36,13 +30,6 @@ function stifled({ node }: RawPeer): Muxed {
     return protocol.includes('/relay/') && direction === 'inbound' && writeStatus === 'writable'
   })
   return Object.assign(stream as Muxed, { sendWindowUpdate: () => undefined })
-}
-
-async function behindRelay(): Promise<{ relay: RawPeer; far: RawPeer; address: string }> {
-  const [relay, far] = [await rawPeer({ serveRelay: true }), await rawPeer()]
-  const circuit = `${String(relay.node.getMultiaddrs()[0])}/p2p-circuit`
-  await far.node.services.own.listen(circuit)
-  return { relay, far, address: `${circuit}/p2p/${far.peerId}` }
 }
 
 describe('a stranger that takes a few bytes at a time piles nothing up', () => {
@@ -133,29 +120,6 @@ describe('a stranger that closes its end and reads no more keeps no relayed conn
     await until(() => to.status !== 'open', 4000)
   })
 })
-
-const STOP = '/libp2p/circuit/relay/0.2.0/stop'
-/** What a peer says that takes a relayed connection. */
-const TAKEN = Buffer.of(4, 8, 1, 32, 100)
-const RESET = 8
-
-/** Asks a relay for a connection to a peer, and says nothing on it. */
-async function circuit(near: RawPeer, relay: RawPeer, far: RawPeer): Promise<{ stream: Stream; isOpen: boolean }> {
-  const stream = await near.node.dialProtocol(relay.node.getMultiaddrs(), RELAY_V2_HOP_CODEC)
-  const id = far.node.peerId.toMultihash().bytes
-  const reader = new StreamReader(stream)
-  stream.send(framed(Buffer.of(8, 1, 18, id.length + 2, 10, id.length, ...id)))
-  // the answer ends with its status
-  return { stream, isOpen: (await reader.readMessage(100))?.at(-1) === 100 }
-}
-
-async function answerRelay({ node }: RawPeer, answer: (stream: Muxed) => void): Promise<void> {
-  const handler = async (stream: Stream): Promise<void> => {
-    await new StreamReader(stream).readMessage(1000)
-    answer(stream as Muxed)
-  }
-  await node.handle(STOP, handler, { force: true, maxInboundStreams: 100 })
-}
 
 describe('a relay keeps little for a stranger', () => {
   it('and nothing of a connection that was broken off as it began', async () => {

@@ -1,0 +1,85 @@
+import type { Socket } from 'node:net'
+import type { Stream } from '@libp2p/interface'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { HostRates } from '../../src/network/host-rates.ts'
+import { carriesConnection } from '../../src/network/openings.ts'
+import { carrier, frameHead, sendEncrypted } from './support/carrier.ts'
+import { until } from './support/nodes.ts'
+import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+import { answerRelay, behindRelay, circuit, type Muxed, TAKEN } from './support/relayed.ts'
+
+/** Connections of strangers through the relay, with their streams at both ends. */
+async function circuits(relay: RawPeer, far: RawPeer, keys: number): Promise<{ from: Stream[]; to: Muxed[] }> {
+  const [from, to]: [Stream[], Muxed[]] = [[], []]
+  await answerRelay(far, stream => {
+    carriesConnection(stream)
+    stream.send(TAKEN)
+    to.push(stream)
+  })
+  for (let key = 0; key < keys; key++) {
+    const near = await rawPeer()
+    for (let i = 0; i < 4; i++) from.push((await circuit(near, relay, far)).stream)
+  }
+  return { from, to }
+}
+
+function socketOf({ node }: RawPeer): Socket {
+  return (node.getConnections()[0] as unknown as { maConn: { socket: Socket } }).maConn.socket
+}
+
+describe('a stranger does not end the connection between a node and its relay', () => {
+  it('by tiny pieces that the node does not read', async () => {
+    const { relay, far } = await behindRelay()
+    const [stream] = (await circuits(relay, far, 1)).to as [Muxed]
+    stream.pause()
+    // as the relay passes them on
+    const byte = Buffer.concat([frameHead(stream.streamId, 1), Buffer.of(0)])
+    carrier(relay).maConn.send(Buffer.alloc(17_000 * byte.length, byte))
+    await until(() => stream.status !== 'open')
+    expect(far.node.getConnections().map(({ status }) => status)).toEqual(['open'])
+  })
+
+  it('by more than its line takes', async () => {
+    const BYTES = 250_000
+    const { relay, far } = await behindRelay()
+    const { from, to } = await circuits(relay, far, 10)
+    let received = 0
+    for (const stream of to) stream.addEventListener('message', ({ data }) => (received += data.byteLength))
+    const socket = socketOf(far)
+    const line = relay.node.getConnections(far.node.peerId)[0]!
+    socket.pause()
+    for (const stream of from) stream.send(new Uint8Array(BYTES))
+    await until(() => line.streams.filter(({ writeBufferLength }) => writeBufferLength > 0).length >= 10)
+    socket.resume()
+    await until(() => received === from.length * BYTES || line.status !== 'open')
+    expect(line.status).toBe('open')
+  })
+
+  it('by asking for many connections while the node has the relay wait', async () => {
+    let waitMs = 0
+    const shares = vi
+      .spyOn(HostRates.prototype, 'shareAt')
+      .mockReturnValue({ take: () => waitMs, end: () => undefined })
+    onTestFinished(() => shares.mockRestore())
+    const { relay, far } = await behindRelay()
+    shares.mockRestore()
+    const [stream] = (await circuits(relay, far, 1)).to as [Muxed]
+    const [line] = far.node.getConnections()
+    const nears = await Promise.all(Array.from({ length: 8 }, async () => await rawPeer()))
+    for (const { node } of nears) await node.dial(relay.node.getMultiaddrs())
+    stream.pause()
+    socketOf(far).pause()
+    // as many as one host may ask for, and tiny pieces, which the relay passes on one by one
+    const asked = Promise.allSettled(
+      nears.flatMap(near => [1, 2, 3, 4].map(async () => await circuit(near, relay, far)))
+    )
+    await until(() => relay.node.getConnections(far.node.peerId)[0]!.streams.length >= 36)
+    sendEncrypted(relay, Buffer.concat([frameHead(stream.streamId, 1), Buffer.of(0)]), 4000)
+    waitMs = 50
+    socketOf(far).resume()
+    await until(() => stream.readBufferLength > 0 || line?.status !== 'open')
+    waitMs = 0
+    await asked
+    expect(line?.status).toBe('open')
+  })
+})
