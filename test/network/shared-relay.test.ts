@@ -3,10 +3,12 @@ import type { Stream } from '@libp2p/interface'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { HostRates } from '../../src/network/host-rates.ts'
 import { carriesConnection } from '../../src/network/openings.ts'
-import { carrier, frameHead, sendEncrypted } from './support/carrier.ts'
+import { carrier, FRAME, frameHead, sendEncrypted } from './support/carrier.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { answerRelay, behindRelay, circuit, type Muxed, TAKEN } from './support/relayed.ts'
+
+const FIN = 4
 
 /** Connections of strangers through the relay, with their streams at both ends. */
 async function circuits(relay: RawPeer, far: RawPeer, keys: number): Promise<{ from: Stream[]; to: Muxed[] }> {
@@ -82,4 +84,23 @@ describe('a stranger does not end the connection between a node and its relay', 
     await asked
     expect(line?.status).toBe('open')
   })
+})
+
+it('a relay passes on in one piece what comes in many at once, and all of it before the end', async () => {
+  const PIECES = 4000
+  const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
+  const lengths: number[] = []
+  const ended = Promise.withResolvers<unknown>()
+  await answerRelay(far, stream => {
+    stream.send(TAKEN)
+    stream.addEventListener('message', ({ data }) => lengths.push(data.byteLength))
+    stream.addEventListener('remoteCloseWrite', ended.resolve)
+  })
+  const { streamId } = (await circuit(near, relay, far)).stream as Muxed
+  const byte = Buffer.concat([frameHead(streamId, 1), Buffer.of(0)])
+  const end = frameHead(streamId, 0, FRAME.window, FIN)
+  carrier(near).maConn.send(Buffer.concat([Buffer.alloc(PIECES * byte.length, byte), end]))
+  await ended.promise
+  expect(lengths.reduce((sum, length) => sum + length, 0)).toBe(PIECES)
+  expect(lengths.length).toBeLessThan(10)
 })

@@ -6,6 +6,7 @@ import {
 } from '@libp2p/circuit-relay-v2'
 import type { PeerId, Stream, StreamHandler, StreamMessageEvent } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
+import { ByteQueue } from '../../util/byte-queue.ts'
 import { expectManyListeners, Watchdog } from '../../util/deadline.ts'
 import { publicNetwork } from '../addresses.ts'
 import { HostRates } from '../limits/host-rates.ts'
@@ -204,11 +205,7 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
     if (waiting > RELAY_LIMITS.unreadBytes) adjust()
     report()
   }
-  // libp2p's class has this method, its type does not
-  const receiver = from as Stream & { onData: (data: StreamMessageEvent['data']) => void }
-  const take = receiver.onData.bind(receiver)
-  // a copy: a piece keeps the packet that it came in, which can be four times as large
-  receiver.onData = data => take(new Uint8Array(data.subarray()))
+  joinPieces(from)
   // what comes before somebody listens is kept by the stream: so this listener must not be the first
   const listen = from.addEventListener.bind(from)
   from.addEventListener = (...args: Parameters<typeof listen>) => {
@@ -224,5 +221,33 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
     if (from.readStatus === 'paused') adjust()
     report()
     return send(data)
+  }
+}
+
+/** libp2p's class has these methods, its type does not. */
+interface Receiver {
+  onData: (data: StreamMessageEvent['data']) => void
+  onRemoteCloseWrite: () => void
+}
+
+/**
+ * Makes one piece of all that comes on a stream at once. To pass one on takes many times what its sender is charged,
+ * and the other end counts each against this relay, and so against all who come through it.
+ */
+function joinPieces(stream: Stream): void {
+  const receiver = stream as Stream & Receiver
+  const [take, end] = [receiver.onData.bind(receiver), receiver.onRemoteCloseWrite.bind(receiver)]
+  const pieces = new ByteQueue()
+  const pass = (): void => {
+    // a copy: a piece keeps the packet that it came in, which can be four times as large
+    if (pieces.length > 0) take(new Uint8Array(pieces.takeAll()))
+  }
+  receiver.onData = data => {
+    if (pieces.length === 0) queueMicrotask(pass)
+    pieces.append(data)
+  }
+  receiver.onRemoteCloseWrite = () => {
+    pass()
+    end()
   }
 }
