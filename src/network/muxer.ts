@@ -192,13 +192,17 @@ interface MuxedStream {
   sendData: (data: Uint8ArrayList) => SendResult
 }
 
+/** Heartbeats and the like do not wait for large content. One of each stream is half of `UNREAD_BYTES`. */
+const SHORT_BYTES = 2048
+
 /**
- * Has a stream send nothing while its connection is full. The library lets it go on whenever the peer grants it room:
+ * Has a stream send little while its connection is full. The library lets it go on whenever the peer grants it room:
  * with a few streams of a relay, a stranger could fill `UNREAD_BYTES` and end the connection for all that it carries.
  */
 function waitForRoom(stream: MuxedStream, connection: MessageStream): MuxedStream {
   const send = stream.sendData.bind(stream)
-  stream.sendData = data => (connection.writableNeedsDrain ? { sentBytes: 0, canSendMore: false } : send(data))
+  stream.sendData = data =>
+    connection.writableNeedsDrain && data.length > SHORT_BYTES ? { sentBytes: 0, canSendMore: false } : send(data)
   return stream
 }
 
