@@ -296,7 +296,7 @@ describe('strangers cannot fill the memory', () => {
     ])
     const bytes = Buffer.concat(Array.from({ length: 4000 }, () => byte))
     for (let i = 0; i < 5; i++) muxer.maConn.send(bytes)
-    await until(() => peer.node.getConnections().length === 0)
+    await until(() => stream.status === 'reset')
     await a.transport.close()
     await blobs.close()
   })
