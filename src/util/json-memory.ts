@@ -10,19 +10,39 @@ export function isTooDeep(value: unknown, levels = MOST_LEVELS): boolean {
 }
 
 /** What an object or a list takes at least, and what any other value does, bytes. */
-const [HOLDER_BYTES, VALUE_BYTES] = [100, 10]
+const [HOLDER_BYTES, VALUE_BYTES] = [64, 24]
+/** V8 describes each new row of names, and has a table for many names or for numbers: so much for a name, bytes. */
+const NAME_BYTES = 150
+/** Objects that follow each other in a list share that description up to so many names. */
+const SHARED_NAMES = 16
 
 /**
  * Bytes that parsed JSON takes in memory, roughly. The length of its text alone says too little: a list of empty
- * objects takes twenty times as much.
+ * objects takes twenty times as much, and so do names that are all different.
  */
 export function memoryOf(value: unknown): number {
   return Math.max(JSON.stringify(value).length, bytesOfParts(value))
 }
 
-function bytesOfParts(value: unknown): number {
+/** @param before what stands before it in its list */
+function bytesOfParts(value: unknown, before?: unknown): number {
+  if (typeof value === 'string') return VALUE_BYTES + bytesOfText(value)
   if (typeof value !== 'object' || value === null) return VALUE_BYTES
+  if (Array.isArray(value))
+    return value.reduce<number>((sum, inner, i) => sum + bytesOfParts(inner, value[i - 1]), HOLDER_BYTES)
+  const names = Object.keys(value)
   let bytes = HOLDER_BYTES
-  for (const inner of Object.values(value)) bytes += bytesOfParts(inner)
+  if (!areShared(names, before)) for (const name of names) bytes += NAME_BYTES + bytesOfText(name)
+  for (const name of names) bytes += bytesOfParts((value as Record<string, unknown>)[name])
   return bytes
 }
+
+function areShared(names: readonly string[], before: unknown): boolean {
+  if (names.length > SHARED_NAMES || /^\d/.test(names[0] ?? '')) return false
+  if (typeof before !== 'object' || before === null) return false
+  const others = Object.keys(before)
+  return others.length === names.length && names.every((name, i) => name === others[i])
+}
+
+/** One character beyond Latin-1 makes each take two. */
+const bytesOfText = (text: string): number => text.length * (/[\u0100-\uffff]/.test(text) ? 2 : 1)

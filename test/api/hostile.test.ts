@@ -62,11 +62,13 @@ describe('somebody who wants to harm the coordinator by its API', () => {
   })
 
   const text = (megabytes: number): string => 'a'.repeat(megabytes * 2 ** 20)
+  const smallThings = Array.from({ length: 100_000 }, () => ({}))
   it.each([
     ['jobs', '/computing/jobs', { app: 'a', params: { app: { text: text(5) } } }],
     ['templates', '/dev/templates', { id: 'long', app: 'a', params: { app: { text: text(17) } } }],
     ['secrets', '/auth/secrets', { secret: { id: 'a', secretType: 'other', params: { a: text(1) } }, secretKey: 'a' }],
-    ['blocks', '/dev/blocks', { manifest: { ...MANIFEST, notes: text(5) }, files: [] }]
+    ['blocks', '/dev/blocks', { manifest: { ...MANIFEST, notes: text(5) }, files: [] }],
+    ['blocks of many small things', '/dev/blocks', { manifest: { ...MANIFEST, notes: smallThings }, files: [] }]
   ])('cannot fill its memory with %s', async (_, path, long) => {
     const { sha256 } = JSON.parse((await ask('/computing/content', member, 'pass', 'PUT')).text) as { sha256: string }
     const body = 'files' in long ? { ...long, files: [{ path: 'main.py', size: 4, sha256 }] } : long

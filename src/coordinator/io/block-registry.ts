@@ -8,6 +8,7 @@ import { checkRelativePath } from '../../model/paths.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { BlobStore, Store, Write } from '../../model/services.ts'
 import type { DiskReserve } from '../../util/files/disk-reserve.ts'
+import { memoryOf } from '../../util/json-memory.ts'
 import { BLOCKS, TAGS } from '../tables.ts'
 import type { ImageCredentials } from './job-images.ts'
 
@@ -72,7 +73,8 @@ export class BlockRegistry {
       }
     }
     const parts = { manifest, files, ...(paramsSchema === undefined ? {} : { paramsSchema }) }
-    const size = JSON.stringify(parts).length
+    // each job, and each request for one, has a copy of its own in memory
+    const size = memoryOf(parts)
     if (size > LIMITS.specBytes)
       throw new NightshiftError(
         'NS_E_TOO_LARGE',
