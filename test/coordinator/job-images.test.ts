@@ -41,3 +41,10 @@ it('a user cannot find out what is in the network of the coordinator by the name
   await expect(pull(false)).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
   expect(asked).toBe(1)
 })
+
+it('a login keeps nothing else that came with it, as all logins are read for each job with a private image', async () => {
+  const logins = new ImageCredentials(join(await folder(), 'logins.json'))
+  const long = { ...login('eve'), notes: 'a'.repeat(1000) }
+  await logins.set('tool', long, 'eve')
+  expect(await logins.get('tool', 'eve')).toEqual(login('eve'))
+})

@@ -88,15 +88,18 @@ export class ImageCredentials {
     return all[`${blockHash}/${user}`] ?? all[blockHash] ?? others
   }
 
-  /** @param by who gives the login; default: the owner */
-  async set(blockHash: string, credentials: Credentials, by?: string): Promise<void> {
+  /**
+   * Keeps these two fields only: a request may have megabytes beside them.
+   * @param by who gives the login; default: the owner
+   */
+  async set(blockHash: string, { username, token }: Credentials, by?: string): Promise<void> {
     const key = by === undefined ? blockHash : `${blockHash}/${by}`
     const done = this.#writing.then(async () => {
       const others = Object.entries(await this.#read()).filter(([it]) => it !== key)
       const theirs = others.filter(([it]) => by !== undefined && it.endsWith(`/${by}`))
       const old = new Set(theirs.slice(0, Math.max(0, theirs.length + 1 - this.#most)))
       const kept = others.filter(login => !old.has(login))
-      await replaceFile(this.#path, JSON.stringify(Object.fromEntries([...kept, [key, credentials]])))
+      await replaceFile(this.#path, JSON.stringify(Object.fromEntries([...kept, [key, { username, token }]])))
     })
     this.#writing = done.catch(() => undefined)
     await done
