@@ -3,6 +3,7 @@ import { LIMITS } from '../model/limits.ts'
 import type { Clock, Store } from '../model/services.ts'
 import type { Variables } from '../model/task.ts'
 import type { Login } from '../sources/locations.ts'
+import { memoryOf } from '../util/json-memory.ts'
 import type { ServiceKey } from './service-key.ts'
 import { SECRETS } from './tables.ts'
 
@@ -27,6 +28,8 @@ export interface StoredSecret extends Secret {
 }
 
 const MAX_SECRETS = 100
+/** Of one secret without its secret key: each request for one reads all of its user. */
+const MAX_BYTES = 32 * 1024
 
 /** Keys of users for places where their data is. They are encrypted on disk, and never shown again. */
 export class Secrets {
@@ -42,6 +45,10 @@ export class Secrets {
 
   /** Stores a secret, in place of an earlier one with the same type and id. */
   async set(userId: string, secret: Omit<Secret, 'createdAt'>, secretKey: string): Promise<void> {
+    if (memoryOf(secret) > MAX_BYTES)
+      throw new NightshiftError('NS_E_TOO_LARGE', `a secret may have ${MAX_BYTES / 1024} KiB beside its secret key`, {
+        remedy: 'send fewer params, or shorter ones'
+      })
     const all = await this.list(userId)
     const isNew = !all.some(({ id, secretType }) => id === secret.id && secretType === secret.secretType)
     if (isNew && all.length >= MAX_SECRETS)

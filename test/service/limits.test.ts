@@ -31,6 +31,15 @@ it('who has all the secrets they may have can still replace one', async () => {
   expect(await secrets.login('zoe', 's7')).toMatchObject({ secretKey: 'new' })
 })
 
+it.each([
+  ['a field that is not known', { params: {}, notes: Array.from({ length: 10_000 }, () => ({})) }],
+  ['many params', { params: Object.fromEntries(Array.from({ length: 10_000 }, (_, i) => [`p${i}`, ''])) }]
+])('a secret cannot take much memory by %s, as each request reads all of its user', async (_, long) => {
+  const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)
+  const secret = { id: 'a', name: '', secretType: 'other', accessKey: '', ...long }
+  await expect(secrets.set('eve', secret, 'key')).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
+})
+
 it('keys that have ended make room for new ones', async () => {
   const store = await openStore()
   const keys = Array.from({ length: 1000 }, (_, i) => ({
