@@ -2,6 +2,7 @@ import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { type Image, imageBytes, type ImagePart } from '../model/machine.ts'
+import { comparePaths } from '../model/paths.ts'
 import type { DurableBlobStore, Store } from '../model/services.ts'
 import { packArchive, readArchive } from './archive.ts'
 import { verifiedLayer } from './layers.ts'
@@ -11,6 +12,8 @@ import { type Credentials, isLoopback, readAll, RegistryClient } from './registr
 
 const PREFIX = 'image/'
 const AFTER = 'image0'
+/** So many images fill the quota however small they are, as their records are in memory. */
+const MOST_IMAGES = 1000
 
 /** An image of this machine's container engine. */
 export interface LocalImage {
@@ -63,6 +66,8 @@ interface EnsureOptions {
  */
 export class ImageLibrary {
   readonly #options: LibraryOptions
+  /** by name; read once, so that many requests at a time have the same ones in memory */
+  #records: Promise<Map<string, StoredImage>> | undefined
 
   constructor(options: LibraryOptions) {
     this.#options = options
@@ -132,10 +137,11 @@ export class ImageLibrary {
   }
 
   async list(): Promise<readonly StoredImage[]> {
-    const found: StoredImage[] = []
-    for await (const [, text] of this.#options.store.range({ gte: PREFIX, lt: AFTER }))
-      found.push(JSON.parse(text) as StoredImage)
-    return found
+    return [...(await this.#all()).values()].sort((a, b) => comparePaths(a.image.reference, b.image.reference))
+  }
+
+  async #all(): Promise<Map<string, StoredImage>> {
+    return await (this.#records ??= recordsIn(this.#options.store))
   }
 
   part(part: ImagePart): AsyncIterable<Uint8Array> {
@@ -225,9 +231,8 @@ export class ImageLibrary {
   }
 
   async #kept(full: string): Promise<StoredImage | undefined> {
-    const text = await this.#options.store.get(PREFIX + full)
-    if (text === undefined) return undefined
-    const kept = JSON.parse(text) as StoredImage
+    const kept = (await this.#all()).get(full)
+    if (kept === undefined) return undefined
     for (const { sha256 } of [kept.image.config, ...kept.image.layers])
       if (!(await this.#options.blobs.has(sha256))) return undefined
     return kept
@@ -246,23 +251,28 @@ export class ImageLibrary {
     const all = (await this.list())
       .filter(({ image }) => image.reference !== stored.image.reference)
       .sort((a, b) => Number(stays(b)) - Number(stays(a)) || b.usedAt - a.usedAt)
-    let total = imageBytes(stored.image)
+    const { quotaBytes } = this.#options
+    const roomOf = (image: Image): number => Math.max(imageBytes(image), quotaBytes / MOST_IMAGES)
+    const needed = this.#options.needed()
+    let total = roomOf(stored.image)
     const dropped: string[] = []
     for (const other of all) {
       const { image } = other
-      total += imageBytes(image)
-      if (total > this.#options.quotaBytes && !stays(other) && !this.#options.needed().has(image.reference))
-        dropped.push(image.reference)
+      total += roomOf(image)
+      if (total > quotaBytes && !stays(other) && !needed.has(image.reference)) dropped.push(image.reference)
     }
     if (dropped.length > 0) await this.#forget(dropped)
   }
 
   async #write(stored: StoredImage): Promise<void> {
+    const records = await this.#all()
     await this.#options.store.batch([{ key: PREFIX + stored.image.reference, value: JSON.stringify(stored) }])
+    records.set(stored.image.reference, stored)
   }
 
   async #forget(names: readonly string[]): Promise<void> {
-    const all = await this.list()
+    const records = await this.#all()
+    const all = [...records.values()]
     const gone = new Set(names)
     const needed = new Set(
       all
@@ -270,11 +280,19 @@ export class ImageLibrary {
         .flatMap(({ image }) => [image.config, ...image.layers].map(part => part.sha256))
     )
     await this.#options.store.batch(names.map(name => ({ key: PREFIX + name, value: undefined })))
+    for (const name of names) records.delete(name)
     for (const { image } of all.filter(({ image }) => gone.has(image.reference))) {
       for (const { sha256 } of [image.config, ...image.layers])
         if (!needed.has(sha256)) await this.#options.blobs.delete(sha256)
     }
   }
+}
+
+async function recordsIn(store: Store): Promise<Map<string, StoredImage>> {
+  const records = new Map<string, StoredImage>()
+  for await (const [key, text] of store.range({ gte: PREFIX, lt: AFTER }))
+    records.set(key.slice(PREFIX.length), JSON.parse(text) as StoredImage)
+  return records
 }
 
 async function* counted(

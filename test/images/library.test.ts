@@ -21,21 +21,21 @@ const configOf = (author: string): Buffer =>
     })
   )
 
-function libraryOf(bench: Bench, now: () => number): ImageLibrary {
+function libraryOf(bench: Bench, now: () => number, quotaBytes = 3000): ImageLibrary {
   return new ImageLibrary({
     blobs: contentOfImages(bench.io.blobs, bench.io),
     store: bench.io.store,
     architecture: 'amd64',
     maxBytes: 10_000,
-    quotaBytes: 3000,
+    quotaBytes,
     needed: () => new Set(),
     now,
     log: () => undefined
   })
 }
 
-it('an image that was imported does not go to make room for those that users name', async () => {
-  const bench = await Bench.open()
+/** The address of a registry that has one small image under all names. */
+async function registryFor(bench: Bench): Promise<string> {
   const blobs = new Map([LAYER, configOf('registry')].map(bytes => [digestOf(bytes), bytes]))
   const [layer, config] = [...blobs].map(([digest, { length: size }]) => ({ digest, size }))
   const registry = createServer(({ url = '' }, response) => {
@@ -46,6 +46,31 @@ it('an image that was imported does not go to make room for those that users nam
     registry.close()
     await bench.close()
   })
+  return `127.0.0.1:${(registry.address() as AddressInfo).port}`
+}
+
+it('small images are not kept without end, and all who ask at a time have the same records in memory', async () => {
+  const bench = await Bench.open()
+  const name = `${await registryFor(bench)}/app`
+  let now = 0
+  const image = await libraryOf(bench, () => ++now).ensure(name, new AbortController())
+  await bench.io.store.batch(
+    Array.from({ length: 2000 }, (_, tag) => {
+      const stored = { image: { ...image, reference: `${name}:${tag}` }, origin: 'registry', usedAt: 0 }
+      return { key: `image/${name}:${tag}`, value: JSON.stringify(stored) }
+    })
+  )
+  const library = libraryOf(bench, () => ++now, 20 * 1024 ** 3)
+  await library.ensure(`${name}:last`, new AbortController())
+  const [one, other] = await Promise.all([library.list(), library.list()])
+  expect(one.length).toBeLessThanOrEqual(1000)
+  expect(one[0]).toBe(other[0])
+  expect(await libraryOf(bench, () => ++now).list()).toEqual(one)
+})
+
+it('an image that was imported does not go to make room for those that users name', async () => {
+  const bench = await Bench.open()
+  const registry = await registryFor(bench)
   let now = 0
   const library = libraryOf(bench, () => ++now)
   const { signal } = new AbortController()
@@ -62,8 +87,7 @@ it('an image that was imported does not go to make room for those that users nam
     }
   }))
   await library.import(tarArchive(entries, signal), 'own:1', signal)
-  for (const tag of [1, 2, 3])
-    await library.ensure(`127.0.0.1:${(registry.address() as AddressInfo).port}/app:${tag}`, { signal })
+  for (const tag of [1, 2, 3]) await library.ensure(`${registry}/app:${tag}`, { signal })
   const names = (await library.list()).map(({ image }) => image.reference.replace(/^.*\//, ''))
   expect(names.sort()).toEqual(['app:3', 'own:1'])
 })
