@@ -65,11 +65,12 @@ export class Catalog {
       throw new NightshiftError('NS_E_FORBIDDEN', `another user has pushed a block named ${name}`, {
         remedy: 'choose another name in manifest.json'
       })
-    // administrators may add versions to the name of another, but jobs that name it run the highest
+    // Administrators may add versions to the name of another, but jobs that name it run the highest. One that is not
+    // active counts too, as its author can switch it on.
     const others = versions.filter(({ owner }) => owner !== user.id)
     const { other } = resolveTag(name, [
       { name, version, other: undefined },
-      ...others.map(other => ({ ...versionOf(other), active: other.active, other }))
+      ...others.map(other => ({ ...versionOf(other), other }))
     ])
     if (other !== undefined)
       throw new NightshiftError('NS_E_BLOCK_EXISTS', `${other.tag} of ${other.owner} would run in place of this one`, {

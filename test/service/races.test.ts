@@ -117,6 +117,9 @@ it('an app that the owner pushes is not taken for one of a member that had its n
     })
   await push(member('eve'), '9.9')
   await expect(push(owner, '1.0')).rejects.toMatchObject({ code: 'NS_E_BLOCK_EXISTS' })
+  // eve can switch it on again at any time
+  await catalog.setActive(member('eve'), 'tool@9.9', false)
+  await expect(push(owner, '1.0')).rejects.toMatchObject({ code: 'NS_E_BLOCK_EXISTS' })
   const { hash } = await push(owner, '10.0')
   expect(await catalog.resolve(owner, 'tool', 'app')).toBe(`sha256:${hash}`)
 })
