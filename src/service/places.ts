@@ -6,6 +6,7 @@ import type { Submission } from '../model/job.ts'
 import { type Login, nameOfPlace, placeOf } from '../sources/locations.ts'
 import type { Connections } from '../sources/network-guard.ts'
 import { openRemoteStore } from '../sources/remote-stores.ts'
+import { OWNER } from './people.ts'
 import type { Secrets } from './secrets.ts'
 import type { ServiceKey } from './service-key.ts'
 import type { Uploads } from './uploads.ts'
@@ -35,7 +36,9 @@ export class Places {
     }
     const safe = this.sealed(user, location)
     const place = placeOf(safe, await this.#loginOf(user, safe))
-    return { store: await openRemoteStore(place, connections), name: nameOfPlace(place) }
+    // the libraries of Google and Azure would read an answer of a member's server into memory, however long
+    const allowsEndpoints = connections.allowsEndpoints && user === OWNER
+    return { store: await openRemoteStore(place, { ...connections, allowsEndpoints }), name: nameOfPlace(place) }
   }
 
   /** A location as it may be stored. Older clients put keys into it in place of the id of a secret: they are sealed. */

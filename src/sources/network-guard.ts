@@ -91,19 +91,19 @@ function checkNumbers(host: string): void {
 
 /**
  * The address of a service that a secret names in place of the usual one, for a library that makes its own connections.
- * @throws NS_E_CONFIG where such an address could lead inwards
+ * @throws NS_E_CONFIG where that is not allowed
  */
-export function ownEndpoint(endpoint: string | undefined, { allowInner }: Connections): string | undefined {
-  if (endpoint === undefined || allowInner) return endpoint
+export function ownEndpoint(endpoint: string | undefined, { allowsEndpoints }: Connections): string | undefined {
+  if (endpoint === undefined || allowsEndpoints) return endpoint
   throw new NightshiftError('NS_E_CONFIG', 'the secret names an endpoint of its own, which this service may not have', {
-    remedy: 'take "endpoint" out of the secret, or have the operator start with --allow-inner-sources'
+    remedy: 'take "endpoint" out of the secret, or use it as the owner of a coordinator with --allow-inner-sources'
   })
 }
 
 /** How connections to addresses that users name are made. */
 export interface Connections {
-  /** whether they may lead into the coordinator's own network */
-  readonly allowInner: boolean
+  /** whether libraries that make their own, which nothing here guards, may be told where to */
+  readonly allowsEndpoints: boolean
   readonly dispatcher: Dispatcher
   readonly httpAgent: HttpAgent
   readonly httpsAgent: HttpsAgent
@@ -151,7 +151,7 @@ export function openConnections(allowInner: boolean): Connections {
   }
   if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent)
   return {
-    allowInner,
+    allowsEndpoints: allowInner,
     dispatcher,
     httpAgent,
     httpsAgent,

@@ -240,6 +240,27 @@ it.each([
   expect(() => places.sealed('eve', location)).toThrow('characters')
 })
 
+it.each(['gcs', 'azure'])(
+  'only the owner names a server for %s, whose library reads answers without end',
+  async kind => {
+    const { places, secrets } = (await openParts()).parts
+    const open = async (user: string) => {
+      const secret = {
+        id: 'a',
+        name: '',
+        secretType: kind,
+        accessKey: 'abc',
+        params: { endpoint: 'http://127.0.0.1:1' }
+      }
+      await secrets.set(user, secret, '{"client_email":"a@b","private_key":"c"}')
+      const location = { dataSourceDescriptor: kind, params: { bucketName: 'b', secretId: 'a' } }
+      return await places.open({ id: '', user }, location)
+    }
+    await expect(open('eve')).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+    await open('local')
+  }
+)
+
 it('a block that only a draft or a template names is kept for it', async () => {
   const opened = await openParts()
   const { people, templates, orders } = await openOrders(opened)
