@@ -31,7 +31,8 @@ const PAGE = `<!doctype html>
     <script src="/docs/page.js"></script>
   </body>
 </html>`
-const PAGE_SCRIPT = `SwaggerUIBundle({ url: '/docs/openapi.json', dom_id: '#page', persistAuthorization: true })`
+// it keeps no key in the browser: what listens at the port of a node that has stopped could read it there
+const PAGE_SCRIPT = `SwaggerUIBundle({ url: '/docs/openapi.json', dom_id: '#page' })`
 
 export function describeAll(server: FastifyInstance): void {
   const open = { schema: { hide: true }, config: { isPublic: true } }
