@@ -141,6 +141,8 @@ export function chaseReveals(turn: Turn, job: Job): void {
         retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
         continue
       }
+      // the lease of a long task outlasts the silence of its worker, as of one that waits for its pay
+      if (attempt.expiresAt <= turn.now) continue
       if (turn.now - askedAt < ASK_AGAIN_MS && asks < MOST_ASKS_IN_ALL) continue
       const inVain = (attempt.reveal.inVain ?? 0) + 1
       attempt.reveal.inVain = inVain

@@ -17,7 +17,7 @@ import { endAttempt, endUnneeded, exclude, requeue, setChunkState } from '../sch
 import { comparesBytes } from '../scheduling/comparability.ts'
 import { attestationOf } from '../scheduling/task.ts'
 import { accuserIn, isAdaptive, isTrusted, reputationOf } from '../scheduling/trust.ts'
-import { type Chunk, chunksAt, type Found, idOf, type Incident, type Job } from '../state.ts'
+import { type Chunk, chunksAt, type CoordinatorState, type Found, idOf, type Incident, type Job } from '../state.ts'
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
@@ -133,8 +133,7 @@ export function rejectAndStrike(
 /** A worker was wrong: results that only it stands for count no more, and the second time it is banned. */
 export function strike(turn: Turn, incident: Incident): void {
   const { worker, jobId, chunk, evidence } = incident
-  const accusing = incident.reason.code === 'WRONG_RESULT' ? turn.state.jobs.get(jobId) : undefined
-  const accuser = accusing === undefined ? undefined : accuserIn(turn.state, accusing)
+  const accuser = accuserFor(turn.state, incident)
   const reputation = withStrike(reputationOf(turn.state, worker), turn.now, accuser)
   turn.saveReputation(reputation)
   turn.saveIncident(incident)
@@ -154,6 +153,16 @@ export function strike(turn: Turn, incident: Incident): void {
     if (isStruckFor(reputation, turn.now, job.record.user) && (isNews || accuserIn(turn.state, job) === accuser))
       doubtPaidResults(turn, job, worker)
   recallWhereBanned(turn, reputation)
+}
+
+/**
+ * On whose word a worker is struck; undefined: on that of the coordinator itself. Whatever goes wrong in the job of a
+ * member may be the doing of that member, also a result that is not shown, or not as it should be.
+ */
+function accuserFor(state: CoordinatorState, { jobId, reason: { code } }: Incident): string | undefined {
+  const job = state.jobs.get(jobId)
+  if (job === undefined || (code !== 'WRONG_RESULT' && job.record.user === state.config.user)) return undefined
+  return accuserIn(state, job)
 }
 
 /** Chunks the worker was leased while it was trusted need others to agree from now on. */

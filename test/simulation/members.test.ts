@@ -1,0 +1,46 @@
+import { describe, expect, it } from 'vitest'
+import { isTrusted } from '../../src/coordinator/scheduling/trust.ts'
+import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const NEXT = 'j-bbbbbbbbbbbbbbbb'
+const BUDGET = 100n * UNITS_PER_BYC
+
+function withMember(options: ConstructorParameters<typeof SimulatedNetwork>[1] = {}): SimulatedNetwork {
+  const net = new SimulatedNetwork(1, { unchecked: true, ...options })
+  net.onCoordinator({ kind: 'top-up', user: 'eve', amount: BUDGET })
+  return net
+}
+
+describe('a member has no honest worker banned for others', () => {
+  it('by long chunks that use up its credit, so that it answers no more', () => {
+    const net = withMember()
+    for (const i of [0, 1, 2])
+      net.addWorker(`w${i}`, { taskMs: 600_000 + i * 5000, slots: 4, cores: 8, network: `h${i}` })
+    net.quiet(1000)
+    const config = { replicas: 3, taskTimeout: 1000, estimate: 1 }
+    net.submit({ ...simulatedJob(ID, config, BUDGET, { device_requirements: { min_cpu: 4 } }), user: 'eve' }, 4)
+    net.run(700_000)
+    expect(net.notes.join()).toMatch(/a worker rejected this coordinator/)
+    expect(net.coordinator.incidents).toEqual([])
+  })
+
+  it('by a job whose tasks are of another app than the one that results are checked against', () => {
+    const net = withMember({ trusted: ['friend'] })
+    net.addWorker('friend', { taskMs: 100 })
+    const record = { ...simulatedJob(ID, { replicas: 1 }), user: 'eve' }
+    net.submit(record, 4)
+    // as after a retry that was sent while the input was still being cut
+    net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
+    net.onCoordinator({ kind: 'retry', jobId: ID, mended: { app: record.spec.app, params: { other: 1 } } })
+    net.run(10_000)
+    expect(net.coordinator.incidents.map(({ reason }) => reason.code)).toEqual(['BAD_REVEAL', 'BAD_REVEAL'])
+    expect(isTrusted(net.coordinator, 'friend', net.now)).toBe(true)
+    const next = simulatedJob(NEXT, { replicas: 1 })
+    net.submit(next, 4)
+    net.run(10_000)
+    expect(next.state).toBe('COMPLETED')
+  })
+})
