@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest'
+import { appTerms } from '../../src/coordinator/job-app.ts'
 import { isTrusted } from '../../src/coordinator/scheduling/trust.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
+import { hostName, newWorkerReputation, passesOf, withCatch } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -43,4 +45,20 @@ describe('a member has no honest worker banned for others', () => {
     net.run(10_000)
     expect(next.state).toBe('COMPLETED')
   })
+})
+
+it.each([
+  ['eve', 0],
+  ['local', 10]
+])('of ten results for %s, %i help to prove a host again that was caught', (user, passes) => {
+  const net = withMember()
+  const record = { ...simulatedJob(ID), user }
+  const [host, { appClass }] = [hostName('liar'), appTerms(record)]
+  const caught = withCatch(newWorkerReputation(host), appClass, net.now, 'app sim')
+  net.coordinator.reputations.set(host, caught)
+  for (const name of ['liar', 'honest']) net.addWorker(name, { taskMs: 1, network: name })
+  net.submit(record, 10)
+  net.run(10_000)
+  expect(record.state).toBe('COMPLETED')
+  expect(passesOf(net.coordinator.reputations.get(host) ?? caught, appClass, net.now)).toBe(passes)
 })

@@ -193,7 +193,9 @@ function creditWorker(turn: Turn, found: Found): void {
   const isPass = wasChecked(job, chunk)
   turn.saveReputation(isPass ? withPass(reputation, job.appClass, turn.now) : withSuccess(reputation))
   const host = attempt.network === undefined ? undefined : turn.state.reputations.get(hostName(attempt.network))
-  if (isPass && host !== undefined && wasCaughtIn(host, job.appClass, turn.now, accuserIn(turn.state, job)))
+  // a member chooses how little work a chunk is, and could have a liar proven again in a moment after each catch
+  const counts = isPass && job.record.user === turn.state.config.user
+  if (counts && host !== undefined && wasCaughtIn(host, job.appClass, turn.now, accuserIn(turn.state, job)))
     turn.saveReputation(withPass(host, job.appClass, turn.now))
   tellAccepted(turn, found)
 }
