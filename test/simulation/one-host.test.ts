@@ -13,3 +13,21 @@ it.each([undefined, 1])('a stranger that sits on chunks stops no job where all a
   net.run(60_000)
   expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
 })
+
+it.each([1, 2])('a host does not keep a chunk by handing it from key to key, replicas %i', replicas => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (const name of ['w0', 'w1']) net.addWorker(name, { taskMs: 1000, slots: 1, network: name })
+  for (let i = 0; i < 15; i++) net.addWorker(`key${i}`, { taskMs: 1e9, slots: 1, priceLevel: 1, network: 'one' })
+  net.quiet(500)
+  const record = simulatedJob(ID, { replicas }, 10n ** 11n)
+  net.submit(record, 1)
+  // each gives the chunk back before it is late
+  for (let i = 0; i < 12; i++) {
+    net.run(1000)
+    for (const { worker, epoch } of net.coordinator.jobs.get(ID)?.chunks[0]?.attempts ?? []) {
+      const decline = { attempt: { jobId: ID, chunk: 0, epoch }, reason: { code: 'NOT_AS_BID', text: '' } }
+      if (worker.startsWith('key')) net.onCoordinator({ kind: 'message', peer: worker, message: { decline } })
+    }
+  }
+  expect(record.state).toBe('COMPLETED')
+})

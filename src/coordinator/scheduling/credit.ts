@@ -147,6 +147,10 @@ export function fairDrawsOf(
 /** Leases of a chunk that come to nothing before it counts as handed around. */
 const MOST_IN_VAIN = 4
 
+export function wasHandedAround(chunk: Chunk): boolean {
+  return chunk.epoch - openAttempts(chunk).length >= MOST_IN_VAIN
+}
+
 /**
  * Tells whether a chunk is to be drawn among all, see extra-runs.ts. Those that bid for it may all cheat together, and
  * could give it back in turns for good, while those who lend a run are never asked.
@@ -155,7 +159,7 @@ export function handedAroundOf(state: CoordinatorState, job: Job): (chunk: Chunk
   // each idle worker asks about each chunk that waits, and an answer takes a look at all workers
   const known = new Map<Chunk, boolean>()
   return chunk => {
-    if (chunk.epoch - openAttempts(chunk).length < MOST_IN_VAIN) return false
+    if (!wasHandedAround(chunk)) return false
     const isSo = known.get(chunk) ?? areLendersLeftOut(state, job, chunk)
     known.set(chunk, isSo)
     return isSo

@@ -15,6 +15,7 @@ import {
   outOfCredit,
   runsLeftOf,
   runsOnCredit,
+  wasHandedAround,
   workersThere
 } from './credit.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
@@ -221,8 +222,10 @@ function isTurnOf(
   worker: WorkerView,
   proven: (() => readonly WorkerView[]) | undefined
 ): boolean {
-  if (!isAdaptive(job) || openAttempts(chunk).length === 0) return true
-  if (waitsForMoney(turn, job, worker)) return false
+  const isCheck = isAdaptive(job) && openAttempts(chunk).length > 0
+  // a host with many cheap keys wins nearly every lease, and could hand a chunk from key to key until it fails
+  if (!isCheck && (worker.network === undefined || !wasHandedAround(chunk))) return true
+  if (isCheck && waitsForMoney(turn, job, worker)) return false
   const ofProven = proven !== undefined
   const before = job.secondWorkers.get(chunk.index)
   const isWaitedFor =
