@@ -26,8 +26,8 @@ export interface LeasedTask {
   readonly price: bigint
   /** the time for which it is paid that much, milliseconds */
   readonly mostMs?: number
-  /** of a member's job, who must not use up the credit of the coordinator: the task ends when its pay does */
-  readonly endsWithPay?: true
+  /** of a member's job, who must not harm the coordinator here: the task ends when its pay does; see `noteFault` */
+  readonly ofMember?: true
   /** it is beyond the credit of its coordinator, see `lendsExtraRun` */
   readonly isExtra?: true
   /** what the job was announced to need: its task may use nothing else */
@@ -53,7 +53,7 @@ interface RunningAttempt extends LeasedTask {
 }
 
 /** It has a result, which is kept until the coordinator pays or rejects it. An accepted one waits for its receipt. */
-export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'endsWithPay' | 'announced' | 'showAtOnce'> {
+export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'announced' | 'showAtOnce'> {
   /** pay for the time it took; once it is accepted, what the coordinator owes for it */
   price: bigint
   state: 'COMMITTED' | 'REVEALED' | 'ACCEPTED'

@@ -28,10 +28,24 @@ export function noteDeed(turn: WorkerTurn, coordinator: string, deed: keyof Deed
     turn.warn(`no new work for this coordinator: ${why.text}`, { coordinator, code: why.code })
 }
 
+/**
+ * Counts what became of a result against its coordinator, unless it is of a member's job. A member has many ways to
+ * have results come to nothing, and a few short ones would end the work for all other users for weeks. The credit that
+ * a coordinator gets falls all the same.
+ */
+export function noteFault(
+  turn: WorkerTurn,
+  { coordinator, ofMember }: Pick<WorkerAttempt, 'coordinator' | 'ofMember'>,
+  deed: keyof Deeds,
+  weight = 1
+): void {
+  if (ofMember !== true) noteDeed(turn, coordinator, deed, weight)
+}
+
 /** The worker kept a result for a day, and the coordinator neither decided nor paid it. */
-export function noteNeverDecided(turn: WorkerTurn, { coordinator, state }: FinishedAttempt): void {
-  if (state === 'ACCEPTED') noteDeed(turn, coordinator, 'unpaid')
-  else if (state === 'REVEALED') noteDeed(turn, coordinator, 'late')
+export function noteNeverDecided(turn: WorkerTurn, attempt: FinishedAttempt): void {
+  if (attempt.state === 'ACCEPTED') noteFault(turn, attempt, 'unpaid')
+  else if (attempt.state === 'REVEALED') noteFault(turn, attempt, 'late')
 }
 
 /** With these the coordinator says that it has not heard of the attempt for too long, or does not know it. */
@@ -56,13 +70,14 @@ const CAUSED_BY_USERS: readonly (string | undefined)[] = ['JOB_ENDED', 'CHUNK_FA
  * @param code its reason; undefined when it only says that it does not know the attempt
  */
 export function noteRecall(turn: WorkerTurn, attempt: WorkerAttempt, code: string | undefined): void {
-  const { coordinator, state } = attempt
-  if (state === 'ACCEPTED') return noteDeed(turn, coordinator, 'unpaid')
-  if (state !== 'REVEALED' && !(state === 'COMMITTED' && attempt.acknowledged)) return
+  const { state } = attempt
+  // also after its verdict: a result is decided again when another worker that gave it is struck
   if (CAUSED_BY_USERS.includes(code)) return
+  if (state === 'ACCEPTED') return noteFault(turn, attempt, 'unpaid')
+  if (state !== 'REVEALED' && !(state === 'COMMITTED' && attempt.acknowledged)) return
   const weight = state === 'REVEALED' ? 1 : 0.5
-  if (mayBeUnheard(turn, attempt, code)) noteDeed(turn, coordinator, 'late', EXCUSED)
-  else noteDeed(turn, coordinator, 'late', weight)
+  if (mayBeUnheard(turn, attempt, code)) noteFault(turn, attempt, 'late', EXCUSED)
+  else noteFault(turn, attempt, 'late', weight)
 }
 
 /** A result that was shown without being asked for may have been lost on the way. */
@@ -87,8 +102,7 @@ export function noteRenewal(turn: WorkerTurn, view: CoordinatorView, { sentAtMs,
 }
 
 /** A batch that was revealed. Its coordinator still has to show which of its results it audited. */
-export interface DueDraw {
-  readonly coordinator: string
+export interface DueDraw extends Pick<WorkerAttempt, 'coordinator' | 'ofMember'> {
   readonly members: readonly BatchMember[]
   readonly since: number
 }
@@ -113,7 +127,8 @@ export function expectDraw(
     commitment: commitments[place] as Uint8Array
   }))
   const { dueDraws } = turn.state
-  dueDraws.set(drawKey(coordinator, merkleRoot), { coordinator, members, since: turn.now })
+  const whose = attempts[0]?.ofMember === true ? ({ ofMember: true } as const) : {}
+  dueDraws.set(drawKey(coordinator, merkleRoot), { coordinator, ...whose, members, since: turn.now })
   let due = 0
   for (const draw of dueDraws.values()) due += draw.members.length
   for (const [key, draw] of dueDraws) {
@@ -138,10 +153,10 @@ export function onDraw(turn: WorkerTurn, coordinator: string, { merkleRoot, lots
 }
 
 export function forgetMissedDraws(turn: WorkerTurn): void {
-  for (const [key, { coordinator, since }] of turn.state.dueDraws) {
-    if (turn.now - since < DRAW_DUE_MS) return
+  for (const [key, due] of turn.state.dueDraws) {
+    if (turn.now - due.since < DRAW_DUE_MS) return
     turn.state.dueDraws.delete(key)
-    noteDeed(turn, coordinator, 'missingDraws')
+    noteFault(turn, due, 'missingDraws')
   }
 }
 

@@ -47,7 +47,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       lotHash: hex(lease.lotHash),
       price: lease.price,
       ...(lease.mostMs === undefined ? {} : { mostMs: lease.mostMs }),
-      ...(bid?.announce.ofMember === true ? { endsWithPay: true } : {}),
+      ...(bid?.announce.ofMember === true ? { ofMember: true } : {}),
       ...(isExtra ? { isExtra } : {}),
       announced: announcedNeeds(state, peer, id.jobId),
       charged: chargedFor(state, peer),

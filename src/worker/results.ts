@@ -25,7 +25,7 @@ import {
 } from './attempts.ts'
 import { recordOf } from './coordinator-records.ts'
 import { addLoss, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
-import { EXCUSED, expectDraw, noteDeed, noteRecall } from './coordinator-fairness.ts'
+import { EXCUSED, expectDraw, noteDeed, noteFault, noteRecall } from './coordinator-fairness.ts'
 import { hasRoomForList } from './leases.ts'
 import { runShareOf } from './owner/allowance.ts'
 import { endRun } from './run-queue.ts'
@@ -68,6 +68,7 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
     lotHash,
     charged,
     ...(attempt.isExtra === true ? { isExtra: true } : {}),
+    ...(attempt.ofMember === true ? { ofMember: true } : {}),
     price: payFor(attempt, usageToWire(usage).wallMs),
     state: 'COMMITTED',
     outcome,
@@ -267,7 +268,7 @@ function noteRejectedResult(
   const evidence = shown === undefined ? undefined : evidenceAgainstMe(turn, coordinator, shown)
   // the result, or the request for it, was lost on the way
   if (why?.code === 'NO_REVEAL' && attempt.state === 'COMMITTED')
-    return noteDeed(turn, coordinator, 'unexplained', EXCUSED)
+    return noteFault(turn, attempt, 'unexplained', EXCUSED)
   const isOfThisResult =
     evidence !== undefined &&
     evidence.jobId === id.jobId &&
@@ -275,7 +276,7 @@ function noteRejectedResult(
     evidence.accused.epoch === id.epoch &&
     evidence.accused.resultHash === outcome.value
   if (isOfThisResult) noteDeed(turn, coordinator, 'contested')
-  else noteDeed(turn, coordinator, 'unexplained', BY_RESULT_CHECKER.includes(why?.code ?? '') ? HALF : 1)
+  else noteFault(turn, attempt, 'unexplained', BY_RESULT_CHECKER.includes(why?.code ?? '') ? HALF : 1)
 }
 
 function evidenceAgainstMe(turn: WorkerTurn, coordinator: string, wire: WireEvidence): Evidence | undefined {

@@ -3,6 +3,7 @@ import { appTerms } from '../../src/coordinator/job-app.ts'
 import { isTrusted } from '../../src/coordinator/scheduling/trust.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { hostName, newWorkerReputation, passesOf, withCatch } from '../../src/verification/worker-reputation.ts'
+import { unfairTo } from '../../src/worker/coordinator-fairness.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -61,4 +62,35 @@ it.each([
   net.run(10_000)
   expect(record.state).toBe('COMPLETED')
   expect(passesOf(net.coordinator.reputations.get(host) ?? caught, appClass, net.now)).toBe(passes)
+})
+
+describe('a worker does not take its coordinator for unfair', () => {
+  it('when a member has results compared that differ each time', () => {
+    const net = withMember({ erratic: () => true, trusted: ['w0', 'w1'] })
+    for (const name of ['w0', 'w1']) net.addWorker(name, { taskMs: 10, slots: 1 })
+    const record = { ...simulatedJob(ID, { trust: 'private' }, BUDGET, { determinism: 'none' }), user: 'eve' }
+    net.submit(record, 6)
+    net.run(20_000)
+    net.quiet(500)
+    expect(record.state).toBe('COMPLETED')
+    expect(unfairTo(net.worker('w0'), 'coordinator', net.now)).toBeUndefined()
+  })
+
+  it.each(['eve', 'local'])('when %s ends a job whose results are decided again, as others were struck', user => {
+    const net = withMember()
+    let signs = true
+    const attests = (signature: Uint8Array) => (signs ? signature : new Uint8Array())
+    net.addWorker('honest', { taskMs: 10, slots: 1, network: 'honest' })
+    for (const name of ['k0', 'k1']) net.addWorker(name, { taskMs: 10, slots: 1, network: name, attests })
+    net.quiet(500)
+    const record = { ...simulatedJob(ID, { replicas: undefined, confidence: 99.9 }), user }
+    net.submit(record, 60)
+    net.run(60_000, () => record.verified >= 20)
+    signs = false
+    net.run(60_000, () => record.verified < 10)
+    expect(record.verified).toBeLessThan(10)
+    net.onCoordinator({ kind: 'abort', jobId: ID })
+    net.quiet(500)
+    expect(unfairTo(net.worker('honest'), 'coordinator', net.now)).toBeUndefined()
+  })
 })
