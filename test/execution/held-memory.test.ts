@@ -25,15 +25,32 @@ with socket.socket() as own:
     expect(seccompProfile()).toMatch(/"setsockopt"/)
   })
 
-  test('has no SCTP, whose closed sockets can keep each other, nor has one in a container', async () => {
+  test('has no socket whose closing waits, as all that the kernel closes after it would stay', async () => {
     const script = `
-import socket
-for kind in (2, 1, 132), (2, 5, 0), (10, 5, 0), (1, 5, 0), (2, 1, 0):
-    try: print(socket.socket(*kind).close())
+import socket, struct
+with socket.socket() as own:
+    own.setsockopt(1, 13, struct.pack('ii', 1, 3600))
+    print(struct.unpack('ii', own.getsockopt(1, 13, 8))[0])
+    try: own.setsockopt(6, 31, b'tls')
     except OSError as error: print(error.errno)`
     const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
-    expect(outcome.logs.stdout).toBe('1\n1\n1\nNone\nNone\n')
-    expect(seccompProfile()).toMatch(/"socket"[^\]]*\][^\]]*"valueTwo":132/)
+    expect(outcome.logs.stdout).toBe('0\n92\n')
+    expect(seccompProfile()).toMatch(/"setsockopt"[^\]]*\][^\]]*"valueTwo":13,/)
+  })
+
+  test('has only the usual kinds of sockets, as others can stay when closed, also in a container', async () => {
+    const script = `
+import socket
+def ask(make, *kinds):
+    for kind in kinds:
+        try: print(bool(make(*kind)), end=' ')
+        except OSError as error: print(error.errno, end=' ')
+ask(socket.socket, (2, 1, 132), (2, 5, 0), (10, 5, 0), (2, 6, 0), (2, 1, 262), (30, 1, 0), (9, 5, 0), (40, 1, 0))
+ask(socket.socketpair, (30, 1, 0), (1, 1, 0))
+ask(socket.socket, (1, 5, 0), (2, 1, 6), (2, 2, 17), (16, 3, 0))`
+    const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
+    expect(outcome.logs.stdout).toBe('1 '.repeat(9) + 'True '.repeat(5))
+    expect(seccompProfile()).toMatch(/"socketpair"[^\]]*\][^\]]*"SCMP_CMP_GT"/)
   })
 
   test('cannot hold files in memory that count for others', async () => {

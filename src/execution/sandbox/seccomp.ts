@@ -7,6 +7,9 @@ type SystemCall = readonly [name: string, x64: number, arm64: number]
 const WRITE_MEMORY: SystemCall = ['process_vm_writev', 311, 271]
 const FIRST_PROCESS = 1
 
+const SOCKET: SystemCall = ['socket', 41, 198]
+const CLONE: SystemCall = ['clone', 56, 220]
+
 /**
  * System calls of the network, for the memory of a program's other processes, by which those of MPI talk, and for
  * memory that belongs to no process. Numbers are for x64 and arm64. Runners need none of them, and must not send open
@@ -26,7 +29,7 @@ const PROGRAMS_ONLY: readonly SystemCall[] = [
   ['sendmmsg', 307, 269],
   ['sendmsg', 46, 211],
   ['shmget', 29, 194],
-  ['socket', 41, 198]
+  SOCKET
 ]
 
 /** Only x64 has these beside `clone`. A runner is one process, whose memory is measured. */
@@ -120,28 +123,29 @@ const SET_LEASE = 1024
 
 /**
  * Options of sockets, by level and number. With these the kernel keeps a closed socket and all that waits in it for as
- * long as an app likes. They are said to be set, as some libraries give up without them.
+ * long as an app likes. One that lingers keeps more: the kernel closes what is left in sockets in one line for the
+ * whole machine. They are said to be set, as some libraries give up without them.
  */
-const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47] } as const
+const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47], linger: [1, 13] } as const
+/** Programs would rely on these, so they count as missing. The closing of a socket with the kernel's TLS can wait. */
+const MISSING_OPTIONS = { upperLayer: [6, 31] } as const
 
 /**
- * Closed sockets of SCTP still take data, so two of them can keep each other for as long as an app likes. It is asked
- * for by its number, or by a kind of socket that no other protocol of the internet has.
+ * Apps have these families of sockets, and of the internet TCP, UDP and ICMP. No network namespace holds some of the
+ * others, such as that to the machine around a virtual one. Closed sockets of SCTP can keep each other, and the closing
+ * of those of TIPC waits.
  */
-const SCTP = { protocol: 132, kind: 5, families: [2, 10] } as const
+const FAMILIES = { local: 1, ip4: 2, ip6: 10, netlink: 16 } as const
+const LAST_PROTOCOL = 58
+/** Kinds of sockets by which these protocols are had without their number. */
+const OTHER_KINDS = { sctp: 5, dccp: 6 } as const
 const SOCKET_KIND = 0xf
 
 interface Architecture {
   /** the kernel's number for it */
   readonly audit: number
-  readonly clone: number
-  readonly fallocate: number
-  readonly fcntl: number
-  readonly ioctl: number
-  readonly socket: number
-  readonly setOption: number
-  readonly writeMemory: number
-  readonly locking: readonly number[]
+  /** where a `SystemCall` has its number */
+  readonly place: 1 | 2
   readonly programsOnly: readonly number[]
   readonly forbidden: readonly number[]
 }
@@ -149,27 +153,13 @@ interface Architecture {
 const ARCHITECTURES: Readonly<Partial<Record<NodeJS.Architecture, Architecture>>> = {
   x64: {
     audit: 0xc000003e,
-    clone: 56,
-    fallocate: FALLOCATE[1],
-    fcntl: 72,
-    ioctl: 16,
-    socket: 41,
-    setOption: 54,
-    writeMemory: WRITE_MEMORY[1],
-    locking: LOCKING.map(([, x64]) => x64),
+    place: 1,
     programsOnly: [...PROGRAMS_ONLY.map(([, x64]) => x64), ...Object.values(FORKS_X64)],
     forbidden: [...FORBIDDEN.map(([, x64]) => x64), ...Object.values(FORBIDDEN_X64)]
   },
   arm64: {
     audit: 0xc00000b7,
-    clone: 220,
-    fallocate: FALLOCATE[2],
-    fcntl: 25,
-    ioctl: 29,
-    socket: 198,
-    setOption: 208,
-    writeMemory: WRITE_MEMORY[2],
-    locking: LOCKING.map(([, , arm64]) => arm64),
+    place: 2,
     programsOnly: PROGRAMS_ONLY.map(([, , arm64]) => arm64),
     forbidden: FORBIDDEN.map(([, , arm64]) => arm64)
   }
@@ -185,15 +175,14 @@ const X32 = 0x40000000
 const LOAD = 0x20
 const AND = 0x54
 const IF_EQUAL = 0x15
+const IF_ABOVE = 0x25
 const IF_AT_LEAST = 0x35
-const IF_ANY_BIT = 0x45
 const RETURN = 0x06
 /** Offsets in what the kernel shows of a system call. */
 const NUMBER = 0
 const ARCHITECTURE = 4
 const FIRST_ARGUMENT = 16
-const SECOND_ARGUMENT = 24
-const THIRD_ARGUMENT = 32
+const ARGUMENT_BYTES = 8
 
 const ALLOW = 0x7fff0000
 const KILL = 0x80000000
@@ -202,19 +191,59 @@ const NO_ERROR = 0
 const EPERM = 1
 const EINVAL = 22
 const ENOSYS = 38
+const ENOPROTOOPT = 92
 const EOPNOTSUPP = 95
-
-const ONLY_THREADS: readonly Instruction[] = [
-  [IF_ANY_BIT, 1, 0, CLONE_THREAD],
-  [RETURN, 0, 0, ERROR | EPERM]
-]
 
 /** Calls that are newer than these lists count as missing for programs. */
 const NEWEST = 463
-/**
- * Kinds of sockets that no network namespace holds: to the machine around a virtual one, and to the kernel's ciphers.
- */
-const OPEN_FAMILIES = { vsock: 40, alg: 38 } as const
+
+/** Of an argument, by its place: these of its bits have a value, or it is above one. */
+type Condition = { readonly at: number } & (
+  | { readonly bits: number; readonly are: number }
+  | { readonly above: number }
+)
+
+/** A call is not made, and gets this answer, where all conditions hold. */
+type Refusal = readonly [call: SystemCall, errno: number, ...when: Condition[]]
+
+/** The kernel reads half of most arguments. A filter that compares all of one would let any other half pass. */
+function is(at: number, are: number, bits = 0xffffffff): Condition {
+  return { at, bits, are }
+}
+
+function refuseOptions(options: Readonly<Record<string, readonly [number, number]>>, errno: number): Refusal[] {
+  return Object.values(options).map(([level, name]) => [['setsockopt', 54, 208], errno, is(1, level), is(2, name)])
+}
+
+function refuseSockets(call: SystemCall): Refusal[] {
+  const allowed: readonly number[] = Object.values(FAMILIES)
+  const others = [...Array(FAMILIES.netlink).keys()].filter(family => !allowed.includes(family))
+  return [
+    [call, EPERM, { at: 0, above: FAMILIES.netlink }],
+    ...others.map((family): Refusal => [call, EPERM, is(0, family)]),
+    [call, EPERM, { at: 2, above: LAST_PROTOCOL }],
+    ...[FAMILIES.ip4, FAMILIES.ip6].flatMap(family =>
+      Object.values(OTHER_KINDS).map((kind): Refusal => [call, EPERM, is(0, family), is(1, kind, SOCKET_KIND)])
+    )
+  ]
+}
+
+/** For all sandboxes, whatever starts them. */
+const REFUSALS: readonly Refusal[] = [
+  [FALLOCATE, EOPNOTSUPP],
+  ...LOCKING.map((call): Refusal => [call, EINVAL]),
+  [['fcntl', 72, 25], EPERM, is(1, SET_LEASE)],
+  ...Object.values(FILE_SYSTEM_REQUESTS).map((kind): Refusal => [
+    ['ioctl', 16, 29],
+    EOPNOTSUPP,
+    is(1, kind, REQUEST_KIND)
+  ]),
+  [CLONE, EPERM, is(0, CLONE_NEWUSER, CLONE_NEWUSER)],
+  ...refuseSockets(SOCKET),
+  ...refuseSockets(['socketpair', 53, 199]),
+  ...refuseOptions(LASTING_OPTIONS, NO_ERROR),
+  ...refuseOptions(MISSING_OPTIONS, ENOPROTOOPT)
+]
 
 /**
  * The filter of a sandbox's system calls, as the kernel takes it; undefined for other processors. Forbidden calls fail.
@@ -229,66 +258,35 @@ export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architectu
     [code, 0, 1, value],
     [RETURN, 0, 0, answer]
   ]
-  const refuseSome = (call: number, refusals: readonly Instruction[]): Instruction[] => [
-    [IF_EQUAL, 0, refusals.length + 1, call],
-    ...refusals,
-    [RETURN, 0, 0, ALLOW]
-  ]
+  const own: Refusal =
+    use === 'runner' ? [CLONE, EPERM, is(0, 0, CLONE_THREAD)] : [WRITE_MEMORY, EPERM, is(0, FIRST_PROCESS)]
   return encode([
     [LOAD, 0, 0, ARCHITECTURE],
     [IF_EQUAL, 1, 0, known.audit],
     [RETURN, 0, 0, KILL],
     [LOAD, 0, 0, NUMBER],
-    ...refuse(IF_AT_LEAST, X32, ERROR | ENOSYS),
+    ...refuse(IF_AT_LEAST, use === 'runner' ? X32 : NEWEST, ERROR | ENOSYS),
     ...refuse(IF_EQUAL, CLONE3, ERROR | ENOSYS),
     ...(use === 'runner' ? known.programsOnly : []).flatMap(number => refuse(IF_EQUAL, number, ERROR | EPERM)),
     ...known.forbidden.flatMap(number => refuse(IF_EQUAL, number, ERROR | EPERM)),
-    ...refuse(IF_EQUAL, known.fallocate, ERROR | EOPNOTSUPP),
-    ...known.locking.flatMap(number => refuse(IF_EQUAL, number, ERROR | EINVAL)),
-    ...refuseSome(known.fcntl, [[LOAD, 0, 0, SECOND_ARGUMENT], ...refuse(IF_EQUAL, SET_LEASE, ERROR | EPERM)]),
-    ...refuseSome(known.ioctl, [
-      [LOAD, 0, 0, SECOND_ARGUMENT],
-      [AND, 0, 0, REQUEST_KIND],
-      ...Object.values(FILE_SYSTEM_REQUESTS).flatMap(kind => refuse(IF_EQUAL, kind, ERROR | EOPNOTSUPP))
-    ]),
-    ...(use === 'runner'
-      ? []
-      : [
-          ...refuse(IF_AT_LEAST, NEWEST, ERROR | ENOSYS),
-          ...refuseSome(known.writeMemory, [
-            [LOAD, 0, 0, FIRST_ARGUMENT],
-            ...refuse(IF_EQUAL, FIRST_PROCESS, ERROR | EPERM)
-          ]),
-          ...refuseSome(known.socket, [
-            [LOAD, 0, 0, FIRST_ARGUMENT],
-            ...Object.values(OPEN_FAMILIES).flatMap(family => refuse(IF_EQUAL, family, ERROR | EPERM)),
-            [LOAD, 0, 0, THIRD_ARGUMENT],
-            ...refuse(IF_EQUAL, SCTP.protocol, ERROR | EPERM),
-            ...SCTP.families.flatMap((family): Instruction[] => [
-              [LOAD, 0, 0, FIRST_ARGUMENT],
-              [IF_EQUAL, 0, 4, family],
-              [LOAD, 0, 0, SECOND_ARGUMENT],
-              [AND, 0, 0, SOCKET_KIND],
-              ...refuse(IF_EQUAL, SCTP.kind, ERROR | EPERM)
-            ])
-          ]),
-          ...refuseSome(
-            known.setOption,
-            Object.values(LASTING_OPTIONS).flatMap(([level, option]): Instruction[] => [
-              [LOAD, 0, 0, SECOND_ARGUMENT],
-              [IF_EQUAL, 0, 3, level],
-              [LOAD, 0, 0, THIRD_ARGUMENT],
-              ...refuse(IF_EQUAL, option, ERROR | NO_ERROR)
-            ])
-          )
-        ]),
-    ...refuseSome(known.clone, [
-      [LOAD, 0, 0, FIRST_ARGUMENT],
-      ...refuse(IF_ANY_BIT, CLONE_NEWUSER, ERROR | EPERM),
-      ...(use === 'runner' ? ONLY_THREADS : [])
-    ]),
+    ...[...REFUSALS, own].flatMap(refusal => instructionsOf(refusal, known)),
     [RETURN, 0, 0, ALLOW]
   ])
+}
+
+function instructionsOf([call, errno, ...when]: Refusal, { place }: Architecture): Instruction[] {
+  let rest: Instruction[] = [[RETURN, 0, 0, ERROR | errno]]
+  for (const condition of when) {
+    const test: Instruction[] =
+      'above' in condition
+        ? [[IF_ABOVE, 0, rest.length, condition.above]]
+        : [
+            [AND, 0, 0, condition.bits],
+            [IF_EQUAL, 0, rest.length, condition.are]
+          ]
+    rest = [[LOAD, 0, 0, FIRST_ARGUMENT + condition.at * ARGUMENT_BYTES], ...test, ...rest]
+  }
+  return [[LOAD, 0, 0, NUMBER], [IF_EQUAL, 0, rest.length, call[place]], ...rest]
 }
 
 /**
@@ -307,28 +305,15 @@ export function seccompProfile(): string {
     syscalls: [
       refuse(['clone3'], ENOSYS),
       refuse([...FORBIDDEN.map(([name]) => name), ...Object.keys(FORBIDDEN_X64)], EPERM),
-      refuse([FALLOCATE[0]], EOPNOTSUPP),
-      ...LOCKING.map(([name]) => refuse([name], EINVAL)),
-      ...Object.values(FILE_SYSTEM_REQUESTS).map(kind =>
-        refuse(['ioctl'], EOPNOTSUPP, [{ index: 1, value: REQUEST_KIND, valueTwo: kind, op: 'SCMP_CMP_MASKED_EQ' }])
-      ),
-      refuse(['fcntl'], EPERM, [isInt(1, SET_LEASE)]),
-      refuse(['clone'], EPERM, [{ index: 0, value: CLONE_NEWUSER, valueTwo: CLONE_NEWUSER, op: 'SCMP_CMP_MASKED_EQ' }]),
-      ...Object.values(OPEN_FAMILIES).map(family => refuse(['socket'], EPERM, [isInt(0, family)])),
-      refuse(['socket'], EPERM, [isInt(2, SCTP.protocol)]),
-      ...SCTP.families.map(family =>
-        refuse(['socket'], EPERM, [isInt(0, family), { ...isInt(1, SCTP.kind), value: SOCKET_KIND }])
-      ),
-      ...Object.values(LASTING_OPTIONS).map(([level, option]) =>
-        refuse(['setsockopt'], NO_ERROR, [isInt(1, level), isInt(2, option)])
-      )
+      ...REFUSALS.map(([[name], errno, ...when]) => refuse([name], errno, when.map(comparisonOf)))
     ]
   })
 }
 
-/** The kernel reads half of such an argument. A filter that compares all of it would let any other half pass. */
-function isInt(index: number, value: number): object {
-  return { index, value: 0xffffffff, valueTwo: value, op: 'SCMP_CMP_MASKED_EQ' }
+function comparisonOf(condition: Condition): object {
+  return 'above' in condition
+    ? { index: condition.at, value: condition.above, op: 'SCMP_CMP_GT' }
+    : { index: condition.at, value: condition.bits, valueTwo: condition.are, op: 'SCMP_CMP_MASKED_EQ' }
 }
 
 /** `ifTrue` and `ifFalse` say how many of the next instructions are left out. */
