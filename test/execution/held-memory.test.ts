@@ -62,4 +62,19 @@ print(resource.getrlimit(resource.RLIMIT_MEMLOCK))`
     const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
     expect(outcome.logs.stdout).toBe('-1\n(65536, 65536)\n')
   })
+
+  test('locks nothing in memory whatever its limit, as a rootless Podman may set none', async () => {
+    const script = `
+import ctypes, mmap, socket
+libc = ctypes.CDLL(None)
+page = ctypes.create_string_buffer(1)
+print(libc.mlock(page, 1), libc.mlock2(page, 1, 1), libc.mlockall(2))
+for ask in lambda: mmap.mmap(-1, 1, mmap.MAP_PRIVATE | 0x2000), lambda: socket.socket().setsockopt(1, 60, 1):
+    try: ask()
+    except OSError as error: print(error.errno)
+print(*[line.split()[1] for line in open('/proc/self/status') if 'VmLck' in line])`
+    const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
+    expect(outcome.logs.stdout).toBe('0 0 0\n1\n92\n0\n')
+    expect(seccompProfile()).toMatch(/"mlock".*"mlock2".*"mlockall".*"mmap"/)
+  })
 })

@@ -109,6 +109,17 @@ const LOCKING: readonly SystemCall[] = [
 ]
 
 /**
+ * They hold files in memory, and those of an image count for others. A rootless Podman may drop the limit for that
+ * without a word. They are said to be done, as some libraries give up without them.
+ */
+const HOLDING: readonly SystemCall[] = [
+  ['mlock', 149, 228],
+  ['mlock2', 325, 284],
+  ['mlockall', 151, 230]
+]
+const MAP_LOCKED = 0x2000
+
+/**
  * Kinds of `ioctl` that file systems answer. Some take room as `fallocate` does, and with those of Btrfs an app could
  * copy everything into its folder that is on the same disk.
  */
@@ -127,8 +138,11 @@ const SET_LEASE = 1024
  * whole machine. They are said to be set, as some libraries give up without them.
  */
 const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47], linger: [1, 13] } as const
-/** Programs would rely on these, so they count as missing. The closing of a socket with the kernel's TLS can wait. */
-const MISSING_OPTIONS = { upperLayer: [6, 31] } as const
+/**
+ * Programs would rely on these, so they count as missing. The closing of a socket with the kernel's TLS can wait, and
+ * what is sent without a copy stays in memory as if it were locked.
+ */
+const MISSING_OPTIONS = { upperLayer: [6, 31], noCopy: [1, 60] } as const
 
 /**
  * Apps have these families of sockets, and of the internet TCP, UDP and ICMP. No network namespace holds some of the
@@ -232,6 +246,8 @@ function refuseSockets(call: SystemCall): Refusal[] {
 const REFUSALS: readonly Refusal[] = [
   [FALLOCATE, EOPNOTSUPP],
   ...LOCKING.map((call): Refusal => [call, EINVAL]),
+  ...HOLDING.map((call): Refusal => [call, NO_ERROR]),
+  [['mmap', 9, 222], EPERM, is(3, MAP_LOCKED, MAP_LOCKED)],
   [['fcntl', 72, 25], EPERM, is(1, SET_LEASE)],
   ...Object.values(FILE_SYSTEM_REQUESTS).map((kind): Refusal => [
     ['ioctl', 16, 29],
