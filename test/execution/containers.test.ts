@@ -378,11 +378,14 @@ it('an image counts with all copies that an engine makes of its layers', async (
 })
 
 it.each([
-  ['1', ['name=rootless'], false],
-  ['2', ['name=rootless'], true],
-  ['1', [], process.getuid?.() === 0]
-])('an engine with control groups of version %s and %j limits memory: %s', async (version, options, limits) => {
-  const answer = JSON.stringify({ MemoryLimit: true, CgroupVersion: version, SecurityOptions: options })
+  ['1', 'systemd', ['name=rootless'], false],
+  ['2', 'systemd', ['name=rootless'], true],
+  ['2', 'cgroupfs', ['name=rootless'], false],
+  ['2', 'cgroupfs', [], true],
+  ['1', 'cgroupfs', [], process.getuid?.() === 0]
+])('an engine with control groups %s by %s and %j limits memory: %s', async (version, by, options, limits) => {
+  const info = { MemoryLimit: true, CgroupVersion: version, CgroupDriver: by, SecurityOptions: options }
+  const answer = JSON.stringify(info)
   const socket = join(tmpdir(), `nightshift-engine-${process.pid}.sock`)
   const server = createServer((_, response) => response.setHeader('connection', 'close').end(answer)).listen(socket)
   await once(server, 'listening')

@@ -42,6 +42,7 @@ const ANSWER_MS = 10_000
 interface InfoAnswer {
   readonly SecurityOptions?: readonly string[] | null
   readonly CgroupVersion?: string
+  readonly CgroupDriver?: string
   readonly Driver?: string
   readonly MemoryLimit?: boolean
   readonly Runtimes?: object
@@ -61,6 +62,8 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
     const options = info.SecurityOptions ?? []
     const rootless = options.some(option => option.includes('rootless'))
     const isRoot = process.getuid?.() === 0
+    // a rootless Podman says that it does in any case, and may drop them without a word
+    const setsLimits = !rootless || (info.CgroupVersion === '2' && info.CgroupDriver === 'systemd')
     const podman = (version.Components ?? []).some((part: { Name: string }) => /podman/i.test(part.Name))
     return {
       socket,
@@ -69,8 +72,8 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         name: podman ? 'podman' : 'docker',
         version: String(version.Version),
         cgroupVersion: info.CgroupVersion === '2' ? 2 : 1,
-        // in version 1 a rootless Podman says so too, and sets no limits at all; and only root has `SocketLimits`
-        limitsMemory: info.MemoryLimit === true && (info.CgroupVersion === '2' || (!rootless && isRoot)),
+        // in version 1 only root has `SocketLimits`
+        limitsMemory: info.MemoryLimit === true && setsLimits && (info.CgroupVersion === '2' || isRoot),
         rootless,
         remapped: options.some(option => option.includes('userns')),
         filters: podman || options.some(option => option.includes('seccomp')),

@@ -22,7 +22,7 @@ export function exposureToContainers(
     return {
       text: 'the kernel does not count all their memory here, so an app could take more than it is lent',
       remedy:
-        'run the node with Docker or Podman on version 2 of control groups, ' +
+        'run the node with Docker or Podman on version 2 of control groups (a rootless one by way of systemd), ' +
         'or with --engine none as a user who may make control groups'
     }
   if (uid === 0 || mostWatches(limitFile) * WATCH_BYTES > os.totalmem()) return undefined
