@@ -12,8 +12,9 @@ import {
   sendFilter
 } from '../../src/execution/sandbox/isolation.ts'
 import type { Executor } from '../../src/model/task.ts'
+import { deadline } from '../../src/util/deadline.ts'
 import { FULL } from '../support/full.ts'
-import { cacheDir, NEST, NEST_REFUSED, pythonTask, run } from './support/tasks.ts'
+import { cacheDir, inMemory, NEST, NEST_REFUSED, pythonTask, run } from './support/tasks.ts'
 
 /** Restores the bridges that the runner hides, as an attacker would, from what the interpreter still holds. */
 const REACH = `
@@ -244,6 +245,15 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
   it.runIf(isolation === 'namespaces')('may not open a socket at all, even as JavaScript in the runner', async () => {
     const script = `require('net').connect('/nowhere').on('error', error => console.log(error.code))`
     expect((await runScript(isolation, script)).trim()).toBe('EPERM')
+  })
+
+  it('has no time beyond its limit by names that take long to place, while its input waits', async () => {
+    const names = Array.from({ length: 2000 }, (_, i) => [`${i}/${'a/'.repeat(500)}f`, ''] as const)
+    const content = Buffer.alloc(4 * 1024 * 1024)
+    const files = [{ ...inMemory('data.bin', content), content: () => Promise.resolve(content) }]
+    const change = { input: { directory: 'TASK_DIR', files }, limits: { wallMs: 200 } } as const
+    const { outcome } = await run(executor, pythonTask('', change, Object.fromEntries(names)), deadline(30_000))
+    expect(outcome).toMatchObject({ code: 'TIMEOUT' })
   })
 
   it('does not see the environment of the node', async () => {

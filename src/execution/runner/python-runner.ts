@@ -64,15 +64,17 @@ function runTask(
 
 /** Writes the task's files into the interpreter's file system, the app folder read-only. */
 function place({ fs }: Interpreter, channel: Channel, task: TaskHeader): void {
+  // all of them first: the node's watch begins then, and some names take hours to place
+  const files = [...(task.bundle ?? []), ...task.files].map(([path, size]) => [path, channel.fileBytes(size)] as const)
   const folders = new Set<string>([APP_DIR])
   for (const directory of [APP_DIR, task.outputDir, ...task.directories]) fs.mkdirTree(directory)
-  for (const [path, size] of [...(task.bundle ?? []), ...task.files]) {
+  for (const [path, bytes] of files) {
     const folder = path.slice(0, path.lastIndexOf('/'))
     if (!folders.has(folder)) {
       fs.mkdirTree(folder)
       folders.add(folder)
     }
-    fs.writeFile(path, channel.fileBytes(size), { canOwn: true })
+    fs.writeFile(path, bytes, { canOwn: true })
     if (path.startsWith(`${APP_DIR}/`)) fs.chmod(path, 0o444)
   }
   for (const folder of folders) if (folder === APP_DIR || folder.startsWith(`${APP_DIR}/`)) fs.chmod(folder, 0o555)
