@@ -1,3 +1,4 @@
+import pLimit from 'p-limit'
 import { errorMessage } from '../model/errors.ts'
 import type { Limits, RunGate } from '../model/task.ts'
 import { isDiskLow } from '../util/files/disk-reserve.ts'
@@ -68,6 +69,12 @@ export class RunClock {
 const CHECK_MS = 100
 /** A program that runs for longer than this after it was ended is out of reach, milliseconds. */
 const MAX_END_MS = 30_000
+
+/**
+ * Node has four threads for all work with files, that of the database and the look at the disk among it. An app can
+ * keep one waiting that lists its folder.
+ */
+const fewChecks = pLimit(2)
 
 interface RunBounds {
   readonly limits: Limits
@@ -152,7 +159,7 @@ export class RunWatch {
 
   #checkLater(): void {
     this.#nextCheck = setTimeout(() => {
-      this.#program.check().then(
+      fewChecks(async () => (this.#isOver ? undefined : await this.#program.check())).then(
         failure => {
           if (failure !== undefined) this.#stop(failure)
           if (!this.#isOver) this.#checkLater()

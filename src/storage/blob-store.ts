@@ -5,7 +5,7 @@ import { basename, dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../model/services.ts'
 import { DiskReserve, noSpace } from '../util/files/disk-reserve.ts'
-import { flushFolder, moveFile } from '../util/files/replace-file.ts'
+import { flushFolder, moveByLink } from '../util/files/replace-file.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 
 /** Blobs up to this size live in the database, larger ones are files. Bytes. */
@@ -346,7 +346,7 @@ class IncomingBlob {
     await this.#file.close()
     const made = await mkdir(dirname(final), { recursive: true, mode: 0o700 })
     if (made !== undefined) await flushFolder(dirname(made))
-    await moveFile(this.#path, final)
+    await moveByLink(this.#path, final)
   }
 
   async discard(): Promise<void> {

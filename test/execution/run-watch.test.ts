@@ -6,11 +6,13 @@ import type { Limits, RunGate } from '../../src/model/task.ts'
 import { MIB, scratch } from './support/tasks.ts'
 
 const LIMITS: Limits = { wallMs: 60_000, memoryMiB: 64, outputBytes: MIB, outputFiles: 10, logBytes: 1024 }
-const never = async (): Promise<never> => await new Promise(() => undefined)
 
 /** A program that makes what a watch asks of it go on without end. */
 function watched(folder: string, signal: AbortSignal, gate?: RunGate): { watch: RunWatch; kill: Watched['kill'] } {
   const kill = vi.fn()
+  const { promise, resolve } = Promise.withResolvers<undefined>()
+  const never = async (): Promise<undefined> => await promise
+  onTestFinished(() => resolve(undefined))
   const watch = new RunWatch({ limits: LIMITS, signal, gate }, { folder, check: never, setPaused: never, kill })
   onTestFinished(() => watch.end())
   return { watch, kill }
@@ -36,3 +38,21 @@ test.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
     await vi.waitFor(() => expect(watch.stopped).toMatchObject({ code: 'DISK_FULL' }))
   }
 )
+
+test('programs whose folders keep a look waiting leave the node threads for its files', async () => {
+  vi.useFakeTimers()
+  const { promise, resolve } = Promise.withResolvers<undefined>()
+  const check = vi.fn(async () => await promise)
+  const bounds = { limits: LIMITS, signal: new AbortController().signal, gate: undefined }
+  const program = { folder: tmpdir(), check, setPaused: check, kill: () => undefined }
+  const watches = Array.from({ length: 4 }, () => new RunWatch(bounds, program))
+  onTestFinished(() => {
+    for (const watch of watches) watch.end()
+    resolve(undefined)
+    vi.useRealTimers()
+  })
+  // a look of an earlier test may still be on its way
+  await vi.waitFor(() => expect(check).toHaveBeenCalledTimes(2), 30_000)
+  await vi.advanceTimersByTimeAsync(150)
+  expect(check).toHaveBeenCalledTimes(2)
+})

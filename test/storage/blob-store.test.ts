@@ -1,8 +1,9 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdir, mkdtemp, readdir, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import files, { mkdir, mkdtemp, readdir, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -262,4 +263,18 @@ it('keeps many tiny blobs', async () => {
   expect(new Set(refs.map(({ sha256 }) => sha256)).size).toBe(all.length)
   const back = await Promise.all(refs.map(async ({ sha256 }) => await blobs.content(sha256)))
   expect(back.every((bytes, n) => bytes instanceof Uint8Array && all[n]?.equals(bytes))).toBe(true)
+})
+
+it('moves no file between folders, for which an app on the same disk can have all others wait', async () => {
+  const moves = vi.spyOn(files, 'rename')
+  syncBuiltinESMExports()
+  try {
+    const bytes = randomBytes(SMALL_BLOB_BYTES + 1)
+    for (let i = 0; i < 2; i++) await blobs.put(streamOf(bytes))
+    expect(moves.mock.calls.filter(([from, to]) => dirname(String(from)) !== dirname(String(to)))).toEqual([])
+    expect(await filesOnDisk()).toEqual([sha(bytes)])
+  } finally {
+    moves.mockRestore()
+    syncBuiltinESMExports()
+  }
 })

@@ -1,5 +1,5 @@
-import { type FileHandle, open, rename, rm } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { type FileHandle, link, open, rename, rm } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 
 /**
@@ -49,6 +49,24 @@ export async function saveStream(path: string, data: AsyncIterable<Uint8Array>):
 export async function moveFile(from: string, to: string): Promise<void> {
   await rename(from, to)
   await flushFolder(dirname(to))
+}
+
+/**
+ * As `moveFile`, for a file that goes to another folder and whose name is unique. Linux moves one file at a time
+ * between the folders of a disk, and an app with many threads can keep that line waiting for as long as it runs.
+ */
+export async function moveByLink(from: string, to: string): Promise<void> {
+  try {
+    await link(from, to)
+  } catch (error) {
+    // not all file systems know links
+    if ((error as NodeJS.ErrnoException).code !== 'EEXIST') return await moveFile(from, to)
+    const beside = join(dirname(to), basename(from))
+    await link(from, beside)
+    await rename(beside, to)
+  }
+  await flushFolder(dirname(to))
+  await rm(from)
 }
 
 /** Makes files that were created or renamed in a folder survive power loss. */
