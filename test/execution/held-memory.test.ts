@@ -77,4 +77,15 @@ print(*[line.split()[1] for line in open('/proc/self/status') if 'VmLck' in line
     expect(outcome.logs.stdout).toBe('0 0 0\n1\n92\n0\n')
     expect(seccompProfile()).toMatch(/"mlock".*"mlock2".*"mlockall".*"mmap"/)
   })
+
+  test('cannot have a thread step back behind its others, for which all who write to the disk would wait', async () => {
+    const script = `
+import os
+print(os.nice(0) == os.nice(5))
+os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+print(os.sched_getscheduler(0) == os.SCHED_IDLE)`
+    const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
+    expect(outcome.logs.stdout).toBe('True\nFalse\n')
+    expect(seccompProfile()).toMatch(/"sched_setattr".*"sched_setscheduler".*"setpriority"/)
+  })
 })

@@ -120,6 +120,17 @@ const HOLDING: readonly SystemCall[] = [
 const MAP_LOCKED = 0x2000
 
 /**
+ * A thread that steps back behind the others of its app may not run for minutes, while it has the journal of a disk
+ * open: all who write there wait for it. They are said to be done too.
+ */
+const STEPPING_BACK: readonly SystemCall[] = [
+  ['ioprio_set', 251, 30],
+  ['sched_setattr', 314, 274],
+  ['sched_setscheduler', 144, 119],
+  ['setpriority', 141, 140]
+]
+
+/**
  * Kinds of `ioctl` that file systems answer. Some take room as `fallocate` does, and with those of Btrfs an app could
  * copy everything into its folder that is on the same disk.
  */
@@ -246,7 +257,7 @@ function refuseSockets(call: SystemCall): Refusal[] {
 const REFUSALS: readonly Refusal[] = [
   [FALLOCATE, EOPNOTSUPP],
   ...LOCKING.map((call): Refusal => [call, EINVAL]),
-  ...HOLDING.map((call): Refusal => [call, NO_ERROR]),
+  ...[...HOLDING, ...STEPPING_BACK].map((call): Refusal => [call, NO_ERROR]),
   [['mmap', 9, 222], EPERM, is(3, MAP_LOCKED, MAP_LOCKED)],
   [['fcntl', 72, 25], EPERM, is(1, SET_LEASE)],
   ...Object.values(FILE_SYSTEM_REQUESTS).map((kind): Refusal => [
