@@ -3,7 +3,7 @@ import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isAlive, processMark } from '../execution/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { checkOwner } from '../util/files/other-users.ts'
+import { obeyedText } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 
 /** The address of a node's HTTP API, and the token it asks for. */
@@ -44,7 +44,9 @@ export async function writeEndpoint(dataDir: string, { url, token }: Endpoint): 
  */
 export async function readEndpoint(dataDir: string): Promise<Endpoint | undefined> {
   const file = endpointFile(dataDir)
-  const text = await readFile(file, 'utf8').catch((error: unknown) => {
+  // another user may have taken the name since the node ran there, and would be sent jobs and secrets
+  const text = await obeyedText(file).catch((error: unknown) => {
+    if (error instanceof NightshiftError) throw error
     const { code } = error as NodeJS.ErrnoException
     if (code === 'ENOENT' || code === 'ENOTDIR') return undefined
     const isForbidden = code === 'EACCES' || code === 'EPERM'
@@ -55,8 +57,6 @@ export async function readEndpoint(dataDir: string): Promise<Endpoint | undefine
     )
   })
   if (text === undefined) return undefined
-  // another user may have taken the name since the node ran there, and would be sent jobs and secrets
-  await checkOwner(dataDir)
   const { url, token, ca, pid, boot, mark } = readObject(text, file)
   // the HTTP client would reject a token that no header can carry, and quote it in its message
   if (typeof url !== 'string' || !URL.canParse(url) || typeof token !== 'string' || !/^[\w-]{1,256}$/.test(token)) {

@@ -1,8 +1,9 @@
-import { readFile, rm } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../model/errors.ts'
+import { obeyedText } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 
 const FILE = 'own-cluster.json'
@@ -42,7 +43,7 @@ export type OwnCluster = Static<typeof OwnClusterSchema>
  */
 export async function readOwnCluster(dataDir: string): Promise<OwnCluster | undefined> {
   const file = join(dataDir, FILE)
-  const text = await readFile(file, 'utf8').catch((error: unknown) => {
+  const text = await obeyedText(file).catch((error: unknown) => {
     if (['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code ?? '')) return undefined
     throw error
   })

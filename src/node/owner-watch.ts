@@ -7,6 +7,7 @@ import { CpuLoad, folderSize } from '../hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import type { Logger } from '../util/logger.ts'
+import { obeyedText } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { type Conditions, NOTHING_SEEN } from '../worker/owner/allowance.ts'
 import { rulesOf } from '../worker/owner/settings.ts'
@@ -56,7 +57,7 @@ interface Watched {
  * @throws NS_E_CONFIG when they are no JSON object
  */
 export async function writtenSettings(file: string): Promise<OwnerSettings> {
-  const text = await readFile(file, 'utf8').catch((error: unknown) => {
+  const text = await obeyedText(file).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return '{}'
     throw error
   })

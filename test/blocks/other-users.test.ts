@@ -27,6 +27,8 @@ import { mapApp, readChunk, type RunSettings } from '../../src/cli/map/chunks.ts
 import { FileFinder } from '../../src/cli/map/files.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import { readContent, type TaskOutcome } from '../../src/model/task.ts'
+import { readOwnCluster } from '../../src/node/own-cluster.ts'
+import { writtenSettings } from '../../src/node/owner-watch.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { checkOwner, fileBytes, isLedAway, withHeldFolder } from '../../src/util/files/other-users.ts'
 import { textOf } from '../support/bytes.ts'
@@ -156,6 +158,19 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     const { theirs } = await folders()
     await writeFile(join(theirs, 'api.json'), JSON.stringify({ url: 'http://127.0.0.1:1', token: 'a' }))
     await expect(readEndpoint(theirs)).rejects.toThrow(OF_THEM)
+  })
+
+  it('tells no node whose it is, and names no program for its prices', async () => {
+    const { theirs } = await folders()
+    await writeFile(join(theirs, 'own-cluster.json'), '{}')
+    await expect(readOwnCluster(theirs)).rejects.toThrow(OF_THEM)
+    const shared = await folder()
+    await chmod(shared, 0o1777)
+    const file = join(shared, 'owner.json')
+    expect(await writtenSettings(file)).toEqual({})
+    await writeFile(file, JSON.stringify({ price: { strategy: 'script', script: ['theirs'] } }))
+    await chown(file, 65534, 65534)
+    await expect(writtenSettings(file)).rejects.toThrow(OF_THEM)
   })
 
   it('is none that only the own group of this user may write to', async () => {

@@ -1,5 +1,5 @@
 import { constants, readFileSync, type Stats } from 'node:fs'
-import { type FileHandle, lstat, open, readlink, realpath, stat } from 'node:fs/promises'
+import { type FileHandle, lstat, open, readFile, readlink, realpath, stat } from 'node:fs/promises'
 import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
@@ -32,6 +32,16 @@ export async function checkOwner(path: string): Promise<void> {
       remedy: 'choose another folder'
     })
   }
+}
+
+/**
+ * The text of a file that a node or a command obeys.
+ * @throws as `checkOwner`, and ENOENT without the file
+ */
+export async function obeyedText(path: string): Promise<string> {
+  // in this order: another user can take their folder away once it is read, but not that of this one
+  await checkOwner(path)
+  return await readFile(resolve(path), 'utf8')
 }
 
 /**
