@@ -173,6 +173,15 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await expect(writtenSettings(file)).rejects.toThrow(OF_THEM)
   })
 
+  it('is not used where they were first in a folder that a group shares like /tmp', async () => {
+    const shared = await folder({ 'cache/a': '' })
+    await chown(shared, 0, 65534)
+    await chmod(shared, 0o3770)
+    await checkOwner(join(shared, 'cache'))
+    await chown(join(shared, 'cache'), 65534, 65534)
+    await expect(checkOwner(join(shared, 'cache'))).rejects.toThrow(OF_THEM)
+  })
+
   it('is none that only the own group of this user may write to', async () => {
     const [home, own] = [await folder(), await folder()]
     await chmod(own, 0o775)

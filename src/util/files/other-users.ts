@@ -7,8 +7,6 @@ import { NightshiftError } from '../../model/errors.ts'
 // Other users of the machine can swap what is theirs, or in a folder that they may write to, for a link at any time:
 // between a look at it and its use, too.
 
-/** The mode of folders like /tmp, where all users make theirs. */
-const SHARED = 0o1002
 /** As many as the kernel follows. */
 const MOST_LINKS = 40
 const [READ, ENTER] = [4, 1]
@@ -26,12 +24,17 @@ export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
  */
 export async function checkOwner(path: string): Promise<void> {
   for (const { theirs, owner } of (await wayAlong(resolve(path))).passed) {
-    if (owner.uid === UNKNOWN || ((await stat(dirname(theirs))).mode & SHARED) !== SHARED) continue
+    if (owner.uid === UNKNOWN || !isShared(await stat(dirname(theirs)))) continue
     if (folderContains(theirs, await realpath('.').catch(() => ''))) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${theirs} belongs to another user`, {
       remedy: 'choose another folder'
     })
   }
+}
+
+/** Whether a folder is like /tmp, where all users, or those of a group, make theirs. */
+function isShared({ mode }: Stats): boolean {
+  return (mode & STICKY) !== 0 && (mode & (GROUP_WRITES | ALL_WRITE)) !== 0
 }
 
 /**
