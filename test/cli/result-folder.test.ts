@@ -18,6 +18,7 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
   tuesday: ['total.txt', 'parts/1.txt'],
   hidden: ['sub/.git/hooks/pre-commit', 'total.txt'],
   repository: ['.git/HEAD', '.git/config', '.git/refs/a', 'parts/HEAD'],
+  settings: ['.git/config', 'total.txt'],
   parts: ['head', 'tail'],
   // the last name leaves no room for an ending, so the download breaks off
   begun: ['objects/a', 'refs/a', 'x'.repeat(255)],
@@ -156,12 +157,18 @@ it('a download with hidden files goes on after a break', async () => {
 
 it('git runs nothing that a result brings, when its user enters the folder', async () => {
   await saveResult(client, 'repository', dir)
-  expect((await readdir(join(dir, '.git'))).sort()).toEqual(['HEAD.off', 'config', 'refs'])
-  expect(told).toContain('.git/HEAD has the ending .off')
+  expect((await readdir(join(dir, '.git.off'))).sort()).toEqual(['HEAD.off', 'config', 'refs'])
+  expect(told).toContain(`.git/HEAD is ${join(dir, '.git.off/HEAD.off')}`)
   const made = await folder({ HEAD: 'theirs', 'refs/a': 'theirs' })
   const files = ['HEAD', 'refs/a'].map(path => ({ path, size: 6, sha256: '' }))
   await moveResult(made, files, join(dir, 'tried'))
   expect(await readdir(join(dir, 'tried'))).toContain('HEAD.off')
+})
+
+it('nor when its user makes a repository of the folder, which keeps the settings that are there', async () => {
+  await saveResult(client, 'settings', dir)
+  expect(await readdir(dir)).not.toContain('.git')
+  expect(await readdir(join(dir, '.git.off'))).toEqual(['config'])
 })
 
 it('two results do not make a repository together', async () => {

@@ -77,7 +77,7 @@ export async function moveResult(from: string, files: readonly FileRef[], dir: s
 }
 
 /** What a folder has, beside a HEAD, that git takes for a repository. */
-const OF_REPOSITORY = /(^|\/)(refs|commondir)(\/|$)/i
+const OF_REPOSITORY = /(^|\/)(refs|commondir|\.git)(\/|$)/i
 
 /**
  * Tells the name that a file of this result gets. Another result may bring the rest of a repository, so a HEAD never
@@ -108,8 +108,8 @@ async function replaceResult(
   const renamed = made.find(({ path }) => nameOf(path) !== path)
   if (renamed !== undefined)
     say(
-      `warning: ${join(dir, renamed.path)} has the ending .off, as git runs what the settings beside it name; ` +
-        'if you trust them, remove the ending'
+      `warning: ${renamed.path} is ${join(dir, nameOf(renamed.path))}, as git runs what the settings there name; ` +
+        'if you trust them, remove the ending .off'
     )
   const removed = await removeEarlier(dir, files)
   await writeRecord(dir, job, files)
