@@ -100,7 +100,7 @@ const TOP = spellings(
 )
 
 const ENDPOINT = spellings(['dataSourceDescriptor'], { descriptor: 'dataSourceDescriptor' })
-const CONFIG = spellings(['taskTimeout', 'jobTimeout', 'retries', 'isTestJob'])
+const CONFIG = spellings(['taskTimeout', 'jobTimeout', 'retries', 'isTestJob', 'trust'])
 const BLOCKS = ['partitioner', 'app', 'assembler'] as const
 const BLOCK_KEYS = spellings(BLOCKS)
 const WRAPPER = spellings(['app_id', 'version', 'parameters'], { id: 'app_id', name: 'app_id', params: 'parameters' })

@@ -6,6 +6,8 @@ import { LIMITS } from './limits.ts'
 export type BlockKind = 'app' | 'partitioner' | 'assembler'
 export const PLATFORMS = ['docker', 'wasm', 'python-wasm', 'host'] as const
 export type Platform = (typeof PLATFORMS)[number]
+/** Who may get the chunks of a job. */
+export const TRUST_LEVELS = ['open', 'verified', 'private', 'local'] as const
 
 /**
  * How results of one chunk compare between honest machines.
@@ -170,7 +172,8 @@ export const TemplateSchema = Type.Object(
         /** seconds */
         jobTimeout: Type.Optional(Seconds(31_536_000)),
         retries: Type.Optional(Type.Integer({ minimum: 0, maximum: 100 })),
-        isTestJob: Type.Optional(Type.Boolean())
+        isTestJob: Type.Optional(Type.Boolean()),
+        trust: Type.Optional(Choice(TRUST_LEVELS))
       },
       { additionalProperties: true, default: {} }
     )

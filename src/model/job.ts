@@ -1,5 +1,5 @@
 import { type Static, Type } from '@sinclair/typebox'
-import { type Block, type DataLocation, DataLocationSchema, JobParams } from './block.ts'
+import { type Block, type DataLocation, DataLocationSchema, JobParams, TRUST_LEVELS } from './block.ts'
 import { BYC_PATTERN } from './bytechip.ts'
 import { Choice, closed, type FileRef, FileRefSchema } from './files.ts'
 import type { Image } from './machine.ts'
@@ -21,7 +21,7 @@ const JobConfigSchema = Type.Object(
     /** least percentage of right results; a higher one needs more executions */
     confidence: Type.Number({ minimum: 50, maximum: 99.999, default: 99 }),
     /** who may get chunks: anyone; established or named workers; named workers; this coordinator alone */
-    trust: Choice(['open', 'verified', 'private', 'local'], { default: 'open' }),
+    trust: Choice(TRUST_LEVELS, { default: 'open' }),
     /** blocks on a stock python image may run in python-wasm */
     allowWasm: Type.Boolean({ default: false }),
     /** deliver what succeeded when some chunks failed */

@@ -4,7 +4,9 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { basename, dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { prepareJob } from '../../src/cli/job/job-request.ts'
+import type { Nightshift } from '../../src/api/client/nightshift.ts'
+import { requestOf } from '../../src/api/client/run-request.ts'
+import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
 import { folder } from '../support/folder.ts'
 
 const TEMPLATE = {
@@ -39,6 +41,19 @@ describe('a job whose app has a template', () => {
     // one that is named may do so, and that is said
     const { fromTemplate } = await prepareJob({ app: dir, template: join(dir, 'template.json') })
     expect(fromTemplate).toContain('input of s3://x/, result to s3://x/, cut by lines')
+  })
+
+  it('stays on the machines that its template allows', async () => {
+    const dir = await app()
+    await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, config: { trust: 'private' } }))
+    const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
+    const sent = async (trust?: string) =>
+      (await uploadJob(client, await prepareJob({ app: dir, trust }), new AbortController().signal)).config
+    expect(await sent()).toEqual({ trust: 'private' })
+    expect(await sent('open')).toEqual({ trust: 'open' })
+    expect((await prepareJob({ app: dir })).fromTemplate).toContain('trust private')
+    const { config } = await requestOf(client, { app: dir, config: { retries: 1 } })
+    expect(config).toEqual({ trust: 'private', retries: 1 })
   })
 
   it('is the one that was pushed where its version is named, whatever folder lies here', async () => {

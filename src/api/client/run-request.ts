@@ -80,13 +80,14 @@ async function withBlocks(client: ApiClient, request: JobRequest): Promise<JobRe
     named[kind] = `sha256:${(await uploadBlock(client, folder, false)).hash}`
     if (kind === 'app') template = folder.template
   }
-  const { id, params, ...usual } = template ?? {}
+  const { id, params, config, ...usual } = template ?? {}
   const name = request.name ?? id ?? (request.app === undefined ? undefined : basename(request.app))
   return {
     ...usual,
     ...request,
     ...named,
     ...(name === undefined ? {} : { name }),
-    params: { ...params, ...request.params }
+    params: { ...params, ...request.params },
+    config: { ...config, ...request.config }
   }
 }

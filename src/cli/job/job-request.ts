@@ -134,7 +134,7 @@ function templateLine(template: Template, params: Params, options: JobOptions, f
       })
   const isUsed = (kind: 'partitioner' | 'assembler'): boolean =>
     options[kind] === undefined && template[kind] !== 'passthrough'
-  const limits = (['taskTimeout', 'jobTimeout', 'retries'] as const).filter(
+  const limits = (['taskTimeout', 'jobTimeout', 'retries', 'trust'] as const).filter(
     name => template.config[name] !== undefined && options[name] === undefined
   )
   const places = [
@@ -215,7 +215,7 @@ export async function uploadJob(client: Nightshift, job: PreparedJob, signal: Ab
     dataSource,
     dataDestination,
     config: {
-      ...pick(template?.config ?? {}, ['taskTimeout', 'jobTimeout', 'retries', 'isTestJob']),
+      ...pick(template?.config ?? {}, ['taskTimeout', 'jobTimeout', 'retries', 'isTestJob', 'trust']),
       ...pick(options, [
         'replicas',
         'confidence',
