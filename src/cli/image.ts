@@ -188,11 +188,10 @@ export async function makeImage(name: string, recipe: Recipe, signal: AbortSigna
   const steps = new Steps()
   const builder = new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell })
   try {
-    if (!(await builder.isBuilt(recipe))) {
+    return await builder.build(recipe, async () => {
       await requireTrustInRecipe(recipe)
       say(`making the image ${name}, once`)
-    }
-    return await builder.build(recipe)
+    })
   } finally {
     steps.done()
   }

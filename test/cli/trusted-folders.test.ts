@@ -12,6 +12,7 @@ import { copyExample, findExample } from '../../src/cli/example/example-folder.t
 import { prepareJob } from '../../src/cli/job/job-request.ts'
 import { makeImage } from '../../src/cli/image.ts'
 import { ChunkSample, rerunChunks } from '../../src/cli/receipt/receipt-rerun.ts'
+import { ImageBuilder } from '../../src/images/recipes/image-builder.ts'
 import { completeRecipe } from '../../src/images/recipes/recipe.ts'
 import { builtProgram } from '../../src/util/program-files.ts'
 import type { ChunkLine, JobStatement } from '../../src/verification/job-receipt.ts'
@@ -61,6 +62,11 @@ it("a stranger's folder has no programs run for its image before its user trusts
   told = ''
   expect(await make(recipe, '')).toMatchObject({ message: 'a program would run now' })
   expect(told).not.toContain('everything')
+})
+
+it('nor where its image seemed to be made, and another user changes the files of its model then', async () => {
+  vi.spyOn(ImageBuilder.prototype, 'isBuilt').mockResolvedValue(true)
+  expect(await make({ script: { run: 'steal.py' } }, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
 it.each([

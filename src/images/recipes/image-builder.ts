@@ -70,10 +70,15 @@ export class ImageBuilder {
     this.#apt = new Apt(options)
   }
 
-  /** The image of a recipe; a second call finds all its layers. Throws NS_E_IMAGE. */
-  async build(recipe: Recipe): Promise<BuiltImage> {
+  /**
+   * The image of a recipe; a second call finds all its layers. Throws NS_E_IMAGE.
+   * @param beforeMaking called where one is missing: what `isBuilt` said ends with any change to the files of a model
+   */
+  async build(recipe: Recipe, beforeMaking?: () => Promise<void>): Promise<BuiltImage> {
+    const steps = await this.#steps(recipe)
+    if (!(await this.#areMade(steps))) await beforeMaking?.()
     const layers: (Layer & { readonly key: string })[] = []
-    for (const step of await this.#steps(recipe)) layers.push({ key: step.key, ...(await this.#layer(step)) })
+    for (const step of steps) layers.push({ key: step.key, ...(await this.#layer(step)) })
     const config = Buffer.from(
       JSON.stringify({
         architecture: imageArchitecture(),
@@ -108,7 +113,11 @@ export class ImageBuilder {
 
   /** Whether `build` would have nothing to make. */
   async isBuilt(recipe: Recipe): Promise<boolean> {
-    for (const { key } of await this.#steps(recipe)) if ((await this.#madeLayer(key)) === undefined) return false
+    return await this.#areMade(await this.#steps(recipe))
+  }
+
+  async #areMade(steps: readonly Step[]): Promise<boolean> {
+    for (const { key } of steps) if ((await this.#madeLayer(key)) === undefined) return false
     return true
   }
 
