@@ -4,7 +4,7 @@ import { basename, dirname, isAbsolute, join, normalize, relative, resolve } fro
 import picomatch from 'picomatch'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
-import { hidesByLink } from '../../util/files/folder-files.ts'
+import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
 import type { Value } from './replacement.ts'
 
 /** A file of this machine that a command gets. */
@@ -131,18 +131,22 @@ export class FileFinder {
  */
 export async function checkForOthers(files: readonly LocalFile[], cwd: string, mayLeave = false): Promise<void> {
   const here = await realpath(cwd)
+  const leaving = new Map<string, boolean>()
   for (const [hostPath, path] of new Map(files.map(file => [file.hostPath, file.path]))) {
-    const folder = isWithin(cwd, hostPath) ? here : await realpath(dirname(hostPath))
+    const named = isWithin(cwd, hostPath) ? here : dirname(hostPath)
+    const folder = named === here ? here : await realpath(named)
+    if (!leaving.has(named)) leaving.set(named, await leavesByLink(named))
     const place = await realpath(hostPath)
     const isSecret = isHidden(path) || isHidden(relative(folder, place)) || (await hidesByLink(hostPath, place))
-    if (!isSecret && (mayLeave || isWithin(folder, place))) continue
+    if (!isSecret && (mayLeave || (isWithin(folder, place) && leaving.get(named) === false))) continue
     throw new NightshiftError(
       'NS_E_USAGE',
       `machines of others would get ${hostPath}, ` +
         `which is ${isSecret ? 'a hidden file' : 'a link that leaves its folder'}`,
       {
         remedy:
-          'leave it out, or copy it to another name; only a coordinator on this machine, with --trust private, takes it'
+          `leave it out, or ${isSecret ? 'copy it to another name' : `name ${place} itself`}; ` +
+          'only a coordinator on this machine, with --trust private, takes it'
       }
     )
   }

@@ -29,3 +29,17 @@ it('a list or an archive from elsewhere cannot send hidden files, or files of ot
   const keys = (await new FileFinder(work).named(['../keys/*'])).flatMap(({ file }) => file ?? [])
   await expect(checkForOthers(keys, work)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
+
+it('nor by a folder that is a link, where it lies outside of this one', async () => {
+  const home = await folder({ 'work/a': '', 'theirs/all/a.jpg': 'a', 'letters/diary': 'mine' })
+  await symlink('../letters', join(home, 'theirs/pictures'))
+  await symlink('all', join(home, 'theirs/latest'))
+  const work = join(home, 'work')
+  const check = async (name: string): Promise<void> =>
+    await checkForOthers(
+      (await new FileFinder(work).named([name])).flatMap(({ file }) => file ?? []),
+      work
+    )
+  await expect(check('../theirs/pictures/*')).rejects.toThrow('a link that leaves its folder')
+  for (const name of ['../theirs/latest/*', '../letters/*']) await check(name)
+})
