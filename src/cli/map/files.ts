@@ -5,6 +5,7 @@ import picomatch from 'picomatch'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
 import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
+import { OF_SHELL } from '../../util/files/other-users.ts'
 import type { Value } from './replacement.ts'
 
 /** A file of this machine that a command gets. */
@@ -16,6 +17,8 @@ export interface LocalFile {
   readonly modifiedMs: number
   readonly isExecutable: boolean
 }
+
+export type NamedFile = Pick<LocalFile, 'path' | 'hostPath'>
 
 const MAX_DEPTH = 64
 const SPECIAL = /[*?[{]/
@@ -77,6 +80,13 @@ export class FileFinder {
     return info?.isFile() === true ? localFile(path, hostPath, info) : undefined
   }
 
+  /** A file whose lines become arguments; undefined for standard input and the pipes of a shell. */
+  list(name: string): NamedFile | undefined {
+    if (name === '-' || OF_SHELL.test(name)) return undefined
+    const hostPath = resolve(this.#cwd, name)
+    return { path: this.#pathOf(hostPath, basename(hostPath)), hostPath }
+  }
+
   async #filesOf(name: string): Promise<readonly LocalFile[]> {
     const hostPath = resolve(this.#cwd, name)
     const info = await stat(hostPath).catch(() => undefined)
@@ -129,7 +139,7 @@ export class FileFinder {
  * @param mayLeave allows links that leave their folder, but to nothing hidden
  * @throws NS_E_USAGE for a hidden file, and for a link that leaves its folder
  */
-export async function checkForOthers(files: readonly LocalFile[], cwd: string, mayLeave = false): Promise<void> {
+export async function checkForOthers(files: readonly NamedFile[], cwd: string, mayLeave = false): Promise<void> {
   const here = await realpath(cwd)
   const leaving = new Map<string, boolean>()
   for (const [hostPath, path] of new Map(files.map(file => [file.hostPath, file.path]))) {

@@ -1,8 +1,9 @@
-import { readFile } from 'node:fs/promises'
+import { resolve } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import Papa from 'papaparse'
 import { checkUtf8, delimiterOf, HEAD_BYTES, tableHead } from '../../engines/heads.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { fileBytes } from '../../util/files/other-users.ts'
 import { unreadable } from '../user-input.ts'
 import type { Value } from './replacement.ts'
 
@@ -196,7 +197,7 @@ function columns(content: string, { delimiter = '\n', colsep }: InputOptions): r
 async function contentOf(file: string, { stdin = process.stdin }: InputOptions): Promise<string> {
   let bytes: Buffer
   try {
-    bytes = file === '-' ? await buffer(stdin) : await readFile(file)
+    bytes = await buffer(file === '-' ? stdin : fileBytes(resolve(file)))
   } catch (error) {
     throw unreadable(file, error)
   }

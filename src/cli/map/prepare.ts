@@ -1,7 +1,7 @@
 import { isatty } from 'node:tty'
 import { NightshiftError } from '../../model/errors.ts'
 import type { CommandRun } from './chunks.ts'
-import { FileFinder, type LocalFile } from './files.ts'
+import { FileFinder, type LocalFile, type NamedFile } from './files.ts'
 import { gridAxis, type InputSource, readInputs, separated } from './inputs.ts'
 import type { MapCommand } from './options.ts'
 import {
@@ -27,6 +27,8 @@ export interface PreparedMap {
   readonly commands: readonly MappedCommand[]
   /** files that every command gets */
   readonly base: readonly LocalFile[]
+  /** files that the arguments come from */
+  readonly lists: readonly NamedFile[]
   /** the input in a few words, for the name of the job */
   readonly inputName: string
   /** every input is an address of the internet */
@@ -92,6 +94,7 @@ export async function prepareMap(words: MapWords, options: MapCommand, cwd: stri
     template,
     commands,
     base: await baseFiles(finder, template, options.basefile ?? []),
+    lists: sources.flatMap(source => ('file' in source ? (finder.list(source.file) ?? []) : [])),
     inputName: inputName(sources),
     isOnline: all.every(({ values }) => values.some(({ text }) => /^(https?|ftp):\/\//.test(text)))
   }

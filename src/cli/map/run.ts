@@ -30,7 +30,7 @@ export async function runMap(words: MapWords, options: MapCommand): Promise<numb
     for (const { command } of prepared.commands) print(commandText(command.words))
     return EXIT.done
   }
-  const sent = [...prepared.commands.flatMap(({ command }) => command.files), ...prepared.base]
+  const sent = [...prepared.commands.flatMap(({ command }) => command.files), ...prepared.base, ...prepared.lists]
   if (mayGoToOthers(options)) await checkForOthers(sent, cwd)
   const record = await CommandRecord.open(cwd, [prepared.template, options.image ?? ''])
   const goesOn = options.resume === true || options.resumeFailed === true

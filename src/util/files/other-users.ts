@@ -14,7 +14,7 @@ const [STICKY, GROUP_WRITES, ALL_WRITE] = [0o1000, 0o20, 0o2]
 /** The id of a user or group that is not known. */
 const UNKNOWN = -1
 /** How a shell names its pipes, to which no way leads that could be checked. */
-const OF_SHELL = /^\/(dev|proc\/self)\/(stdin|fd\/\d+)$/
+export const OF_SHELL = /^\/(dev|proc\/self)\/(stdin|fd\/\d+)$/
 
 export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
 

@@ -1,7 +1,8 @@
-import { symlink } from 'node:fs/promises'
+import { rename, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { checkForOthers, FileFinder, type LocalFile } from '../../../src/cli/map/files.ts'
+import { runMap } from '../../../src/cli/map/run.ts'
 import { folder } from '../../support/folder.ts'
 
 it('a list or an archive from elsewhere cannot send hidden files, or files of other folders, to others', async () => {
@@ -42,4 +43,21 @@ it('nor by a folder that is a link, where it lies outside of this one', async ()
     )
   await expect(check('../theirs/pictures/*')).rejects.toThrow('a link that leaves its folder')
   for (const name of ['../theirs/latest/*', '../letters/*']) await check(name)
+})
+
+it.each([{ lines: ['list'] }, { rows: ['list'] }])('nor as the lines of a list that is a link: %o', async input => {
+  const home = await folder({ 'work/own': 'a,b\n1,2\n', '.aws/credentials': 'a,b\nKEY,1\n' })
+  const cwd = join(home, 'work')
+  const before = process.cwd()
+  process.chdir(cwd)
+  onTestFinished(() => process.chdir(before))
+  const words = { all: [], inputs: [], command: ['echo'] }
+  // where it goes on, it finds no coordinator
+  const options = { ...input, trust: 'open', output: 'table', retries: 1, data: join(home, 'none') } as const
+  vi.stubEnv('NIGHTSHIFT_DATA', join(home, 'data'))
+  onTestFinished(() => void vi.unstubAllEnvs())
+  await symlink('../.aws/credentials', 'list')
+  await expect(runMap(words, options)).rejects.toThrow('machines of others would get')
+  await rename('own', 'list')
+  await expect(runMap(words, options)).rejects.toMatchObject({ code: 'NS_E_NO_COORDINATOR' })
 })
