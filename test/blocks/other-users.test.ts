@@ -1,3 +1,5 @@
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import {
   chmod,
   chown,
@@ -35,6 +37,7 @@ import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
 
 const OF_THEM = /another user/
+const canMount = spawnSync('unshare', ['-Urm', 'true']).status === 0
 
 describe.runIf(process.getuid?.() === 0)('the folder of another user of the machine', () => {
   async function folders(): Promise<{ readonly home: string; readonly theirs: string }> {
@@ -63,6 +66,20 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await symlink(`/proc/${process.pid}/fd/${file.fd}`, join(theirs, 'data'))
     await expect(textOf(fileBytes(join(theirs, 'data')))).rejects.toThrow('key (deleted)')
     expect(await textOf(fileBytes(`/dev/fd/${file.fd}`))).toBe('1234')
+  })
+
+  it.runIf(canMount)('nor one that has the same name among the mounts of a process of theirs', async () => {
+    const { home, theirs } = await folders()
+    const app = join(theirs, 'app')
+    await chown(theirs, 0, 65534)
+    await chmod(theirs, 0o775)
+    const script = 'mount -t tmpfs x "$1" && mkdir "$2" && mount --bind "$0" "$2" && echo && exec cat'
+    const child = spawn('unshare', ['-Urm', 'sh', '-c', script, home, theirs, app])
+    onTestFinished(() => void child.kill())
+    await once(child.stdout, 'data')
+    await rename(app, join(theirs, 'old'))
+    await symlink(`/proc/${child.pid}/root${app}`, app)
+    await expect(textOf(fileBytes(join(app, 'key')))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 
   it('nor machines of others, with map', async () => {

@@ -1,4 +1,4 @@
-import { constants, readFileSync, type Stats } from 'node:fs'
+import { constants, existsSync, fstatSync, readFileSync, type Stats } from 'node:fs'
 import { type FileHandle, lstat, open, readFile, readlink, realpath, stat } from 'node:fs/promises'
 import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
@@ -54,8 +54,7 @@ export async function obeyedText(path: string): Promise<string> {
 export async function openChecked(path: string): Promise<FileHandle> {
   const file = await open(path)
   try {
-    // only Linux tells which file it has opened
-    const place = await readlink(`/proc/self/fd/${file.fd}`).catch(async () => await realpath(path))
+    const place = await placeOf(file, path)
     if (place !== path && !OF_SHELL.test(path))
       await checkWay(path, place, [{ hostPath: place, rights: await file.stat() }])
     return file
@@ -118,13 +117,35 @@ export async function withHeldFolder<T>(file: string, use: (file: string) => Pro
   if (process.platform !== 'linux' || (await wayAlong(resolve(named))).passed.length === 0) return await use(file)
   const folder = await open(named, constants.O_DIRECTORY)
   try {
-    const held = `/proc/self/fd/${folder.fd}`
-    const place = await readlink(held)
+    const place = await placeOf(folder, named)
     if (await isLedAway(named, place)) throw ledAway(named, place)
-    return await use(join(held, basename(file)))
+    return await use(join(`/proc/self/fd/${folder.fd}`, basename(file)))
   } finally {
     await folder.close()
   }
+}
+
+/** The real path of what was opened by a name. Only Linux tells; elsewhere it is where the name leads now. */
+async function placeOf(file: FileHandle, named: string): Promise<string> {
+  const place = await readlink(`/proc/self/fd/${file.fd}`).catch(() => undefined)
+  if (place === undefined) return await realpath(named)
+  // by /proc/PID/root a link leads among the mounts of another user, where they give any folder any path
+  if (!OF_SHELL.test(named) && !isMountedHere(file) && (await wayAlong(resolve(named))).passed.length > 0)
+    throw ledAway(named, 'the mounts of another process')
+  return place
+}
+
+/** Each with its device, as the number of a mount is used again. */
+const ownMounts = new Set<string>()
+
+function isMountedHere({ fd }: FileHandle): boolean {
+  const info = `/proc/self/fdinfo/${fd}`
+  const id = existsSync(info) ? /^mnt_id:\s*(\d+)$/m.exec(readFileSync(info, 'utf8'))?.[1] : undefined
+  if (id === undefined) return true
+  const mount = `${id} ${fstatSync(fd).dev}`
+  if (!ownMounts.has(mount) && !`\n${readFileSync('/proc/self/mountinfo', 'utf8')}`.includes(`\n${id} `)) return false
+  ownMounts.add(mount)
+  return true
 }
 
 function ledAway(named: string, place: string): NightshiftError {
