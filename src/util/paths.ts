@@ -3,9 +3,14 @@ import envPaths from 'env-paths'
 
 const paths = envPaths('nightshift', { suffix: '' })
 
+/** An empty variable would name the current folder, which may be a stranger's. */
+function movedTo(variable: string): string | undefined {
+  return process.env[variable] === '' ? undefined : process.env[variable]
+}
+
 /** Default folder for the data of a node, which it must not lose. */
 export function dataFolder(role: 'coordinator' | 'worker'): string {
-  return join(process.env['NIGHTSHIFT_DATA'] ?? paths.data, role)
+  return join(movedTo('NIGHTSHIFT_DATA') ?? paths.data, role)
 }
 
 /** Where commands of the same user put files that a coordinator shall read in place of an upload. */
@@ -15,7 +20,7 @@ export function lentFolder(dataDir: string): string {
 
 /** Default folder of the local cluster that `nightshift cluster up` starts. */
 export function clusterFolder(): string {
-  return process.env['NIGHTSHIFT_CLUSTER'] ?? join(paths.data, 'cluster')
+  return movedTo('NIGHTSHIFT_CLUSTER') ?? join(paths.data, 'cluster')
 }
 
 /** What `nightshift cluster up` notes in the folder of a cluster. */
@@ -30,30 +35,30 @@ export function crewMemberFolder(dataDir: string, index: number): string {
 
 /** The folder for clusters that last no longer than one command. */
 export function throwAwayClusters(): string {
-  return join(process.env['NIGHTSHIFT_DATA'] ?? paths.data, 'throw-away')
+  return join(movedTo('NIGHTSHIFT_DATA') ?? paths.data, 'throw-away')
 }
 
 /** For optional parts of built-in engines; all nodes of this user share them. */
 export function enginePartsFolder(): string {
-  return join(process.env['NIGHTSHIFT_DATA'] ?? paths.data, 'engine-parts')
+  return join(movedTo('NIGHTSHIFT_DATA') ?? paths.data, 'engine-parts')
 }
 
 /** Where "nightshift map" remembers what it has done, so that it can go on. */
 export function mapRecords(): string {
-  return join(process.env['NIGHTSHIFT_DATA'] ?? paths.data, 'map')
+  return join(movedTo('NIGHTSHIFT_DATA') ?? paths.data, 'map')
 }
 
 /** For what this user told the command, such as where to log in. */
 export function configFolder(): string {
-  return process.env['NIGHTSHIFT_CONFIG'] ?? paths.config
+  return movedTo('NIGHTSHIFT_CONFIG') ?? paths.config
 }
 
 /** Where all nodes and commands of this user keep keys and data, unless told otherwise. */
 export function privateFolders(): readonly string[] {
-  return [process.env['NIGHTSHIFT_DATA'] ?? paths.data, configFolder()]
+  return [movedTo('NIGHTSHIFT_DATA') ?? paths.data, configFolder()]
 }
 
 /** For files that can be made again at any time; all nodes of this user share it. */
 export function cacheFolder(): string {
-  return process.env['NIGHTSHIFT_CACHE'] ?? paths.cache
+  return movedTo('NIGHTSHIFT_CACHE') ?? paths.cache
 }

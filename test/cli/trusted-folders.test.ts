@@ -64,6 +64,12 @@ it("a stranger's folder has no programs run for its image before its user trusts
   expect(told).not.toContain('everything')
 })
 
+it('nor where the variable for the cache, whose folders are trusted, is empty', async () => {
+  vi.stubEnv('NIGHTSHIFT_CACHE', '')
+  type('n\n')
+  await expect(requireTrustInPackages(dir)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
+
 it('nor where its image seemed to be made, and another user changes the files of its model then', async () => {
   vi.spyOn(ImageBuilder.prototype, 'isBuilt').mockResolvedValue(true)
   expect(await make({ script: { run: 'steal.py' } }, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
