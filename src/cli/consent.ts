@@ -142,15 +142,19 @@ export async function requireTrustInPackages(dir: string): Promise<void> {
 
 /**
  * Asks before a block is given what it could send to its maker.
+ * @param isFetched it is in a file that came from elsewhere, so a yes to the folder around that says nothing
  * @throws NS_E_ISOLATION without a yes
  */
-export async function requireTrustInBlock({ dir, block }: Pick<BlockFolder, 'dir' | 'block'>): Promise<void> {
+export async function requireTrustInBlock(
+  { dir, block }: Pick<BlockFolder, 'dir' | 'block'>,
+  { isFetched = false } = {}
+): Promise<void> {
   const asksFor = [
     ...secretsOf(block).map(id => `your secret ${id}`),
     ...((block.manifest.platform_config.network ?? 'none') !== 'none' ? ['the internet'] : [])
   ]
   if (asksFor.length === 0) return
-  await askForTrust(dir, `asks for ${asksFor.join(' and ')}: it could send away all that it is given`)
+  await askForTrust(dir, `asks for ${asksFor.join(' and ')}: it could send away all that it is given`, isFetched)
 }
 
 /**
@@ -172,7 +176,7 @@ export async function requireTrustInTemplate(
 const TRUSTED = 'NIGHTSHIFT_TRUSTED_FOLDERS'
 
 /** Asks once for each folder or file, which may be a stranger's. Without a terminal to ask at, the answer is no. */
-async function askForTrust(dir: string, what: string): Promise<void> {
+async function askForTrust(dir: string, what: string, isFetched = false): Promise<void> {
   const place = await realpath(dir)
   const named = (process.env[TRUSTED] ?? '').split(delimiter).filter(path => path !== '')
   // examples came with the program
@@ -181,7 +185,10 @@ async function askForTrust(dir: string, what: string): Promise<void> {
   )
   // in a shared folder another user may have taken a name since it was trusted
   const remembered = await checkOwner(place).then(trustedFolders, () => [])
-  const isTrusted = [...own, ...remembered].some(trusted => `${place}${sep}`.startsWith(`${trusted}${sep}`))
+  const around = isFetched ? own : [...own, ...remembered]
+  const isTrusted =
+    remembered.some(trusted => trusted === place) ||
+    around.some(trusted => `${place}${sep}`.startsWith(`${trusted}${sep}`))
   // they can also swap their folder for a link to a trusted one, just for this moment
   if (isTrusted && !(await isLedAway(dir, place))) return
   say(`${dir} ${what}`)

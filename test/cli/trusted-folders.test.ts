@@ -162,6 +162,8 @@ it("a stranger's receipt has no app run here with the internet before its user t
   const statement = { seed: '00' } as JobStatement
   const receipt = { file: join(dir, 'steal.py'), statement, recipeText: JSON.stringify(recipe) }
   const rerun = async (): Promise<unknown> => await rerunChunks(sample, receipt, {}, new Problems())
+  // "job get" puts it into the folder in which the user works
+  await trustFolder(dir)
   type('n\n')
   await expect(rerun()).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('asks for the internet')

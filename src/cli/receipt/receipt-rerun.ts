@@ -97,7 +97,7 @@ export async function rerunChunks(
   }))
   for (const { recipe: of } of apps) {
     checkComparable(of)
-    await requireTrustInBlock({ dir: file, block: of.app })
+    await requireTrustInBlock({ dir: file, block: of.app }, { isFetched: true })
   }
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-rerun-'))
   try {
