@@ -103,7 +103,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     connectionMonitor: { enabled: false },
     connectionGater: {
       denyDialMultiaddr: address => init.policy !== undefined && !init.policy.mayDial(address),
-      denyDialPeer: peer => bans.isBanned(peer.toString()),
+      denyDialPeer: peer => !isOfKey(peer) || bans.isBanned(peer.toString()),
       denyInboundConnection: ({ remoteAddr }) => isRelayed(remoteAddr) && !mayCome(hostAt(remoteAddr)),
       denyInboundRelayedConnection: (_relay, peer) => !isOfKey(peer),
       denyInboundEncryptedConnection: peer => bans.isBanned(peer.toString()),

@@ -1,7 +1,8 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { multiaddr } from '@multiformats/multiaddr'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { toString } from 'uint8arrays/to-string'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
 import { DialPolicy, TOLD } from '../../src/network/limits/dial-policy.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -66,6 +67,23 @@ it('a node dials no relay whose address does not say who it is', async () => {
   const place = String(other.node.getMultiaddrs()[0]).replace(/\/p2p\/\w+$/, '')
   await expect(node.dial(multiaddr(`${place}/p2p-circuit/p2p/${RELAY}`))).rejects.toThrow()
   expect(node.getConnections().length).toBe(0)
+})
+
+// the same: libp2p does not see that such an id leads to a peer that is connected
+describe.each([
+  ['peer', ''],
+  ['relay', `/p2p-circuit/p2p/${RELAY}`]
+])('a node dials no %s', (_, rest) => {
+  it.each([
+    ['is a hash, for which any may answer', () => Buffer.of(0x12, 32, ...new Uint8Array(32))],
+    ['has its key written in another way', (key: Uint8Array) => Buffer.of(0, 36, 0x12, 32, ...key, 8, 1)]
+  ])('whose id %s', async (_, idOf) => {
+    const [{ node }, other] = [await rawPeer(), await rawPeer()]
+    const id = toString(idOf(other.node.peerId.publicKey!.raw), 'base58btc')
+    const address = multiaddr(String(other.node.getMultiaddrs()[0]).replace(other.peerId, id) + rest)
+    await node.dial(address).catch(() => undefined)
+    expect(node.getConnections().length).toBe(0)
+  })
 })
 
 it('a node counts its dials through a relay, but for those that its owner named', async () => {

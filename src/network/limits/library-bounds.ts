@@ -1,4 +1,5 @@
 import type { PeerId } from '@libp2p/interface'
+import { peerIdFromPublicKey } from '@libp2p/peer-id'
 import { LengthPrefixedDecoder } from '@libp2p/utils'
 import { CODE_P2P, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
@@ -14,9 +15,12 @@ const ID_BYTES = 64
 /** Any other part of an address, such as the name of a host. */
 const PART_BYTES = 255
 
-/** False for an id that no key has. To be asked before one that a stranger named is looked up. */
+/**
+ * False for all but the one id that a key has. To be asked before one that a stranger named is looked up or dialled: by
+ * a hash, or a key that is written in another way, they could have a good connection replaced by one that they pass on.
+ */
 export function isOfKey(peer: PeerId): boolean {
-  return peer.type !== 'url' && peer.toMultihash().bytes.length <= ID_BYTES
+  return peer.type === 'Ed25519' && peer.equals(peerIdFromPublicKey(peer.publicKey))
 }
 
 /** libp2p's class has this property, its type does not. */
