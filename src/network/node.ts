@@ -8,7 +8,7 @@ import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
-import { type DialPolicy, dialToldApart } from './limits/dial-policy.ts'
+import { type DialPolicy, dialOnce, dialToldApart } from './limits/dial-policy.ts'
 import { hostNetwork, isRelayed, plainIp } from './addresses.ts'
 import { hostAt, HostRates } from './limits/host-rates.ts'
 import { identifyPushService, identifyService } from './identify.ts'
@@ -121,7 +121,9 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   })
   keepFewAddresses(node.peerStore)
   noteStreamsSeldom(node.peerStore, node.peerId)
-  dialToldApart((node as NetworkNode & WithComponents).components)
+  const { components } = node as NetworkNode & WithComponents
+  dialToldApart(components)
+  dialOnce(components)
   return node
 }
 

@@ -7,6 +7,7 @@ import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
 import { DialPolicy, TOLD } from '../../src/network/limits/dial-policy.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { rawPeer } from './support/raw-peer.ts'
+import { behindRelay } from './support/relayed.ts'
 
 const RELAY = '12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN'
 
@@ -84,6 +85,16 @@ describe.each([
     await node.dial(address).catch(() => undefined)
     expect(node.getConnections().length).toBe(0)
   })
+})
+
+it('a node does not dial a peer again that it has through a relay, wherever strangers say that it is', async () => {
+  const [{ far, address }, { node }] = [await behindRelay(), await rawPeer()]
+  const connection = await node.dial(multiaddr(address))
+  await node.peerStore.merge(far.node.peerId, { multiaddrs: far.node.getMultiaddrs() })
+  // as the DHT does
+  expect((await node.dial(far.node.peerId)).id).toBe(connection.id)
+  await node.services.ping.ping(far.node.peerId)
+  expect(node.getConnections(far.node.peerId).length).toBe(1)
 })
 
 it('a node counts its dials through a relay, but for those that its owner named', async () => {

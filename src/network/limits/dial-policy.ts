@@ -1,5 +1,5 @@
 import { networkInterfaces } from 'node:os'
-import type { Connection, DialTarget, MultiaddrResolver } from '@libp2p/interface'
+import { type Connection, type DialTarget, isPeerId, type MultiaddrResolver, type PeerId } from '@libp2p/interface'
 import type { OpenConnectionOptions } from '@libp2p/interface-internal'
 import { PriorityQueue } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
@@ -132,6 +132,7 @@ export const TOLD = 100
 
 /** libp2p's class has this property, its type does not. */
 interface Dialing {
+  readonly getConnections: (peer: PeerId) => readonly Connection[]
   readonly dialQueue: { dial: (target: DialTarget, options?: OpenConnectionOptions) => Promise<Connection> }
 }
 
@@ -145,4 +146,17 @@ export function dialToldApart({ connectionManager }: { readonly connectionManage
   const apart: unknown = Object.create(dialQueue, { queue: { value: new PriorityQueue() } })
   dialQueue.dial = async (target, options) =>
     await dial.call(options?.priority === TOLD ? apart : dialQueue, target, options)
+}
+
+/**
+ * Has the DHT and pings use a connection through a relay, too. libp2p would dial again wherever strangers say that the
+ * peer is, and the new connection would take the place of the good one.
+ */
+export function dialOnce({ connectionManager }: { readonly connectionManager: object }): void {
+  const manager = connectionManager as Dialing
+  const dial = manager.dialQueue.dial.bind(manager.dialQueue)
+  manager.dialQueue.dial = async (target, options) => {
+    const known = isPeerId(target) ? manager.getConnections(target) : []
+    return known.find(({ status }) => status === 'open') ?? (await dial(target, options))
+  }
 }
