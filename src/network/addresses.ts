@@ -116,6 +116,11 @@ export function isRelayed(address: Multiaddr): boolean {
   return address.getComponents().some(({ name }) => name === 'p2p-circuit')
 }
 
+/** The id of the peer that an address leads to. */
+export function peerOf(address: Multiaddr): string | undefined {
+  return address.getComponents().findLast(component => component.name === 'p2p')?.value
+}
+
 /** The id of the relay that an address leads through. */
 export function relayOf(address: Multiaddr): string | undefined {
   return /\/p2p\/([^/]+)\/p2p-circuit/.exec(address.toString())?.[1]

@@ -8,7 +8,7 @@ import { type Backoff, backoff } from '../util/backoff.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
-import { endpointOf, hostNetwork, dialTargetOf, isRelayed, remembering } from './addresses.ts'
+import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, remembering } from './addresses.ts'
 import { TOLD } from './limits/dial-policy.ts'
 import { type DialTrouble, dialTrouble } from './dial-trouble.ts'
 import { toError } from './stream-io.ts'
@@ -44,6 +44,8 @@ interface Target {
   seen: boolean
   /** it was connected in another way than the owner named, since that was tried last */
   strayed: boolean
+  /** the addresses that the owner named did not answer when they were tried last */
+  isAway?: boolean
   /** where it answered last */
   reachedAt: Multiaddr | undefined
   dialing: boolean
@@ -103,6 +105,10 @@ export class Dialer {
   /** Whether the owner named an address of this peer. */
   isTold(peer: string): boolean {
     return [...this.#targets].some(target => target.peer === peer && !isDiscovered(target))
+  }
+
+  hasNamedWay(peer: string): boolean {
+    return this.isTold(peer) && ![...this.#targets].some(target => target.peer === peer && target.isAway === true)
   }
 
   /**
@@ -234,6 +240,7 @@ export class Dialer {
     try {
       return await this.#openTold(target, told)
     } catch (error) {
+      target.isAway = true
       if (found.length === 0 || this.#stop.signal.aborted) throw error
       // the owner is told of the address that they know
       return await this.#open(found).catch(() => Promise.reject(toError(error)))
@@ -251,7 +258,7 @@ export class Dialer {
     const connection = await this.#open(told, { ...options, priority: TOLD })
     if (before.includes(connection)) return connection
     this.#asTold.add(connection)
-    target.strayed = false
+    target.strayed = target.isAway = false
     return connection
   }
 
@@ -368,10 +375,6 @@ function rotated(addresses: readonly Multiaddr[]): readonly Multiaddr[] {
 
 function isDiscovered({ told }: Target): boolean {
   return told.length === 0
-}
-
-function peerOf(address: Multiaddr): string | undefined {
-  return address.getComponents().findLast(component => component.name === 'p2p')?.value
 }
 
 const hostOf = remembering((address): string => {

@@ -8,7 +8,7 @@ import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
-import { type DialPolicy, dialOnce, dialToldApart } from './limits/dial-policy.ts'
+import { type DialPolicy, dialToldApart } from './limits/dial-policy.ts'
 import { hostNetwork, isRelayed, plainIp } from './addresses.ts'
 import { hostAt, HostRates } from './limits/host-rates.ts'
 import { identifyPushService, identifyService } from './identify.ts'
@@ -58,6 +58,8 @@ interface NodeInit {
   readonly traffic: Traffic
   /** addresses that may be dialled; default all */
   readonly policy?: DialPolicy
+  /** see `dialToldApart`; default: for none */
+  readonly hasNamedWay?: (peer: string) => boolean
   /** encryption layer of a private network; default none */
   readonly protector?: Protector
   /** take part in the DHT; default false */
@@ -121,9 +123,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   })
   keepFewAddresses(node.peerStore)
   noteStreamsSeldom(node.peerStore, node.peerId)
-  const { components } = node as NetworkNode & WithComponents
-  dialToldApart(components)
-  dialOnce(components)
+  dialToldApart((node as NetworkNode & WithComponents).components, init.hasNamedWay)
   return node
 }
 

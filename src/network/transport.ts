@@ -103,6 +103,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     bans,
     traffic,
     policy,
+    hasNamedWay: (peer): boolean => dialer.hasNamedWay(peer),
     protector,
     dht: options.dht ?? !local,
     serveRelay: options.serveRelay === true,

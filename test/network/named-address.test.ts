@@ -1,5 +1,7 @@
 import { createHash } from 'node:crypto'
+import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
+import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { generateKeyPairFromSeed, privateKeyToProtobuf } from '@libp2p/crypto/keys'
@@ -13,7 +15,7 @@ import { createLogger } from '../../src/util/logger.ts'
 import { messagesOf, startNode, tempDir, type TestNode, until } from './support/nodes.ts'
 
 const portOf = ({ address }: TestNode): number => Number(/\/tcp\/(\d+)/.exec(address)?.[1])
-const addressOf = ({ port }: Link, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
+const addressOf = ({ port }: Pick<Link, 'port'>, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
 
 /** Passes all on to a port; to nothing by default. */
 async function linkTo(port = 1): Promise<Link> {
@@ -100,6 +102,25 @@ describe('a worker goes back to the address that its owner named', () => {
     pass()
     await staysWithout(between, worker, coordinator, pass)
   })
+})
+
+// they could hold such a dial up, have it take the place of the good connection, cut it, and so get the next one
+it('strangers have no peer dialled at an address of theirs before the one that its owner named has failed', async () => {
+  const coordinator = await startNode({ role: 'coordinator' })
+  const { self } = coordinator.transport
+  const silent = createServer(socket => socket.on('error', () => undefined)).listen(0, '127.0.0.1')
+  await once(silent, 'listening')
+  onTestFinished(() => void silent.close())
+  const start = vi.spyOn(Dialer.prototype, 'start')
+  onTestFinished(() => start.mockRestore())
+  const worker = await startNode({ peers: [addressOf(silent.address() as AddressInfo, self)] })
+  const [dialer] = start.mock.contexts as Dialer[]
+  const { id } = await folderOf('a')
+  // as the relay of another; an answer of the DHT leads to the same
+  const asRelay = multiaddr(`${addressOf(await linkTo(portOf(coordinator)), self)}/p2p-circuit`)
+  dialer?.addDiscovered({ id: peerIdFromString(id), multiaddrs: [asRelay] })
+  await until(() => dialer?.isWanted(id) === false || worker.ups.length > 0)
+  expect(worker.ups).toEqual([])
 })
 
 it.each(['worker', 'coordinator'] as const)('two that name each other keep their connection: %s', async role => {

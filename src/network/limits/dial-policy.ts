@@ -1,11 +1,12 @@
 import { networkInterfaces } from 'node:os'
 import { type Connection, type DialTarget, isPeerId, type MultiaddrResolver, type PeerId } from '@libp2p/interface'
 import type { OpenConnectionOptions } from '@libp2p/interface-internal'
+import { peerIdFromString } from '@libp2p/peer-id'
 import { PriorityQueue } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { dnsaddrResolver } from 'libp2p'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import { endpointOf, hostNetwork, isRelayed, dialTargetOf, scopeOf } from '../addresses.ts'
+import { endpointOf, hostNetwork, isRelayed, dialTargetOf, peerOf, scopeOf } from '../addresses.ts'
 import { hostAt, HostRates } from './host-rates.ts'
 
 /** addresses of the local network */
@@ -138,25 +139,31 @@ interface Dialing {
 
 /**
  * Gives what the owner named a queue of its own. libp2p makes one dial of all those to a peer, and strangers can keep
- * that busy with silent addresses: they say that the peer is there, in the DHT or as their relay.
+ * that busy with silent addresses: they say that the peer is there, in the DHT or as their relay. They get no dial at
+ * all where there is a better way: its connection would take the place of the good one, whenever they let it through.
+ * @param hasNamedWay whether the owner named an address of a peer that did not fail last time
  */
-export function dialToldApart({ connectionManager }: { readonly connectionManager: object }): void {
-  const { dialQueue } = connectionManager as Dialing
+export function dialToldApart(
+  { connectionManager }: { readonly connectionManager: object },
+  hasNamedWay: (peer: string) => boolean = () => false
+): void {
+  const manager = connectionManager as Dialing
+  const { dialQueue } = manager
   const { dial } = dialQueue
   const apart: unknown = Object.create(dialQueue, { queue: { value: new PriorityQueue() } })
-  dialQueue.dial = async (target, options) =>
-    await dial.call(options?.priority === TOLD ? apart : dialQueue, target, options)
+  dialQueue.dial = async (target, options) => {
+    if (options?.priority === TOLD) return await dial.call(apart, target, options)
+    // libp2p would dial again where the connection leads through a relay
+    const open = isPeerId(target) ? manager.getConnections(target).find(({ status }) => status === 'open') : undefined
+    if (open !== undefined) return open
+    const peers = isPeerId(target) ? [target] : [target].flat().flatMap(address => idAt(address) ?? [])
+    if (peers.some(peer => hasNamedWay(peer.toString()))) throw new Error('the peer is dialled where its owner said')
+    return await dial.call(dialQueue, target, options)
+  }
 }
 
-/**
- * Has the DHT and pings use a connection through a relay, too. libp2p would dial again wherever strangers say that the
- * peer is, and the new connection would take the place of the good one.
- */
-export function dialOnce({ connectionManager }: { readonly connectionManager: object }): void {
-  const manager = connectionManager as Dialing
-  const dial = manager.dialQueue.dial.bind(manager.dialQueue)
-  manager.dialQueue.dial = async (target, options) => {
-    const known = isPeerId(target) ? manager.getConnections(target) : []
-    return known.find(({ status }) => status === 'open') ?? (await dial(target, options))
-  }
+function idAt(address: Multiaddr): PeerId | undefined {
+  const id = peerOf(address)
+  // one id can be written in several ways
+  return id === undefined ? undefined : peerIdFromString(id)
 }
