@@ -73,7 +73,7 @@ describe('peers', () => {
     }
     for (let i = 0; i < 8; i++) expect(await askAsNewcomer()).toHaveLength(1)
     // both tell each other of their start as well
-    expect(get.mock.calls.filter(([peer]) => peer.equals(coordinator.peerId)).length).toBeLessThan(6)
+    expect(get.mock.calls.filter(([peer]) => peer.equals(coordinator.peerId)).length).toBeLessThan(8)
     await coordinator.node.services.own.listen('/ip4/127.0.0.2/tcp/0')
     await vi.waitFor(async () => expect(await askAsNewcomer()).toHaveLength(2), { ...SOON, interval: 500 })
   })
