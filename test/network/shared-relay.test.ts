@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net'
+import { setImmediate } from 'node:timers/promises'
 import type { Stream } from '@libp2p/interface'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
@@ -103,4 +104,24 @@ it('a relay passes on in one piece what comes in many at once, and all of it bef
   await ended.promise
   expect(lengths.reduce((sum, length) => sum + length, 0)).toBe(PIECES)
   expect(lengths.length).toBeLessThan(10)
+})
+
+it('a relay joins what a host sends drop by drop, as each piece takes its time and that of the other end', async () => {
+  const PIECES = 3000
+  const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
+  const lengths: number[] = []
+  await answerRelay(far, stream => {
+    stream.send(TAKEN)
+    stream.addEventListener('message', ({ data }) => lengths.push(data.byteLength))
+  })
+  const { stream } = await circuit(near, relay, far)
+  // a slow machine would stay within the rate
+  const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+  onTestFinished(() => clock.mockRestore())
+  for (let i = 0; i < PIECES; i++) {
+    stream.send(Buffer.of(0))
+    await setImmediate()
+  }
+  await until(() => lengths.reduce((sum, length) => sum + length, 0) === PIECES)
+  expect(lengths.length).toBeLessThan(PIECES / 2)
 })

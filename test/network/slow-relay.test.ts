@@ -1,5 +1,5 @@
 import { getEventListeners } from 'node:events'
-import { setTimeout as delay } from 'node:timers/promises'
+import { setImmediate, setTimeout as delay } from 'node:timers/promises'
 import { type CircuitRelayService, RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
@@ -85,8 +85,11 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
     Object.assign(stifled(far), { onData: () => undefined })
     // more than the other end has room for, and less than a relay keeps
     for (let i = 0; i < 5; i++) await write(from!, new Uint8Array(64 * 1024))
-    const byte = Buffer.concat([frameHead((from as Muxed).streamId, 1), Buffer.of(0)])
-    carrier(near).maConn.send(Buffer.alloc(4000 * byte.length, byte))
+    // each by itself: a relay joins those that come at once
+    for (let i = 0; i < 400; i++) {
+      from!.send(Buffer.of(0))
+      await setImmediate()
+    }
     await until(() => atRelay!.readStatus === 'paused', 3000)
   })
 })

@@ -153,14 +153,17 @@ export function checkMessages(stream: Stream, onBytes: (count: number) => void, 
   const take = receiver.onData.bind(receiver)
   const lengths = new Lengths()
   let [names, messages, protocol] = [0, 0, '']
+  // to put `take` back would also remove what a relay has set in front of this
+  let isOver = false
   receiver.onData = data => {
+    if (isOver) return take(data)
     for (const piece of piecesOf(data)) {
       for (let at = 0; at < piece.length;) {
         if (lengths.isStart) {
           protocol = stream.protocol === '' && names >= ANSWER_LINES ? asked : stream.protocol
           if (protocol === '') names++
           else if (++messages > (MESSAGES[protocol] ?? 0)) {
-            receiver.onData = take
+            isOver = true
             return take(data)
           }
         }

@@ -4,12 +4,12 @@ import {
   type CircuitRelayService,
   RELAY_V2_HOP_CODEC
 } from '@libp2p/circuit-relay-v2'
-import type { PeerId, Stream, StreamHandler, StreamMessageEvent } from '@libp2p/interface'
+import type { Connection, PeerId, Stream, StreamHandler, StreamMessageEvent } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { ByteQueue } from '../../util/byte-queue.ts'
 import { expectManyListeners, Watchdog } from '../../util/deadline.ts'
 import { publicNetwork } from '../addresses.ts'
-import { HostRates } from '../limits/host-rates.ts'
+import { HostRates, type Share } from '../limits/host-rates.ts'
 import { isOfKey } from '../limits/library-bounds.ts'
 import { carriesConnection } from '../limits/openings.ts'
 import { pace } from '../stream-io.ts'
@@ -35,7 +35,9 @@ export const RELAY_LIMITS = {
   /** from nodes that share a public address: a host has more keys here than those that it dials with */
   connectionsPerHost: 64,
   /** questions of nodes that share a public address: a node takes ten relayed connections a second */
-  asked: { perSecond: 2, atOnce: 32 }
+  asked: { perSecond: 2, atOnce: 32 },
+  /** short pieces of one host that are passed on by themselves; more are joined */
+  pieces: { perSecond: 1000, atOnce: 1000 }
 } as const
 
 const makeRelayServer = circuitRelayServer({
@@ -57,7 +59,7 @@ interface RelayServer {
     removeReservation: (peer: PeerId) => void
   }
   onHop: StreamHandler
-  readonly stopHop: (...about: unknown[]) => Promise<Stream | undefined>
+  readonly stopHop: (to: { readonly connection: Connection }, options: unknown) => Promise<Stream | undefined>
 }
 
 /** Serves as a relay for nodes that cannot be dialled, within `RELAY_LIMITS`. */
@@ -89,7 +91,7 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
   }
   const get = server.reservationStore.get.bind(server.reservationStore)
   server.reservationStore.get = peer => (isOfKey(peer) ? get(peer) : undefined)
-  const asked = new HostRates(RELAY_LIMITS.asked)
+  const [asked, pieces] = [new HostRates(RELAY_LIMITS.asked), new HostRates(RELAY_LIMITS.pieces)]
   const memory = new RelayMemory()
   server.onHop = async (stream, connection) => {
     const host = publicNetwork(connection.remoteAddr)
@@ -98,11 +100,13 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
       return stream.abort(new Error('the peers of one host ask this relay too often'))
     // libp2p can miss the end of a stream, and then keeps both connections for hours, or until this aborts
     const over = new AbortController()
-    const stopHop: RelayServer['stopHop'] = async (...about) => {
+    const stopHop: RelayServer['stopHop'] = async (to, options) => {
       if (host !== undefined && hopsOf(components, host) > RELAY_LIMITS.connectionsPerHost) return undefined
-      const other = await server.stopHop(...about)
+      const other = await server.stopHop(to, options)
       if (other === undefined) return undefined
       const site = host ?? connection.remotePeer.toString()
+      joinPieces(stream, pieces.shareAt(connection.remoteAddr))
+      joinPieces(other, pieces.shareAt(to.connection.remoteAddr))
       holdBack(stream, other, bytes => memory.set(site, other, bytes))
       holdBack(other, stream, bytes => memory.set(site, stream, bytes))
       for (const end of [stream, other])
@@ -205,7 +209,6 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
     if (waiting > RELAY_LIMITS.unreadBytes) adjust()
     report()
   }
-  joinPieces(from)
   // what comes before somebody listens is kept by the stream: so this listener must not be the first
   const listen = from.addEventListener.bind(from)
   from.addEventListener = (...args: Parameters<typeof listen>) => {
@@ -230,11 +233,14 @@ interface Receiver {
   onRemoteCloseWrite: () => void
 }
 
+/** A piece of this size waits for no others. */
+const LONG_PIECE_BYTES = 16 * 1024
+
 /**
- * Makes one piece of all that comes on a stream at once. To pass one on takes many times what its sender is charged,
- * and the other end counts each against this relay, and so against all who come through it.
+ * Makes one piece of all that comes on a stream at once, or before its sender's turn. To pass one on takes many times
+ * what the sender is charged, and the other end counts each against this relay, and so against all who come through it.
  */
-function joinPieces(stream: Stream): void {
+function joinPieces(stream: Stream, share: Share): void {
   const receiver = stream as Stream & Receiver
   const [take, end] = [receiver.onData.bind(receiver), receiver.onRemoteCloseWrite.bind(receiver)]
   const pieces = new ByteQueue()
@@ -242,10 +248,22 @@ function joinPieces(stream: Stream): void {
     // a copy: a piece keeps the packet that it came in, which can be four times as large
     if (pieces.length > 0) take(new Uint8Array(pieces.takeAll()))
   }
-  receiver.onData = data => {
-    if (pieces.length === 0) queueMicrotask(pass)
-    pieces.append(data)
+  let isDue = false
+  const onTurn = (): void => {
+    isDue = false
+    pass()
   }
+  receiver.onData = data => {
+    pieces.append(data)
+    if (pieces.length >= LONG_PIECE_BYTES) return queueMicrotask(pass)
+    if (isDue) return
+    isDue = true
+    const waitMs = share.take(1, performance.now())
+    if (waitMs === 0) queueMicrotask(onTurn)
+    else setTimeout(onTurn, waitMs).unref()
+  }
+  if (stream.status === 'open') stream.addEventListener('close', share.end, { once: true })
+  else share.end()
   receiver.onRemoteCloseWrite = () => {
     pass()
     end()
