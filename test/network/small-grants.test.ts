@@ -1,0 +1,42 @@
+import type { Stream } from '@libp2p/interface'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { HostRates } from '../../src/network/limits/host-rates.ts'
+import { carrier, FRAME, frameHead } from './support/carrier.ts'
+import { until } from './support/nodes.ts'
+import { rawPeer } from './support/raw-peer.ts'
+import type { Muxed } from './support/relayed.ts'
+
+const GRANTS = 20
+
+/** What a node counts for so much room, microseconds, while its content waits for that. */
+async function costOfGrant(bytes: number): Promise<number> {
+  const [a, stranger] = [await rawPeer(), await rawPeer()]
+  let cost = 0
+  const take = (amount: number): number => {
+    cost += Math.max(0, amount)
+    return 0
+  }
+  const shares = vi.spyOn(HostRates.prototype, 'shareAt').mockReturnValue({ take, end: () => undefined })
+  onTestFinished(() => shares.mockRestore())
+  let sending: Stream | undefined
+  await a.node.handle('/content', stream => {
+    sending = stream
+  })
+  const stream = (await stranger.node.dialProtocol(a.node.getMultiaddrs(), '/content')) as Muxed
+  await until(() => sending !== undefined && a.node.getConnections()[0]!.streams.length === 1)
+  Object.assign(stream, { sendWindowUpdate: () => undefined, recvWindowCapacity: Infinity })
+  sending!.send(new Uint8Array(4 * 2 ** 20))
+  await until(() => stream.readBufferLength > 250_000)
+  const before = cost
+  carrier(stranger).maConn.send(Buffer.alloc(GRANTS * 12, frameHead(stream.streamId, bytes, FRAME.window)))
+  await stranger.node.services.ping.ping(a.node.peerId)
+  return (cost - before) / GRANTS
+}
+
+it('a peer that makes room for a few bytes at a time is charged for sending them', async () => {
+  expect(await costOfGrant(13)).toBeGreaterThan(1000)
+})
+
+it('one that makes room as nodes do is not', async () => {
+  expect(await costOfGrant(128 * 1024)).toBeLessThan(1000)
+})
