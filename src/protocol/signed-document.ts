@@ -12,6 +12,7 @@ type DocumentKind =
   | 'checkpoint'
   | 'incarnation'
   | 'job-receipt'
+  | 'member'
   | 'payment'
   | 'payment-ack'
   | 'worker-receipt'

@@ -225,6 +225,7 @@ function announce(value: Announce): void {
   amount('announce.maxPrice', value.maxPrice)
   text('announce.appHash', value.appHash, NAME_CHARS)
   text('announce.appName', value.appName, NAME_CHARS)
+  text('announce.member', value.member ?? '', STATE_CHARS)
 }
 
 function lease(value: Lease): void {

@@ -26,8 +26,11 @@ export interface LeasedTask {
   readonly price: bigint
   /** the time for which it is paid that much, milliseconds */
   readonly mostMs?: number
-  /** of a member's job, who must not harm the coordinator here: the task ends when its pay does; see `noteFault` */
-  readonly ofMember?: true
+  /**
+   * whose job it is, unless it is the owner's. A member must not harm the coordinator here: the task ends when its pay
+   * does; see `noteFault` and `creditFor`
+   */
+  readonly member?: string
   /** it is beyond the credit of its coordinator, see `lendsExtraRun` */
   readonly isExtra?: true
   /** what the job was announced to need: its task may use nothing else */

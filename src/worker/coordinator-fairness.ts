@@ -35,11 +35,11 @@ export function noteDeed(turn: WorkerTurn, coordinator: string, deed: keyof Deed
  */
 export function noteFault(
   turn: WorkerTurn,
-  { coordinator, ofMember }: Pick<WorkerAttempt, 'coordinator' | 'ofMember'>,
+  { coordinator, member }: Pick<WorkerAttempt, 'coordinator' | 'member'>,
   deed: keyof Deeds,
   weight = 1
 ): void {
-  if (ofMember !== true) noteDeed(turn, coordinator, deed, weight)
+  if (member === undefined) noteDeed(turn, coordinator, deed, weight)
 }
 
 /** The worker kept a result for a day, and the coordinator neither decided nor paid it. */
@@ -102,7 +102,7 @@ export function noteRenewal(turn: WorkerTurn, view: CoordinatorView, { sentAtMs,
 }
 
 /** A batch that was revealed. Its coordinator still has to show which of its results it audited. */
-export interface DueDraw extends Pick<WorkerAttempt, 'coordinator' | 'ofMember'> {
+export interface DueDraw extends Pick<WorkerAttempt, 'coordinator' | 'member'> {
   readonly members: readonly BatchMember[]
   readonly since: number
 }
@@ -127,8 +127,7 @@ export function expectDraw(
     commitment: commitments[place] as Uint8Array
   }))
   const { dueDraws } = turn.state
-  const whose = attempts[0]?.ofMember === true ? ({ ofMember: true } as const) : {}
-  dueDraws.set(drawKey(coordinator, merkleRoot), { coordinator, ...whose, members, since: turn.now })
+  dueDraws.set(drawKey(coordinator, merkleRoot), { coordinator, member: attempts[0]?.member, members, since: turn.now })
   let due = 0
   for (const draw of dueDraws.values()) due += draw.members.length
   for (const [key, draw] of dueDraws) {

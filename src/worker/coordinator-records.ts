@@ -22,6 +22,8 @@ interface StoredRecord {
   readonly unpaidLoss: bigint
   /** when the last of that came about, milliseconds */
   readonly lostAt?: number
+  /** the members in whose jobs most of that was lost since the last day without a loss; units as text */
+  readonly lostBy?: readonly (readonly [member: string, units: string])[]
   /** for accepted results that it counts in sums, until a receipt has them; units */
   readonly owedInSum: bigint
   /** how it treated this worker */

@@ -11,7 +11,7 @@ import { TokenBucket } from '../util/token-bucket.ts'
 import { isFinished } from './attempts.ts'
 import { MOST_BIDS, OFFER_TTL_MS, sendOffer } from './bidding.ts'
 import { recordOf, saveRecord } from './coordinator-records.ts'
-import { debtProblem, debtReason, forgetNewcomers, isOwn, limitOf } from './credit.ts'
+import { creditFor, debtProblem, debtReason, forgetNewcomers, isOwn } from './credit.ts'
 import { crowds } from './leases.ts'
 import { coordinatorDenied } from './owner/allowance.ts'
 import { onRecall, sendCommit } from './results.ts'
@@ -241,19 +241,23 @@ function repeatCommits(turn: WorkerTurn, peer: string): void {
 export function watchCredit(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
     if (!view.admitted) continue
-    const { exposure, unpaid, extraExposure } = turn.tally.outstanding(view.peer)
-    const limit = limitOf(turn.state, view.peer, turn.now)
+    const { exposure, unpaid, extraExposure, limit, apart } = creditFor(turn, view.peer)
     const hasExtra = extraExposure > 0n
     if (mustDisconnect(exposure - extraExposure, unpaid - Number(hasExtra), limit) && !isOwn(turn.state, view.peer)) {
       saveRecord(turn, view.peer, { rejectedUntilMs: turn.now + REFUSE_MS })
       rejectCoordinator(turn, view, debtReason(exposure, limit, REFUSE_MS))
       view.hangUp = true
-    } else if (
-      turn.now >= view.nextSettleRequestMs &&
-      (hasExtra || asksToSettle(exposure, limit) || crowds(turn, view.peer))
-    ) {
+    } else if (turn.now >= view.nextSettleRequestMs && (needsPay(turn, view.peer, apart) || crowds(turn, view.peer))) {
       view.nextSettleRequestMs = turn.now + SETTLE_REQUEST_MS
       turn.send(view.peer, { settleRequest: {} })
     }
   }
+}
+
+/** @param apart a member with a credit of their own, see `creditFor` */
+function needsPay(turn: WorkerTurn, coordinator: string, apart: string | undefined): boolean {
+  return [...new Set([undefined, apart])].some(member => {
+    const { exposure, extraExposure, limit } = creditFor(turn, coordinator, member)
+    return extraExposure > 0n || asksToSettle(exposure, limit)
+  })
 }

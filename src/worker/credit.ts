@@ -7,30 +7,69 @@ import { SHARED_ADDRESS } from '../protocol/transport.ts'
 import type { FinishedAttempt, WorkerAttempt } from './attempts.ts'
 import { chargedFor, EARNINGS, forgetFirst, recordOf, saveRecord } from './coordinator-records.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
+import type { Outstanding } from './tally.ts'
 
 /** Pay for a chunk that takes as long as those of its coordinator usually do. */
 export function expectedPay(state: WorkerState, coordinator: string, agreed: AgreedPay): bigint {
   return payFor(agreed, state.queue.runMs(chargedFor(state, coordinator)))
 }
 
+/** What a coordinator owes this worker, and may owe, as far as that counts for the jobs of one user. */
+interface Credit extends Outstanding {
+  /** units. It grows with what was paid for accepted work: a receipt for anything else costs its signer nothing */
+  readonly limit: bigint
+  /** work for nothing that has lowered the limit, units */
+  readonly lost: bigint
+  /** the member whose jobs do not count */
+  readonly apart: string | undefined
+}
+
+type Books = Pick<WorkerTurn, 'state' | 'now' | 'tally'>
+
 /**
- * What a coordinator may owe this worker at most, units. It grows with what was paid for accepted work: a receipt for
- * anything else costs its signer nothing.
+ * A member can leave any result unpaid, at no cost. So the one with the largest debt takes from other users only the
+ * credit that their coordinator has earned, and never that of a new key. A coordinator that makes its members up has
+ * the latter twice, and no more.
+ * @param member whose job it is about; undefined: the owner's, or none
  */
-export function limitOf(state: WorkerState, coordinator: string, now: number): bigint {
-  return creditLimit(state.config.creditLimit, paidBy(state, coordinator), lossBy(state, coordinator, now))
+export function creditFor(books: Books, coordinator: string, member?: string): Credit {
+  const { state, now, tally } = books
+  const losses = membersLosses(state, coordinator, now)
+  const debts = new Map(losses)
+  for (const { member: other, exposure, promised } of tally.partsOf(coordinator))
+    if (other !== undefined) debts.set(other, (debts.get(other) ?? 0n) + exposure + promised)
+  let [apart, debt]: [string | undefined, bigint] = [undefined, 0n]
+  for (const [other, units] of debts) if (other !== member && units > debt) [apart, debt] = [other, units]
+  const paid = paidBy(state, coordinator)
+  const spared = (apart === undefined ? 0n : (losses.get(apart) ?? 0n)) - (debt < paid / 2n ? debt : paid / 2n)
+  const lost = lossBy(state, coordinator, now, spared)
+  return {
+    ...tally.outstanding(coordinator, apart),
+    limit: creditLimit(state.config.creditLimit, paid, lost),
+    lost,
+    apart
+  }
 }
 
 /**
  * Work that a coordinator had for nothing. One that is new answers for all keys of its host, because they cost nothing.
+ * @param spared so much of it does not count
  */
-function lossBy(state: WorkerState, coordinator: string, now: number): bigint {
-  const loss = ownLoss(state, coordinator, now)
+function lossBy(state: WorkerState, coordinator: string, now: number, spared: bigint): bigint {
+  const loss = ownLoss(state, coordinator, now) - spared
   const charged = chargedFor(state, coordinator)
   const host = state.hostLosses.get(charged)
-  const ofHost = host !== undefined && isNew(state, coordinator) && now < host.until ? host.units : 0n
+  const ofHost = host !== undefined && isNew(state, coordinator) && now < host.until ? host.units - spared : 0n
   const ofEach = ofHost / hostsAt(charged)
   return ofEach > loss ? ofEach : loss
+}
+
+/** Members of one coordinator whose losses are remembered, those with the largest. */
+const MOST_MEMBERS = 8
+
+function membersLosses(state: WorkerState, coordinator: string, now: number): Map<string, bigint> {
+  const { lostBy = [], lostAt = 0 } = recordOf(state, coordinator)
+  return new Map(Math.abs(now - lostAt) < LOSS_MS ? lostBy.map(([member, units]) => [member, BigInt(units)]) : [])
 }
 
 /**
@@ -54,15 +93,19 @@ function hostsAt(charged: string): bigint {
 const LOSS_MS = 24 * 3600 * 1000
 
 /** A coordinator had work for nothing: that lowers its credit. It may have left before the work was done. */
-export function addLoss(turn: WorkerTurn, { coordinator, charged }: Charged, units: bigint): void {
+export function addLoss(turn: WorkerTurn, { coordinator, charged, member }: Charged, units: bigint): void {
   const { state, now } = turn
   // what its owner took back was for its owner
   if (isOwn(state, coordinator)) return
-  saveRecord(turn, coordinator, { unpaidLoss: ownLoss(state, coordinator, now) + units, lostAt: now })
+  const losses = membersLosses(state, coordinator, now)
+  if (member !== undefined) losses.set(member, (losses.get(member) ?? 0n) + units)
+  const largest = [...losses].sort(([, a], [, b]) => Number(b - a)).slice(0, MOST_MEMBERS)
+  const lostBy = largest.map(([who, lost]) => [who, String(lost)] as const)
+  saveRecord(turn, coordinator, { unpaidLoss: ownLoss(state, coordinator, now) + units, lostAt: now, lostBy })
   if (charged !== coordinator) addForADay(turn, state.hostLosses, charged, units)
 }
 
-type Charged = Pick<WorkerAttempt, 'coordinator' | 'charged'>
+type Charged = Pick<WorkerAttempt, 'coordinator' | 'charged' | 'member'>
 
 function addForADay({ now }: WorkerTurn, sums: WorkerState['hostLosses'], host: string, units: bigint): void {
   const before = sums.get(host)
@@ -118,14 +161,25 @@ export function forgetNewcomers(turn: WorkerTurn): void {
  */
 const MOST_NEW = 8n
 
+/** What all coordinators have here, but for the jobs of the member that this one has set apart. */
+function partsBeside({ parts }: Books['tally'], coordinator: string, { apart }: Credit) {
+  return apart === undefined ? parts : parts.filter(part => part.coordinator !== coordinator || part.member !== apart)
+}
+
 /** Why a new coordinator has to wait for others of that kind. */
-function newcomersProblem({ state, now, tally }: WorkerTurn, coordinator: string, price: bigint): Reason | undefined {
+function newcomersProblem(
+  { state, now, tally }: WorkerTurn,
+  coordinator: string,
+  credit: Credit,
+  price: bigint
+): Reason | undefined {
   const base = state.config.creditLimit
   if (!isNew(state, coordinator)) return undefined
   const owed = new Map<string, bigint>()
   const add = (charged: string, units: bigint) => owed.set(charged, (owed.get(charged) ?? 0n) + units)
   for (const [host, { units, until }] of state.newcomersSums) if (now < until) add(host, units)
-  for (const part of tally.parts) if (part.isNew) add(part.charged, part.exposure + part.promised)
+  for (const part of partsBeside(tally, coordinator, credit))
+    if (part.isNew) add(part.charged, part.exposure + part.promised)
   const charged = chargedFor(state, coordinator)
   const ofHost = owed.get(charged) ?? 0n
   const mostAt = (host: string): bigint => base * hostsAt(host)
@@ -148,13 +202,16 @@ function newcomersReason(where: string, owed: bigint, most: bigint): Reason {
  * Why this worker takes no further chunk at this price from a coordinator; undefined when it does. Its owner's may owe
  * any sum: else a large machine with long tasks would run but a few of them at a time.
  */
-export function creditProblem(turn: WorkerTurn, coordinator: string, price: bigint): Reason | undefined {
-  const { state, now } = turn
-  if (isOwn(state, coordinator)) return undefined
-  const { exposure, promised } = turn.tally.outstanding(coordinator)
-  const limit = limitOf(state, coordinator, now)
-  if (!beyondCredit(exposure + promised, price, limit)) return newcomersProblem(turn, coordinator, price)
-  const lost = lossBy(state, coordinator, now)
+export function creditProblem(
+  turn: WorkerTurn,
+  coordinator: string,
+  member: string | undefined,
+  price: bigint
+): Reason | undefined {
+  if (isOwn(turn.state, coordinator)) return undefined
+  const credit = creditFor(turn, coordinator, member)
+  const { exposure, promised, limit, lost } = credit
+  if (!beyondCredit(exposure + promised, price, limit)) return newcomersProblem(turn, coordinator, credit, price)
   const losses =
     lost === 0n ? '' : `, less for ${formatByc(lost)} BYC of work that it, or another of its host, never paid`
   return reason(
@@ -169,24 +226,28 @@ export function creditProblem(turn: WorkerTurn, coordinator: string, price: bigi
  * True when this worker takes one chunk beyond the credit of a coordinator. Its results are paid once others have
  * checked them, and these may all wait for the same. The strangers of one host have one such run together.
  */
-export function lendsExtraRun({ state, now, tally }: WorkerTurn, coordinator: string): boolean {
+export function lendsExtraRun(turn: WorkerTurn, coordinator: string, member: string | undefined): boolean {
+  const { state, now, tally } = turn
+  const credit = creditFor(turn, coordinator, member)
   const charged = chargedFor(state, coordinator)
   const { units = 0n, until = 0 } = state.newcomersSums.get(charged) ?? {}
   return (
-    tally.outstanding(coordinator).unpaid > 0 &&
-    limitOf(state, coordinator, now) > 0n &&
+    credit.unpaid > 0 &&
+    credit.limit > 0n &&
     // a result that was counted in a sum is gone, and would make room for the next, also of another key
     recordOf(state, coordinator).owedInSum === 0n &&
     (units === 0n || now >= until) &&
-    !tally.parts.some(part => part.extraRuns > 0 && (part.charged === charged || part.coordinator === coordinator))
+    !partsBeside(tally, coordinator, credit).some(
+      part => part.extraRuns > 0 && (part.charged === charged || part.coordinator === coordinator)
+    )
   )
 }
 
 /** Why a coordinator that owed too much is still rejected; undefined once it has paid enough or its time is over. */
-export function debtProblem({ state, now, tally }: WorkerTurn, coordinator: string): Reason | undefined {
+export function debtProblem(turn: WorkerTurn, coordinator: string): Reason | undefined {
+  const { state, now } = turn
   const { rejectedUntilMs } = recordOf(state, coordinator)
-  const { exposure } = tally.outstanding(coordinator)
-  const limit = limitOf(state, coordinator, now)
+  const { exposure, limit } = creditFor(turn, coordinator)
   return rejectedUntilMs > now && exposure >= limit ? debtReason(exposure, limit, rejectedUntilMs - now) : undefined
 }
 

@@ -19,7 +19,7 @@ export function obstacleTo(state: WorkerState, peer: string, announce: Announce,
     appDenied(state, announce.appName) ??
     // strangers do not learn which programs there are either
     (needs.programs.length + needs.pythonModules.length > 0 ? programsRefused(state, peer) : undefined) ??
-    ownersOnly(state, peer, needs.platform, announce.ofMember) ??
+    ownersOnly(state, peer, needs.platform, announce.member !== undefined) ??
     mismatches(needs, {
       ...lentMachine(state, peer),
       // what is lent to the owner's coordinator is for the owner's apps, and not for those of its other users

@@ -27,8 +27,9 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
   const spec = refFromWire(lease.spec)
   const input = refFromWire(lease.input)
   const bid = state.coordinators.get(peer)?.bids.get(id.jobId)
-  const owed = creditProblem(turn, peer, expectedPay(state, peer, lease))
-  const isExtra = owed !== undefined && bid?.isExtra === true && lendsExtraRun(turn, peer)
+  const member = bid?.announce.member
+  const owed = creditProblem(turn, peer, member, expectedPay(state, peer, lease))
+  const isExtra = owed !== undefined && bid?.isExtra === true && lendsExtraRun(turn, peer, member)
   const problem =
     leaseProblem(state, peer, key, lease, { spec, input }) ??
     (state.attempts.has(key) ? undefined : newLeaseProblem(turn, peer, lease, input.size, isExtra ? undefined : owed))
@@ -47,7 +48,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       lotHash: hex(lease.lotHash),
       price: lease.price,
       ...(lease.mostMs === undefined ? {} : { mostMs: lease.mostMs }),
-      ...(bid?.announce.ofMember === true ? { ofMember: true } : {}),
+      ...(member === undefined ? {} : { member }),
       ...(isExtra ? { isExtra } : {}),
       announced: announcedNeeds(state, peer, id.jobId),
       charged: chargedFor(state, peer),

@@ -5,7 +5,7 @@ import type { Reason } from '../model/reasons.ts'
 import { type CoordinatorReputation, faded, unfairness } from '../verification/coordinator-reputation.ts'
 import { freeForMs } from './bidding.ts'
 import { recordOf } from './coordinator-records.ts'
-import { earningsToday, limitOf } from './credit.ts'
+import { earningsToday, creditFor } from './credit.ts'
 import { type Allowance, type Conditions, whyNoNewWork } from './owner/allowance.ts'
 import { priceRules } from './pricing.ts'
 import { slotFreeAt } from './run-queue.ts'
@@ -181,7 +181,7 @@ export function coordinatorAccounts(state: WorkerState, now: number): readonly C
       seq: channel.seq,
       exposure: formatByc(exposure),
       leased: formatByc(promised),
-      limit: formatByc(limitOf(state, coordinator, now)),
+      limit: formatByc(creditFor({ state, now, tally }, coordinator).limit),
       lost: formatByc(lost),
       reputation,
       ...(unfair === undefined ? {} : { unfair }),

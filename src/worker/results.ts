@@ -68,7 +68,7 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
     lotHash,
     charged,
     ...(attempt.isExtra === true ? { isExtra: true } : {}),
-    ...(attempt.ofMember === true ? { ofMember: true } : {}),
+    ...(attempt.member === undefined ? {} : { member: attempt.member }),
     price: payFor(attempt, usageToWire(usage).wallMs),
     state: 'COMMITTED',
     outcome,

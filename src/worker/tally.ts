@@ -4,11 +4,12 @@ import { chargedFor, recordOf } from './coordinator-records.ts'
 import { isNew } from './credit.ts'
 import type { WorkerState } from './state.ts'
 
-/** What a coordinator has here, as far as it is charged alike. */
+/** What a coordinator has here, as far as it is charged alike and for the same user. */
 interface Part {
   readonly coordinator: string
   /** see `chargedFor` */
   readonly charged: string
+  readonly member: string | undefined
   readonly isNew: boolean
   /** expected length of its next task, milliseconds */
   readonly runMs: number
@@ -34,7 +35,7 @@ interface Part {
   extraExposure: bigint
 }
 
-interface Outstanding {
+export interface Outstanding {
   /** price of finished results that are neither paid nor rejected, units */
   readonly exposure: bigint
   /** number of these results */
@@ -80,13 +81,15 @@ export class Tally {
     part.promised += sign * payFor(attempt, part.runMs)
   }
 
-  #partOf({ coordinator, charged }: WorkerAttempt): Part {
+  #partOf({ coordinator, charged, member }: WorkerAttempt): Part {
     const parts = this.#byCoordinator.get(coordinator) ?? new Map<string, Part>()
-    const known = parts.get(charged)
+    const key = member === undefined ? charged : `${charged}\n${member}`
+    const known = parts.get(key)
     if (known !== undefined) return known
     const part: Part = {
       coordinator,
       charged,
+      member,
       isNew: isNew(this.#state, coordinator),
       runMs: this.#state.queue.runMs(chargedFor(this.#state, coordinator)),
       leases: new Map(),
@@ -101,22 +104,28 @@ export class Tally {
       extraRuns: 0,
       extraExposure: 0n
     }
-    this.#byCoordinator.set(coordinator, parts.set(charged, part))
+    this.#byCoordinator.set(coordinator, parts.set(key, part))
     this.parts.push(part)
     return part
+  }
+
+  partsOf(coordinator: string): Iterable<Part> {
+    return this.#byCoordinator.get(coordinator)?.values() ?? []
   }
 
   /** Leases of a coordinator that wait here or run. */
   live(coordinator: string): number {
     let live = 0
-    for (const part of this.#byCoordinator.get(coordinator)?.values() ?? []) live += part.live
+    for (const part of this.partsOf(coordinator)) live += part.live
     return live
   }
 
-  outstanding(coordinator: string): Outstanding {
+  /** @param without a member whose jobs do not count */
+  outstanding(coordinator: string, without?: string): Outstanding {
     const { owedInSum } = recordOf(this.#state, coordinator)
     let [exposure, unpaid, promised, extraExposure] = [owedInSum, owedInSum > 0n ? 1 : 0, 0n, 0n]
-    for (const part of this.#byCoordinator.get(coordinator)?.values() ?? []) {
+    for (const part of this.partsOf(coordinator)) {
+      if (without !== undefined && part.member === without) continue
       exposure += part.exposure
       unpaid += part.results
       promised += part.promised

@@ -209,7 +209,7 @@ export class TaskRunner {
     const files: FileRef[] = []
     const limits = {
       ...spec.limits,
-      wallMs: Math.min(spec.limits.wallMs, (task.ofMember === true ? task.mostMs : undefined) ?? Infinity),
+      wallMs: Math.min(spec.limits.wallMs, (task.member === undefined ? undefined : task.mostMs) ?? Infinity),
       outputBytes: Math.min(spec.limits.outputBytes, bounds().outputBytes)
     }
     const log = new GatheredLog((stream, text) => this.#sendLog(task, stream, text))

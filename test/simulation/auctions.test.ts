@@ -115,7 +115,6 @@ describe('what a worker is told of an auction', () => {
       maxPrice: 0n,
       appHash: '',
       appName: '',
-      ofMember: false,
       requirements: {
         platform: 'wasm',
         minCores: 0,

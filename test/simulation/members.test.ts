@@ -18,15 +18,16 @@ function withMember(options: ConstructorParameters<typeof SimulatedNetwork>[1] =
 }
 
 describe('a member has no honest worker banned for others', () => {
-  it('by long chunks that use up its credit, so that it answers no more', () => {
+  it.each(['eve', 'local'])('by long chunks that use up its credit, in a job of %s', user => {
     const net = withMember()
     for (const i of [0, 1, 2])
       net.addWorker(`w${i}`, { taskMs: 600_000 + i * 5000, slots: 4, cores: 8, network: `h${i}` })
     net.quiet(1000)
     const config = { replicas: 3, taskTimeout: 1000, estimate: 1 }
-    net.submit({ ...simulatedJob(ID, config, BUDGET, { device_requirements: { min_cpu: 4 } }), user: 'eve' }, 4)
+    net.submit({ ...simulatedJob(ID, config, BUDGET, { device_requirements: { min_cpu: 4 } }), user }, 4)
     net.run(700_000)
-    expect(net.notes.join()).toMatch(/a worker rejected this coordinator/)
+    // then it answers no more; what one member owes does not go so far
+    expect(net.notes.join().includes('a worker rejected this coordinator')).toBe(user === 'local')
     expect(net.coordinator.incidents).toEqual([])
   })
 
@@ -92,5 +93,41 @@ describe('a worker does not take its coordinator for unfair', () => {
     net.onCoordinator({ kind: 'abort', jobId: ID })
     net.quiet(500)
     expect(unfairTo(net.worker('honest'), 'coordinator', net.now)).toBeUndefined()
+  })
+})
+
+describe('what one member leaves unpaid at a worker', () => {
+  const EIGHT_CORES = { device_requirements: { min_cpu: 8 } }
+  const LONG = { taskTimeout: 1000, estimate: 600 }
+  const taskMs = (jobId: string): number => (jobId === ID ? 600_000 : 100)
+
+  function expectWorkFor(net: SimulatedNetwork, user: string): void {
+    net.onCoordinator({ kind: 'top-up', user, amount: BUDGET })
+    const next = { ...simulatedJob(NEXT, { replicas: 1 }), user }
+    net.submit(next, 4)
+    net.quiet(10_000)
+    expect(next.state).toBe('COMPLETED')
+  }
+
+  it.each(['local', 'bob'])('keeps no job of %s waiting, when a checker has rejected it', user => {
+    const net = withMember({ platforms: [] })
+    net.addWorker('w', { taskMs, slots: 1, cores: 8, lies: ({ ran }) => ran === 0 })
+    const checked = { ...EIGHT_CORES, determinism: 'self-checked', checker: 'check.wasm' } as const
+    net.submit({ ...simulatedJob(ID, LONG, BUDGET, checked), user: 'eve' }, 1)
+    net.run(610_000)
+    expect(net.resultChecks).toEqual(['no'])
+    net.onCoordinator({ kind: 'abort', jobId: ID })
+    expect(net.earned('w')).toBe(0n)
+    expectWorkFor(net, user)
+  })
+
+  it('keeps no other job waiting, when it is never decided', () => {
+    const net = withMember({ platforms: [] })
+    net.addWorker('w', { taskMs, slots: 1, cores: 8 })
+    net.addWorker('gone', { taskMs, slots: 1, cores: 8, diesAt: net.now + 60_000 })
+    net.quiet(1000)
+    net.submit({ ...simulatedJob(ID, LONG, BUDGET, EIGHT_CORES), user: 'eve' }, 1)
+    net.run(610_000)
+    expectWorkFor(net, 'local')
   })
 })

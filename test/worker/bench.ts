@@ -160,7 +160,6 @@ export function announceOf(jobId: string, round = 1, minDiskMiB = 0): Announce {
     maxPrice: 1000n,
     appHash: '',
     appName: '',
-    ofMember: false,
     requirements: {
       platform: 'wasm',
       minCores: 0,

@@ -69,7 +69,7 @@ it('a worker whose containers could harm it bids for none of a stranger or membe
   bench.turn({ kind: 'offered', offered })
   bench.meet()
   const announce = (round: number, ofMember = false) => {
-    const usual = { ...announceOf(JOB, round), ofMember }
+    const usual = { ...announceOf(JOB, round), ...(ofMember ? { member: 'eve' } : {}) }
     return bench
       .say({
         announce: { ...usual, requirements: usual.requirements && { ...usual.requirements, platform: 'docker' } }

@@ -97,7 +97,7 @@ describe('a worker that runs what a stranger asks', () => {
   it("ends the task of a coordinator's member when its pay ends, and says so", async () => {
     stores.outcome = appFailed('TIMEOUT', 'ran longer than 0.2 s', 200)
     const attempt = await stores.attempt(0, await stores.spec())
-    const result = await stores.run({ ...attempt, mostMs: 200, ofMember: true })
+    const result = await stores.run({ ...attempt, mostMs: 200, member: 'eve' })
     expect(result).toMatchObject({ message: expect.stringContaining('raise --budget') as string })
     expect(stores.tasks[0]?.limits.wallMs).toBe(200)
   })

@@ -14,6 +14,7 @@ import { formatByc, MOST_UNITS } from '../../model/bytechip.ts'
 import { reason } from '../../model/reasons.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Bid, NoBid, RoundResult } from '../../protocol/control.ts'
+import { signDocument } from '../../protocol/signed-document.ts'
 import type { CoordinatorState, Job } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { obstacles } from './eligibility.ts'
@@ -43,7 +44,13 @@ export function runAuction(turn: Turn, job: Job): void {
   job.askedAt = turn.now
   job.announcedMs = timeToAnnounce(turn.state, job, asked)
   job.round = openRound(job.roundNumber, turn.now, asked)
-  for (const peer of asked) turn.send(peer, { announce: announcement(turn.state, job, peer, pending) })
+  const whose = whoseJob(turn.state, job)
+  for (const peer of asked) turn.send(peer, { announce: { ...announcement(turn.state, job, peer, pending), ...whose } })
+}
+
+/** Workers tell members apart by the beginning of a signature: from a hash they could guess the name. */
+function whoseJob({ config, signer }: CoordinatorState, { record: { user } }: Job): { readonly member?: string } {
+  return user === config.user ? {} : { member: signDocument('member', user, signer).slice(0, 16) }
 }
 
 /**
@@ -74,8 +81,7 @@ function announcement(state: CoordinatorState, job: Job, peer: string, pending: 
     trust: record.spec.config.trust,
     maxPrice: priceCeilingFor(state, job, peer),
     appHash: record.spec.app.hash,
-    appName: record.spec.app.manifest.name,
-    ofMember: record.user !== state.config.user
+    appName: record.spec.app.manifest.name
   }
 }
 

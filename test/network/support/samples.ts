@@ -75,7 +75,7 @@ export const SAMPLES: readonly Message[] = [
       maxPrice: 5n,
       appHash: 'abc',
       appName: 'app',
-      ofMember: true
+      member: '0123456789abcdef'
     }
   },
   { bid: { jobId, round: 1, price: 12n, slots: 2, validForMs: 1000 } },

@@ -1,0 +1,50 @@
+import { describe, expect, it } from 'vitest'
+import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
+import { announceOf, Bench, JOB } from './bench.ts'
+
+const HOST = '8.8.8.8'
+
+/** Has a task done for this member, and leaves it unpaid. False where the worker does not take it. */
+function hasDone(bench: Bench, chunk: number, member: string | undefined, price: bigint, end: string): boolean {
+  bench.say({ announce: { ...announceOf(JOB), ...(member === undefined ? {} : { member }) } })
+  if (bench.lease(chunk, price)?.decline !== undefined) return false
+  bench.finish(chunk)
+  bench.see(chunk)
+  const attempt = { jobId: JOB, chunk, epoch: 1 }
+  if (end === 'rejects') bench.say({ verdict: { attempt, accepted: false, amount: 0n } })
+  if (end === 'sums up') bench.say({ verdict: { attempt, accepted: true, amount: price, inSum: true } })
+  return true
+}
+
+describe.each(['rejects', 'never decides on', 'sums up'])('a host that makes up members and %s all results', end => {
+  it.each([
+    ['one key', 1],
+    ['many keys', 7]
+  ])('has no more than twice the credit of a new coordinator, with %s', (_, keys) => {
+    for (const members of [1, 2, 3, 20]) {
+      const bench = new Bench()
+      let done = 0
+      for (let chunk = 0; chunk < 70; chunk++) {
+        if (chunk % (70 / keys) === 0) {
+          bench.peer = `c${chunk}`
+          bench.meet(0, '', HOST)
+        }
+        const member = chunk % 5 === 4 ? undefined : `m${chunk % members}`
+        if (hasDone(bench, chunk, member, UNITS_PER_BYC / 4n, end)) done++
+      }
+      // each credit lasts for four, and one extra run
+      expect(done).toBeLessThanOrEqual(2 * (4 + 1))
+    }
+  })
+})
+
+it('a member whose results were rejected has no credit for a day, and all others have theirs', () => {
+  const bench = new Bench()
+  bench.meet(0, '', HOST)
+  expect(hasDone(bench, 0, 'eve', 8n * UNITS_PER_BYC, 'rejects')).toBe(true)
+  expect(hasDone(bench, 1, 'eve', 1n, 'rejects')).toBe(false)
+  expect(bench.account).toMatchObject({ limit: '1', lost: '8' })
+  expect(hasDone(bench, 2, 'bob', 1n, 'rejects')).toBe(true)
+  bench.now += 24 * 3600_000
+  expect(hasDone(bench, 3, 'eve', 1n, 'rejects')).toBe(true)
+})
