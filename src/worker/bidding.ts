@@ -95,11 +95,12 @@ function bidAsPriced(turn: WorkerTurn, { coordinator, announce }: AwaitedPrice, 
 function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint): void {
   const { state } = turn
   const { jobId, round, maxPrice, member } = announce
+  const charged = chargedFor(state, peer)
   // as the lease will be judged: a coordinator must know who can check a result, and takes a bid for a yes
-  const usual = priceFor(price, announce.workMs, Math.ceil(state.queue.runMs(chargedFor(state, peer))))
+  const usual = priceFor(price, announce.workMs, Math.ceil(state.queue.runMs(charged)))
   const why = price > maxPrice ? priceTooHigh(price, maxPrice) : unfairTo(state, peer, turn.now)
   if (why !== undefined) return declineToBid(turn, peer, announce, why)
-  const owed = creditProblem(turn, peer, member, usual > price ? usual : price)
+  const owed = creditProblem(turn, { coordinator: peer, charged, member }, usual > price ? usual : price)
   if (owed !== undefined && !lendsExtraRun(turn, peer, member)) return declineToBid(turn, peer, announce, owed)
   const slots = slotsFor(turn, peer)
   state.coordinators.get(peer)?.bids.set(jobId, { announce, price, slots, isExtra: owed !== undefined, at: turn.now })

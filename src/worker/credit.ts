@@ -31,8 +31,14 @@ type Books = Pick<WorkerTurn, 'state' | 'now' | 'tally'>
  * credit that their coordinator has earned, and never that of a new key. A coordinator that makes its members up has
  * the latter twice, and no more.
  * @param member whose job it is about; undefined: the owner's, or none
+ * @param charged where it was when it gave a lease, as it may have left
  */
-export function creditFor(books: Books, coordinator: string, member?: string): Credit {
+export function creditFor(
+  books: Books,
+  coordinator: string,
+  member?: string,
+  charged = chargedFor(books.state, coordinator)
+): Credit {
   const { state, now, tally } = books
   const losses = membersLosses(state, coordinator, now)
   const debts = new Map(losses)
@@ -42,7 +48,7 @@ export function creditFor(books: Books, coordinator: string, member?: string): C
   for (const [other, units] of debts) if (other !== member && units > debt) [apart, debt] = [other, units]
   const paid = paidBy(state, coordinator)
   const spared = (apart === undefined ? 0n : (losses.get(apart) ?? 0n)) - (debt < paid / 2n ? debt : paid / 2n)
-  const lost = lossBy(state, coordinator, now, spared)
+  const lost = lossBy(state, { coordinator, charged }, now, spared)
   return {
     ...tally.outstanding(coordinator, apart),
     limit: creditLimit(state.config.creditLimit, paid, lost),
@@ -55,9 +61,8 @@ export function creditFor(books: Books, coordinator: string, member?: string): C
  * Work that a coordinator had for nothing. One that is new answers for all keys of its host, because they cost nothing.
  * @param spared so much of it does not count
  */
-function lossBy(state: WorkerState, coordinator: string, now: number, spared: bigint): bigint {
+function lossBy(state: WorkerState, { coordinator, charged }: Charged, now: number, spared: bigint): bigint {
   const loss = ownLoss(state, coordinator, now) - spared
-  const charged = chargedFor(state, coordinator)
   const host = state.hostLosses.get(charged)
   const ofHost = host !== undefined && isNew(state, coordinator) && now < host.until ? host.units - spared : 0n
   const ofEach = ofHost / hostsAt(charged)
@@ -169,7 +174,7 @@ function partsBeside({ parts }: Books['tally'], coordinator: string, { apart }: 
 /** Why a new coordinator has to wait for others of that kind. */
 function newcomersProblem(
   { state, now, tally }: WorkerTurn,
-  coordinator: string,
+  { coordinator, charged }: Charged,
   credit: Credit,
   price: bigint
 ): Reason | undefined {
@@ -180,7 +185,6 @@ function newcomersProblem(
   for (const [host, { units, until }] of state.newcomersSums) if (now < until) add(host, units)
   for (const part of partsBeside(tally, coordinator, credit))
     if (part.isNew) add(part.charged, part.exposure + part.promised)
-  const charged = chargedFor(state, coordinator)
   const ofHost = owed.get(charged) ?? 0n
   const mostAt = (host: string): bigint => base * hostsAt(host)
   if (beyondCredit(ofHost, price, mostAt(charged))) return newcomersReason(' on its host', ofHost, mostAt(charged))
@@ -202,16 +206,12 @@ function newcomersReason(where: string, owed: bigint, most: bigint): Reason {
  * Why this worker takes no further chunk at this price from a coordinator; undefined when it does. Its owner's may owe
  * any sum: else a large machine with long tasks would run but a few of them at a time.
  */
-export function creditProblem(
-  turn: WorkerTurn,
-  coordinator: string,
-  member: string | undefined,
-  price: bigint
-): Reason | undefined {
+export function creditProblem(turn: WorkerTurn, debtor: Charged, price: bigint): Reason | undefined {
+  const { coordinator, member, charged } = debtor
   if (isOwn(turn.state, coordinator)) return undefined
-  const credit = creditFor(turn, coordinator, member)
+  const credit = creditFor(turn, coordinator, member, charged)
   const { exposure, promised, limit, lost } = credit
-  if (!beyondCredit(exposure + promised, price, limit)) return newcomersProblem(turn, coordinator, credit, price)
+  if (!beyondCredit(exposure + promised, price, limit)) return newcomersProblem(turn, debtor, credit, price)
   const losses =
     lost === 0n ? '' : `, less for ${formatByc(lost)} BYC of work that it, or another of its host, never paid`
   return reason(

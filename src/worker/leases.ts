@@ -7,7 +7,7 @@ import type { AttemptId, TaskSpec } from '../model/task.ts'
 import { refFromWire } from '../protocol/codec.ts'
 import type { Lease } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
-import { type Announced, type LeasedTask, localKey } from './attempts.ts'
+import { type Announced, isFinished, type LeasedTask, localKey, removeAttempt } from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
 import { creditProblem, expectedPay, lendsExtraRun } from './credit.ts'
@@ -28,7 +28,8 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
   const input = refFromWire(lease.input)
   const bid = state.coordinators.get(peer)?.bids.get(id.jobId)
   const member = bid?.announce.member
-  const owed = creditProblem(turn, peer, member, expectedPay(state, peer, lease))
+  const charged = chargedFor(state, peer)
+  const owed = creditProblem(turn, { coordinator: peer, charged, member }, expectedPay(state, peer, lease))
   const isExtra = owed !== undefined && bid?.isExtra === true && lendsExtraRun(turn, peer, member)
   const problem =
     leaseProblem(state, peer, key, lease, { spec, input }) ??
@@ -51,13 +52,32 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       ...(member === undefined ? {} : { member }),
       ...(isExtra ? { isExtra } : {}),
       announced: announcedNeeds(state, peer, id.jobId),
-      charged: chargedFor(state, peer),
+      charged,
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),
       state: 'QUEUED'
     })
   }
   // else the result says it, or the next heartbeat
   if (lease.showAtOnce !== true) turn.sendWithNext(peer, { leaseAck: { attempt: id } })
+}
+
+/**
+ * After a task: gives back the leases of its host that wait, where the credit does not last for them any more. They were
+ * taken for what tasks usually cost, and hundreds could each run for a day.
+ */
+export function giveBackBeyondCredit(turn: WorkerTurn, done: LeasedTask): void {
+  const { attempts, config } = turn.state
+  const why = creditProblem(turn, done, 0n)
+  if (why === undefined) return
+  // the sandbox has more than it runs, and runs the oldest
+  let mayRun = config.slots - 1
+  for (const [key, attempt] of attempts) {
+    if (attempt.charged !== done.charged || isFinished(attempt) || attempt.isExtra === true) continue
+    if (attempt.state === 'RUNNING' && attempt.awaitsContent !== true && mayRun-- > 0) continue
+    if (attempt.state === 'RUNNING') turn.effect({ kind: 'cancel', key })
+    removeAttempt(turn, key, attempt)
+    turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: why } })
+  }
 }
 
 /** Why a lease is declined, whether it is new or repeated. Nothing of it has been fetched yet. */

@@ -26,7 +26,7 @@ import {
 import { recordOf } from './coordinator-records.ts'
 import { addLoss, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
 import { EXCUSED, expectDraw, noteDeed, noteFault, noteRecall } from './coordinator-fairness.ts'
-import { hasRoomForList } from './leases.ts'
+import { giveBackBeyondCredit, hasRoomForList } from './leases.ts'
 import { runShareOf } from './owner/allowance.ts'
 import { endRun } from './run-queue.ts'
 import type { TaskResult, WorkerTurn } from './state.ts'
@@ -78,6 +78,7 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   }
   countUnpaidTime(turn, attempt, usage)
   attempts.set(key, finished)
+  giveBackBeyondCredit(turn, attempt)
   if (attempt.showAtOnce === true && isBrief(usage)) finished.isUnstored = true
   else turn.write(ATTEMPTS.put(key, finished))
   if (attempt.showAtOnce !== true) return sendCommit(turn, finished)

@@ -1,0 +1,53 @@
+import { expect, it } from 'vitest'
+import { isFinished } from '../../src/worker/attempts.ts'
+import { announceOf, Bench, JOB } from './bench.ts'
+
+const HOST = '8.8.8.8'
+const HOUR_MS = 3600_000
+/** The suggested tariff of one core, units. */
+const PER_MS = 1000n
+
+/** Leases a chunk that is expected to take a second, and may take an hour. */
+function leaseLong(bench: Bench, chunk: number): void {
+  bench.bid(PER_MS, 1)
+  expect(bench.lease(chunk, PER_MS * BigInt(HOUR_MS), 1, { mostMs: HOUR_MS })?.decline).toBeUndefined()
+}
+
+/** Runs all that the worker still wants to run. Returns how many tasks that were. */
+function workOff(bench: Bench, ranMs: number): number {
+  for (let done = 0; ; done++) {
+    const next = [...bench.state.attempts.values()].find(attempt => !isFinished(attempt))
+    if (next === undefined) return done
+    bench.peer = next.coordinator
+    bench.finish(next.id.chunk, ranMs)
+  }
+}
+
+it.each([
+  ['one key', 1, 1],
+  ['many keys that have left', 60, 1],
+  ['many members', 1, 60]
+])('a host with %s has no long tasks run beyond its credit by leasing them all at once', (_, keys, members) => {
+  const bench = new Bench()
+  for (let chunk = 0; chunk < 60; chunk++) {
+    bench.peer = `c${chunk % keys}`
+    if (chunk < keys) bench.meet(0, '', HOST)
+    if (members > 1) bench.say({ announce: { ...announceOf(JOB), member: `m${chunk}` } })
+    leaseLong(bench, chunk)
+    if (keys > 1) bench.turn({ kind: 'peer-down', peer: bench.peer })
+  }
+  // three use up the credit of two users; three more run by then
+  expect(workOff(bench, 0.9 * HOUR_MS)).toBeLessThanOrEqual(6)
+})
+
+it('leases that wait are given back with the reason, and only once the credit does not last', () => {
+  const bench = new Bench()
+  bench.meet(0, '', HOST)
+  for (let chunk = 0; chunk < 20; chunk++) leaseLong(bench, chunk)
+  const declined = () => bench.sent.flatMap(({ decline }) => decline?.reason?.code ?? [])
+  bench.finish(0, 1000)
+  expect(declined()).toEqual([])
+  bench.finish(1, HOUR_MS)
+  expect(declined()).toEqual(Array.from({ length: 15 }, () => 'CREDIT_LIMIT'))
+  expect(workOff(bench, 1000)).toBe(3)
+})
