@@ -77,10 +77,7 @@ export class FairQueue {
     return charge
   }
 
-  /**
-   * Ends a run. Do not call it for a run that was recalled: its charge stays, or recalling work would be a way to get
-   * more than a share.
-   */
+  /** Ends a run, and corrects its charge. */
   end(key: string, charged: number, ranMs: number): void {
     const account = this.#account(key)
     account.served += ranMs - charged

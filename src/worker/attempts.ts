@@ -46,7 +46,7 @@ export interface QueuedAttempt extends LeasedTask {
 }
 
 /** The sandbox has it. Like a queued attempt it is lost when the process ends. */
-interface RunningAttempt extends LeasedTask {
+export interface RunningAttempt extends LeasedTask {
   readonly state: 'RUNNING'
   readonly begunAtMs: number
   /** machine time charged to its coordinator in advance */
@@ -113,6 +113,13 @@ export function localKey(coordinator: string, id: AttemptId): string {
 
 export function isFinished(attempt: WorkerAttempt): attempt is FinishedAttempt {
   return attempt.state !== 'QUEUED' && attempt.state !== 'RUNNING'
+}
+
+/** Ends a task that is not wanted any more. Its time is charged when the sandbox has said how long it ran. */
+export function cancelTask(turn: WorkerTurn, key: string, attempt: WorkerAttempt): void {
+  if (attempt.state !== 'RUNNING') return
+  turn.effect({ kind: 'cancel', key })
+  turn.state.cancelled.set(key, attempt)
 }
 
 /** Forgets an attempt and the content that only it needed. The app stays until `JobBundles` lets it go. */

@@ -7,10 +7,18 @@ import type { AttemptId, TaskSpec } from '../model/task.ts'
 import { refFromWire } from '../protocol/codec.ts'
 import type { Lease } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
-import { type Announced, isFinished, type LeasedTask, localKey, removeAttempt } from './attempts.ts'
+import {
+  type Announced,
+  cancelTask,
+  isFinished,
+  type LeasedTask,
+  localKey,
+  removeAttempt,
+  type RunningAttempt
+} from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
-import { creditProblem, expectedPay, lendsExtraRun } from './credit.ts'
+import { creditProblem, expectedPay, isOwn, lendsExtraRun } from './credit.ts'
 import { unfairTo } from './coordinator-fairness.ts'
 import { lentDiskMiB } from './eligibility.ts'
 import { whyNoNewWork } from './owner/allowance.ts'
@@ -61,20 +69,26 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
   if (lease.showAtOnce !== true) turn.sendWithNext(peer, { leaseAck: { attempt: id } })
 }
 
+/** A task is much longer than expected from so many times that on, if it took a minute too. */
+const [MUCH_LONGER, LONG_MS] = [10, 60_000]
+
 /**
- * After a task: gives back the leases of its host that wait, where the credit does not last for them any more. They were
- * taken for what tasks usually cost, and hundreds could each run for a day.
+ * After a task: gives back the leases of its host that wait, where the credit does not last for them any more, or the
+ * task was much longer than expected. They were taken for what tasks usually are, and hundreds could each run for a day.
  */
-export function giveBackBeyondCredit(turn: WorkerTurn, done: LeasedTask): void {
+export function giveBackWaiting(turn: WorkerTurn, done: RunningAttempt, ranMs: number): void {
   const { attempts, config } = turn.state
-  const why = creditProblem(turn, done, 0n)
+  const wasLong = ranMs > Math.max(LONG_MS, MUCH_LONGER * done.chargedMs) && !isOwn(turn.state, done.coordinator)
+  const why =
+    creditProblem(turn, done, 0n) ??
+    (wasLong ? reason('BUSY', 'a task before it took much longer than expected') : undefined)
   if (why === undefined) return
   // the sandbox has more than it runs, and runs the oldest
-  let mayRun = config.slots - 1
+  let mayRun = config.slots
   for (const [key, attempt] of attempts) {
     if (attempt.charged !== done.charged || isFinished(attempt) || attempt.isExtra === true) continue
     if (attempt.state === 'RUNNING' && attempt.awaitsContent !== true && mayRun-- > 0) continue
-    if (attempt.state === 'RUNNING') turn.effect({ kind: 'cancel', key })
+    cancelTask(turn, key, attempt)
     removeAttempt(turn, key, attempt)
     turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: why } })
   }

@@ -16,17 +16,19 @@ import { commitment, signAttestation } from '../verification/commitment.ts'
 import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/evidence.ts'
 import {
   ATTEMPTS,
+  cancelTask,
   type FinishedAttempt,
   isBrief,
   isFinished,
   type LeasedTask,
   localKey,
-  removeAttempt
+  removeAttempt,
+  type RunningAttempt
 } from './attempts.ts'
 import { recordOf } from './coordinator-records.ts'
 import { addLoss, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
 import { EXCUSED, expectDraw, noteDeed, noteFault, noteRecall } from './coordinator-fairness.ts'
-import { giveBackBeyondCredit, hasRoomForList } from './leases.ts'
+import { giveBackWaiting, hasRoomForList } from './leases.ts'
 import { runShareOf } from './owner/allowance.ts'
 import { endRun } from './run-queue.ts'
 import type { TaskResult, WorkerTurn } from './state.ts'
@@ -34,14 +36,31 @@ import type { TaskResult, WorkerTurn } from './state.ts'
 /** What a file takes in a list in memory, beside its path. */
 const FILE_BYTES = 150
 
-/** A task has ended. The worker keeps its result and commits to it, or tells the coordinator why there is none. */
+/** A task has ended, by itself or because it was cancelled. */
 export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, content: readonly string[]): void {
-  const { attempts } = turn.state
+  const { attempts, cancelled } = turn.state
+  const { wallMs } = result.usage
   const attempt = attempts.get(key)
+  const task = attempt ?? cancelled.get(key)
+  cancelled.delete(key)
   turn.effect({ kind: 'release', key })
   if (attempt === undefined || !result.ok) turn.forget(content)
-  if (attempt === undefined || isFinished(attempt)) return
-  endRun(turn.state, attempt, result.usage.wallMs, turn.now)
+  // a cancelled task gets nothing of its charge back, or recalling work would be a way to get more than a share
+  if (task?.state !== 'RUNNING' || (attempt === undefined && wallMs <= task.chargedMs)) return
+  endRun(turn.state, task, wallMs, turn.now)
+  if (attempt !== undefined) keepResult(turn, key, task, result, content)
+  giveBackWaiting(turn, task, wallMs)
+}
+
+/** The worker keeps the result of a task and commits to it, or tells the coordinator why there is none. */
+function keepResult(
+  turn: WorkerTurn,
+  key: string,
+  attempt: RunningAttempt,
+  result: TaskResult,
+  content: readonly string[]
+): void {
+  const { attempts } = turn.state
   if (!result.ok) {
     removeAttempt(turn, key, attempt)
     rememberImage(turn, attempt.charged, result)
@@ -78,7 +97,6 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   }
   countUnpaidTime(turn, attempt, usage)
   attempts.set(key, finished)
-  giveBackBeyondCredit(turn, attempt)
   if (attempt.showAtOnce === true && isBrief(usage)) finished.isUnstored = true
   else turn.write(ATTEMPTS.put(key, finished))
   if (attempt.showAtOnce !== true) return sendCommit(turn, finished)
@@ -310,7 +328,7 @@ export function onRecall(turn: WorkerTurn, peer: string, wire: WireAttempt | und
     attempt.closedAtMs ??= turn.now
     if (turn.now - attempt.closedAtMs < RECEIPT_DUE_MS) return
   }
-  if (attempt.state === 'RUNNING') turn.effect({ kind: 'cancel', key })
+  cancelTask(turn, key, attempt)
   noteRecall(turn, attempt, code)
   countLoss(turn, attempt)
   removeAttempt(turn, key, attempt)

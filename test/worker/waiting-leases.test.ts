@@ -36,8 +36,8 @@ it.each([
     leaseLong(bench, chunk)
     if (keys > 1) bench.turn({ kind: 'peer-down', peer: bench.peer })
   }
-  // three use up the credit of two users; three more run by then
-  expect(workOff(bench, 0.9 * HOUR_MS)).toBeLessThanOrEqual(6)
+  // three use up the credit of two users; four more run by then
+  expect(workOff(bench, 0.9 * HOUR_MS)).toBeLessThanOrEqual(7)
 })
 
 it('leases that wait are given back with the reason, and only once the credit does not last', () => {
@@ -48,6 +48,6 @@ it('leases that wait are given back with the reason, and only once the credit do
   bench.finish(0, 1000)
   expect(declined()).toEqual([])
   bench.finish(1, HOUR_MS)
-  expect(declined()).toEqual(Array.from({ length: 15 }, () => 'CREDIT_LIMIT'))
-  expect(workOff(bench, 1000)).toBe(3)
+  expect(declined()).toEqual(Array.from({ length: 14 }, () => 'CREDIT_LIMIT'))
+  expect(workOff(bench, 1000)).toBe(4)
 })
