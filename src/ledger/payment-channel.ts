@@ -244,7 +244,7 @@ const MOST_BASES = 50n
 
 /**
  * The limit grows by half of what a coordinator has paid. So one that disappears has paid at least twice of what it
- * owes beyond the base, and of all that it ever had for nothing.
+ * owes beyond the base, and of all that it ever had for nothing; with members, see `creditFor`, at least as much.
  * @param lost units of results that it saw and then recalled without a verdict; they lower the limit, so that
  * recalling is no way to avoid payment
  */

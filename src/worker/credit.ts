@@ -27,9 +27,8 @@ interface Credit extends Outstanding {
 type Books = Pick<WorkerTurn, 'state' | 'now' | 'tally'>
 
 /**
- * A member can leave any result unpaid, at no cost. So the one with the largest debt takes from other users only the
- * credit that their coordinator has earned, and never that of a new key. A coordinator that makes its members up has
- * the latter twice, and no more.
+ * A member can leave any result unpaid, at no cost. So the largest debt of a member does not count for other users.
+ * A coordinator that makes its members up has its credit twice, and no more.
  * @param member whose job it is about; undefined: the owner's, or none
  * @param charged where it was when it gave a lease, as it may have left
  */
@@ -47,7 +46,7 @@ export function creditFor(
   let [apart, debt]: [string | undefined, bigint] = [undefined, 0n]
   for (const [other, units] of debts) if (other !== member && units > debt) [apart, debt] = [other, units]
   const paid = paidBy(state, coordinator)
-  const spared = (apart === undefined ? 0n : (losses.get(apart) ?? 0n)) - (debt < paid / 2n ? debt : paid / 2n)
+  const spared = apart === undefined ? 0n : (losses.get(apart) ?? 0n)
   const lost = lossBy(state, { coordinator, charged }, now, spared)
   return {
     ...tally.outstanding(coordinator, apart),

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
+import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
 const HOST = '8.8.8.8'
@@ -47,4 +48,17 @@ it('a member whose results were rejected has no credit for a day, and all others
   expect(hasDone(bench, 2, 'bob', 1n, 'rejects')).toBe(true)
   bench.now += 24 * 3600_000
   expect(hasDone(bench, 3, 'eve', 1n, 'rejects')).toBe(true)
+})
+
+it.each(['rejects', 'never decides on'])('a member who %s a result leaves others the credit that they had', end => {
+  const bench = new Bench()
+  bench.meet(0, '', HOST)
+  const [paid, record] = [6n * UNITS_PER_BYC, recordOf(bench.state, 'c')]
+  bench.state.earnings.set('c', { amount: paid, accepted: 6, rejected: 2 })
+  const channel = { ...record.channel, cumulative: paid }
+  bench.state.records.set('c', { ...record, channel, unpaidLoss: 2n * UNITS_PER_BYC })
+  expect(bench.account).toMatchObject({ limit: '2' })
+  expect(hasDone(bench, 0, 'eve', 8n * UNITS_PER_BYC, end)).toBe(true)
+  expect(bench.account).toMatchObject({ limit: '2' })
+  expect(hasDone(bench, 1, undefined, 1n, end)).toBe(true)
 })
