@@ -47,9 +47,10 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   if (attempt === undefined || !result.ok) turn.forget(content)
   // a cancelled task gets nothing of its charge back, or recalling work would be a way to get more than a share
   if (task?.state !== 'RUNNING' || (attempt === undefined && wallMs <= task.chargedMs)) return
-  endRun(turn.state, task, wallMs, turn.now)
+  const tookMs = endRun(turn.state, task, wallMs, turn.now)
   if (attempt !== undefined) keepResult(turn, key, task, result, content)
-  giveBackWaiting(turn, task, wallMs)
+  // some failures come without their time
+  giveBackWaiting(turn, task, result.ok ? wallMs : tookMs)
 }
 
 /** The worker keeps the result of a task and commits to it, or tells the coordinator why there is none. */

@@ -1,4 +1,4 @@
-import type { QueuedAttempt, WorkerAttempt } from './attempts.ts'
+import type { QueuedAttempt, RunningAttempt } from './attempts.ts'
 import { boundsOf, Shares } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
@@ -76,11 +76,13 @@ export function slotFreeAt({ ends, config }: Pick<WorkerState, 'ends' | 'config'
 /**
  * Charges a coordinator for the slot time of a task that has ended. That time begins when the slot became free, so it
  * includes the transfer of content; it is at least the time that the task ran.
+ * @returns that time, milliseconds
  */
-export function endRun(state: WorkerState, attempt: WorkerAttempt, ranMs: number, now: number): void {
-  if (attempt.state !== 'RUNNING') return
+export function endRun(state: WorkerState, attempt: RunningAttempt, ranMs: number, now: number): number {
   const { ends, queue, config } = state
-  queue.end(attempt.charged, attempt.chargedMs, Math.max(ranMs, now - Math.max(attempt.begunAtMs, slotFreeAt(state))))
+  const tookMs = Math.max(ranMs, now - Math.max(attempt.begunAtMs, slotFreeAt(state)))
+  queue.end(attempt.charged, attempt.chargedMs, tookMs)
   ends.push(now)
   if (ends.length > config.slots) ends.shift()
+  return tookMs
 }

@@ -62,34 +62,39 @@ describe('machine time of a worker', () => {
     expect(running('honest').length).toBeLessThan(40)
   })
 
-  describe.each(['are recalled', 'fail'])('where a stranger has short tasks, and then long ones that %s,', end => {
-    const HOUR_MS = 3600_000
+  describe.each(['are recalled', 'fail', 'hide their time'])(
+    'where a stranger has short tasks, and then long ones that %s,',
+    end => {
+      const HOUR_MS = 3600_000
 
-    /** The slots are taken by the oldest tasks. Returns whose these were. */
-    function runOldest(bench: Bench): string | undefined {
-      const [key, attempt] = [...bench.state.attempts].find(([, { state }]) => state === 'RUNNING') ?? []
-      if (key === undefined || attempt === undefined) return undefined
-      bench.peer = attempt.coordinator
-      if (bench.peer === 'honest') bench.finish(attempt.id.chunk, 1000)
-      else {
-        if (end === 'are recalled') bench.say({ recall: { attempt: attempt.id, reason: undefined } })
-        const result = { ...failure('app'), usage: { wallMs: HOUR_MS, cpuMs: HOUR_MS, peakMemoryBytes: 0 } }
-        bench.turn({ kind: 'task-done', key, result, content: [] })
+      /** The slots are taken by the oldest tasks. Returns whose these were. */
+      function runOldest(bench: Bench): string | undefined {
+        const [key, attempt] = [...bench.state.attempts].find(([, { state }]) => state === 'RUNNING') ?? []
+        if (key === undefined || attempt === undefined) return undefined
+        bench.peer = attempt.coordinator
+        if (bench.peer === 'honest') bench.finish(attempt.id.chunk, 1000)
+        else {
+          if (end === 'are recalled') bench.say({ recall: { attempt: attempt.id, reason: undefined } })
+          bench.now += HOUR_MS
+          const wallMs = end === 'hide their time' ? 0 : HOUR_MS
+          const result = { ...failure('app'), usage: { wallMs, cpuMs: HOUR_MS, peakMemoryBytes: 0 } }
+          bench.turn({ kind: 'task-done', key, result, content: [] })
+        }
+        return attempt.coordinator
       }
-      return attempt.coordinator
-    }
 
-    it('is kept from others for no more than two of them in each slot', () => {
-      const bench = busyBench({ greedy: HOST })
-      bench.finish(0, 1)
-      for (let chunk = 20; chunk < 200; chunk++) bench.lease(chunk, 1n)
-      bench.peer = 'honest'
-      bench.meet(0, '', '198.51.100.0/24')
-      for (let chunk = 0; chunk < 20; chunk++) bench.lease(chunk, 1n)
-      const order = Array.from({ length: 2 * bench.state.config.slots + 20 }, () => runOldest(bench))
-      expect(order.filter(peer => peer === 'honest')).toHaveLength(20)
-    })
-  })
+      it('is kept from others for no more than two of them in each slot', () => {
+        const bench = busyBench({ greedy: HOST })
+        bench.finish(0, 1)
+        for (let chunk = 20; chunk < 200; chunk++) bench.lease(chunk, 1n)
+        bench.peer = 'honest'
+        bench.meet(0, '', '198.51.100.0/24')
+        for (let chunk = 0; chunk < 20; chunk++) bench.lease(chunk, 1n)
+        const order = Array.from({ length: 2 * bench.state.config.slots + 20 }, () => runOldest(bench))
+        expect(order.filter(peer => peer === 'honest')).toHaveLength(20)
+      })
+    }
+  )
 
   it('is shared by key where hosts say nothing, as on a private network', () => {
     const bench = busyBench({ a: undefined, b: undefined })
