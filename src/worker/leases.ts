@@ -74,7 +74,7 @@ const [MUCH_LONGER, LONG_MS] = [10, 60_000]
 
 /**
  * After a task: gives back the leases of its host that wait, where the credit does not last for them any more, or the
- * task was much longer than expected. They were taken for what tasks usually are, and hundreds could each run for a day.
+ * task was much longer than expected. They were taken as usual ones, and hundreds could each run for a day.
  */
 export function giveBackWaiting(turn: WorkerTurn, done: RunningAttempt, ranMs: number): void {
   const { attempts, config } = turn.state
