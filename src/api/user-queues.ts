@@ -23,6 +23,8 @@ export function queueRequests(server: FastifyInstance): void {
   server.addHook('onRoute', route => {
     const { handler } = route
     route.handler = function (request, reply) {
+      // its place was given back when its client went, so nothing would count it
+      if (ends.has(request) && reply.raw.destroyed) throw clientGone()
       works.set(request, handler.call(this, request, reply))
       return works.get(request)
     }
@@ -42,7 +44,7 @@ export function queueRequests(server: FastifyInstance): void {
     const end = await placeIn(queue)
     if (raw.destroyed) {
       end()
-      throw new NightshiftError('NS_E_ABORTED', 'the client has gone')
+      throw clientGone()
     }
     ends.set(request, end)
     // a command goes on when its client has gone, with its body in memory
@@ -53,6 +55,8 @@ export function queueRequests(server: FastifyInstance): void {
     if (typeof (payload as Readable | null)?.pipe === 'function') ends.get(request)?.()
   })
 }
+
+const clientGone = (): NightshiftError => new NightshiftError('NS_E_ABORTED', 'the client has gone')
 
 /** Waits for a place in a queue, and returns what gives it back. */
 async function placeIn(queue: LimitFunction): Promise<() => void> {

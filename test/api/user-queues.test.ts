@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import fastify from 'fastify'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -125,3 +126,26 @@ it('requests of clients that have gone do not pile up without end', async () => 
   for (let i = 0; i < 300; i++) await askAndGo()
   expect(await (await fetch(url, { method: 'POST' })).text()).toContain('NS_E_TOO_OFTEN')
 }, 20_000)
+
+it('no command begins whose client goes between its body and the last look at its token', async () => {
+  const server = fastify({ forceCloseConnections: true })
+  onTestFinished(async () => await server.close())
+  server.decorateRequest('user')
+  server.addHook('onRequest', async request => {
+    request.user = { id: 'eve', name: '', email: '', role: 'member', createdAt: 0 }
+  })
+  // to check an access token takes some turns of the event loop
+  server.addHook('preHandler', async (_, { raw }) => {
+    client.destroy()
+    await once(raw, 'close')
+  })
+  queueRequests(server)
+  const answered = new Promise<void>(resolve => server.addHook('onSend', async () => resolve()))
+  const command = vi.fn(async () => ({}))
+  server.post('/', command)
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  const client = connect(Number(new URL(url).port), '127.0.0.1')
+  client.write('POST / HTTP/1.1\r\nHost: localhost\r\n\r\n')
+  await answered
+  expect(command).not.toHaveBeenCalled()
+})
