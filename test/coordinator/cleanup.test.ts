@@ -335,6 +335,27 @@ describe('cleaning up after a job', () => {
     expect(await afterHours(0)).toEqual([true, false, false, true])
   })
 
+  it('forgets no app that gets a tag meanwhile, and gives none to one that is forgotten', async () => {
+    const { blocks, store } = bench.io
+    const file = await bench.put('pass')
+    const push = async (name: string): Promise<{ readonly hash: string; readonly tag: string }> => {
+      const manifest = { ...simulatedJob('j-any').spec.app.manifest, name, entrypoint: file.path }
+      return await blocks.push({ manifest, files: [file], register: false })
+    }
+    const [early, late] = [await push('early'), await push('late')]
+    bench.now += 25 * 3_600_000
+    const get = store.get.bind(store)
+    // the first that is read once the tags are known
+    vi.spyOn(store, 'get').mockImplementationOnce(async key => {
+      await blocks.register(early)
+      return await get(key)
+    })
+    await tidyContent(bench.io, never)
+    await expect(blocks.register(late)).rejects.toMatchObject({ code: 'NS_E_BLOCK_UNKNOWN' })
+    expect(await blocks.list()).toMatchObject([{ tag: early.tag }])
+    expect(await bench.has(file)).toBe(true)
+  })
+
   it('stops with the coordinator, and goes on at the next start with what it had not deleted', async () => {
     const input = await bench.put('input')
     const job = await bench.job('j-old', 'COMPLETED', input)

@@ -1,3 +1,4 @@
+import pLimit from 'p-limit'
 import { blockHash, withoutCredentials } from '../../blocks/block-folder.ts'
 import { checkSchema } from '../../blocks/params.ts'
 import { resolveTag } from '../../blocks/tags.ts'
@@ -39,6 +40,8 @@ export class BlockRegistry {
   readonly #reserve: DiskReserve
   /** kept until a tag changes, so that many requests at a time have one list in memory */
   #listed: Promise<readonly RegisteredBlock[]> | undefined
+  /** no block may go while it gets a tag: one tag without its block would make every list fail */
+  readonly #oneByOne = pLimit(1)
 
   /** @param reserve what blocks may not take of the disk of the store */
   constructor(store: Store, blobs: BlobStore, credentials: ImageCredentials, reserve: DiskReserve) {
@@ -93,16 +96,30 @@ export class BlockRegistry {
   /**
    * Lets a tag point to a block that was pushed.
    * @param notes written with it: both are there after a crash, or neither
-   * @throws NS_E_BLOCK_EXISTS when the tag means another block
+   * @throws NS_E_BLOCK_EXISTS when the tag means another block, NS_E_BLOCK_UNKNOWN when the block was forgotten since
    */
   async register(
     { hash, tag }: { readonly hash: string; readonly tag: string },
     replace = false,
     notes: readonly Write[] = []
   ): Promise<void> {
-    if (!replace) await this.#checkFree(tag, hash)
-    await this.#store.batch([TAGS.put(tag, { hash, active: true }), ...notes])
-    this.#listed = undefined
+    await this.#oneByOne(async () => {
+      await this.#byHash(hash)
+      if (!replace) await this.#checkFree(tag, hash)
+      await this.#store.batch([TAGS.put(tag, { hash, active: true }), ...notes])
+      this.#listed = undefined
+    })
+  }
+
+  /**
+   * Forgets a block, unless a tag points to it.
+   * @param notes written with that
+   */
+  async forget(hash: string, notes: readonly Write[]): Promise<void> {
+    await this.#oneByOne(async () => {
+      if ((await this.list()).some(({ block }) => block.hash === hash)) return
+      await this.#store.batch([BLOCKS.delete(hash), ...notes])
+    })
   }
 
   /**

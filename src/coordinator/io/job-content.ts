@@ -102,7 +102,7 @@ const LOOSE_MS = 24 * 3600_000
 const MOST_LOOSE = 10_000
 
 /** Forgets blocks that neither a tag nor a job names, a day after their files were uploaded. */
-async function forgetLooseBlocks({ store, state, clock, locks, blocksNamed }: CoordinatorIo): Promise<void> {
+async function forgetLooseBlocks({ store, state, clock, locks, blocks, blocksNamed }: CoordinatorIo): Promise<void> {
   const toCome = await blocksNamed()
   if (toCome === undefined) return
   const named = new Set(toCome)
@@ -117,7 +117,7 @@ async function forgetLooseBlocks({ store, state, clock, locks, blocksNamed }: Co
     const seenAt = await Promise.all(files.map(async ({ sha256 }) => (await LOOSE.get(store, sha256)) ?? 0))
     if (Math.abs(clock.now() - Math.max(...seenAt)) <= LOOSE_MS) continue
     const loose = files.map(({ sha256 }) => LOOSE.put(sha256, 0))
-    await store.batch([BLOCKS.delete(hash), ...loose])
+    await blocks.forget(hash, loose)
   }
 }
 
