@@ -1,10 +1,9 @@
 import { describe, expect, it } from 'vitest'
 import type { CoordinatorIo } from '../../src/coordinator/io/coordinator-io.ts'
-import { resolveJobRequest } from '../../src/coordinator/io/submit.ts'
+import { requireUnusedId } from '../../src/coordinator/io/submit.ts'
 import { JOBS } from '../../src/coordinator/tables.ts'
 import { checkBalances } from '../../src/ledger/accounts.ts'
 import { sourceOf } from '../../src/ledger/stored-ledger.ts'
-import type { Submission } from '../../src/model/job.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -36,8 +35,8 @@ describe('a job that is removed', () => {
     network.run(60_000)
     network.onCoordinator({ kind: 'remove', jobId: ID })
     const store = sourceOf(new Map(network.written().map(({ key, value }) => [key, value ?? ''])))
-    const io = { store, state: network.coordinator } as unknown as CoordinatorIo
-    await expect(resolveJobRequest(io, {} as Submission, { id: ID })).rejects.toThrow(/cannot be used again/)
+    const io = { store, flushed: async () => undefined } as unknown as CoordinatorIo
+    await expect(requireUnusedId(io, ID)).rejects.toThrow(/cannot be used again/)
   })
 
   it('goes by itself when its time is over, once its receipt is made', () => {

@@ -12,7 +12,7 @@ import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { bytesOf } from '../io/job-content.ts'
 import type { LogLine } from '../io/job-logs.ts'
 import { countChunks } from '../io/partition.ts'
-import { resolveJobRequest, resolveMendedApp, type Submitter } from '../io/submit.ts'
+import { requireUnusedId, resolveJobRequest, resolveMendedApp, type Submitter } from '../io/submit.ts'
 import { newJob } from '../jobs.ts'
 import { keptUntil } from '../removal.ts'
 import { JobCostCounter, type JobCosts } from '../reports/costs.ts'
@@ -54,7 +54,12 @@ export class JobAccess {
     const record = await resolveJobRequest(this.#io, request, submitter)
     const { reserve } = this.#io
     const bytes = JSON.stringify(record.spec).length
-    await reserve.record(bytes, async () => await this.#io.request({ kind: 'submit', record }))
+    await reserve.record(bytes, async () => {
+      // the removal of one that is there may wait for its turn already
+      if (this.has(record.id)) return
+      await requireUnusedId(this.#io, record.id)
+      await this.#io.request({ kind: 'submit', record })
+    })
     return this.get(record.id)
   }
 

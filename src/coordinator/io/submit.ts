@@ -32,10 +32,6 @@ export async function resolveJobRequest(
   request: Submission,
   { user = io.state.config.user, id = newJobId(io.random) }: Submitter = {}
 ): Promise<JobRecord> {
-  if ((await REMOVED.get(io.store, id)) !== undefined)
-    throw new NightshiftError('NS_E_JOB_STATE', `job ${id} was removed, and its id cannot be used again`, {
-      remedy: 'send the job without an id, or with another idempotency key'
-    })
   const { allowWasm } = request.config
   const search = { allowWasm, isOwner: user === io.state.config.user }
   const app = await findBlock(io, request.app, 'app', search)
@@ -93,6 +89,19 @@ export async function resolveJobRequest(
     verified: 0,
     decided: 0
   }
+}
+
+/**
+ * To be called right before a job begins: while it was checked, another with its id may have come and gone. The
+ * clean-up after that one would erase records of this one.
+ * @throws NS_E_JOB_STATE when a job with this id was removed
+ */
+export async function requireUnusedId(io: CoordinatorIo, id: string): Promise<void> {
+  await io.flushed()
+  if ((await REMOVED.get(io.store, id)) === undefined) return
+  throw new NightshiftError('NS_E_JOB_STATE', `job ${id} was removed, and its id cannot be used again`, {
+    remedy: 'send the job without an id, or with another idempotency key'
+  })
 }
 
 /**

@@ -1,0 +1,47 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { JobAccess } from '../../src/coordinator/access/jobs.ts'
+import { REMOVED } from '../../src/coordinator/tables.ts'
+import { Bench } from '../coordinator/support.ts'
+import { simulatedJob } from '../simulation/jobs.ts'
+
+const ID = `j-${'a'.repeat(16)}`
+
+/** Submits a job whose checks take so long that something else happens meanwhile. */
+async function submitLate(meanwhile: (bench: Bench) => Promise<unknown>) {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const { blocks } = bench.io
+  const request = vi.fn(async () => undefined)
+  Object.assign(bench.io, { request })
+  const file = await bench.put('pass')
+  const { spec } = simulatedJob(ID)
+  const manifest = { ...spec.app.manifest, entrypoint: file.path }
+  const app = `sha256:${(await blocks.push({ manifest, files: [file], register: false })).hash}`
+  vi.spyOn(blocks, 'find').mockImplementationOnce(async name => {
+    await meanwhile(bench)
+    return await blocks.find(name)
+  })
+  const wanted = { ...spec, source: [], app, partitioner: 'passthrough', assembler: 'passthrough' }
+  const answer = await new JobAccess(bench.io).submit(wanted, { id: ID }).catch((error: unknown) => error)
+  return { answer, request }
+}
+
+it('a job does not begin when another with its id came and went while it was checked', async () => {
+  const { answer, request } = await submitLate(async ({ io }) => await io.store.batch([REMOVED.put(ID, 0)]))
+  expect(request).not.toHaveBeenCalled()
+  expect(answer).toMatchObject({ code: 'NS_E_JOB_STATE' })
+})
+
+it('nor when the removal of the other is still being written', async () => {
+  const { answer, request } = await submitLate(async ({ io }) =>
+    Object.assign(io, { flushed: async () => await io.store.batch([REMOVED.put(ID, 0)]) })
+  )
+  expect(request).not.toHaveBeenCalled()
+  expect(answer).toMatchObject({ code: 'NS_E_JOB_STATE' })
+})
+
+it('a job that has come meanwhile is not asked for again, as its removal could be next', async () => {
+  const { answer, request } = await submitLate(async bench => await bench.job(ID, 'FAILED'))
+  expect(request).not.toHaveBeenCalled()
+  expect(answer).toMatchObject({ id: ID })
+})
