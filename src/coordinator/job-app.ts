@@ -20,10 +20,16 @@ const MOST_APPS = 16
 /**
  * The specification of a job that goes on with a mended app. The app before stays listed if chunks with its results are
  * kept, so that the receipt can say which app gave which result.
- * @throws NS_E_JOB_STATE when no chunk is left for the app
+ * @throws NS_E_JOB_STATE when no chunk is left for the app, or the job got its chunks after the app was checked
  */
-export function mendedSpec({ record, chunks }: Job, { task, app, params, images }: MendedApp): JobSpec {
+export function mendedSpec(job: Job, { task, app, params, images }: MendedApp): JobSpec {
+  const { record, chunks } = job
   const { id, spec, chunkCount } = record
+  // workers would get the task of the app before, and be struck for not signing for this one
+  if (task === undefined && job.task !== undefined)
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has changed while its new app was checked`, {
+      remedy: 'ask again'
+    })
   const kept = chunks.filter(chunk => chunk.state === 'DECIDED')
   if (task !== undefined && kept.length === chunkCount)
     throw new NightshiftError('NS_E_JOB_STATE', `all ${kept.length} chunks of job ${id} are done: no app runs again`, {

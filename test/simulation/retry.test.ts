@@ -85,6 +85,21 @@ describe('a job with chunks that failed', () => {
     expect(() => readReceipt(changed)).toThrow(/chunk 9: the attestation of worker w\d does not hold/)
   })
 
+  it('strikes no worker for a mended app that was checked before the job had its chunks', () => {
+    const network = new SimulatedNetwork(37, { platforms: [] })
+    const record = simulatedJob(ID, { replicas: 1 })
+    network.submit(record, 3)
+    network.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'late' } })
+    const { app } = record.spec
+    // workers would run the task from before, and sign for other parameters than the job has
+    const mended = { app: { ...app, hash: 'c'.repeat(64) }, params: { other: 1 } }
+    expect(() => network.onCoordinator({ kind: 'retry', jobId: ID, mended })).toThrow(/has changed/)
+    network.onCoordinator({ kind: 'retry', jobId: ID })
+    network.addWorker('w1', { taskMs: 100 })
+    network.run(60_000)
+    expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+  })
+
   it('refuses a mended app when all of its chunks are done', () => {
     const network = new SimulatedNetwork(35)
     network.addWorker('w1', { taskMs: 100 })

@@ -109,7 +109,7 @@ export async function requireUnusedId(io: CoordinatorIo, id: string): Promise<vo
  * @returns undefined when the job runs exactly this app already
  */
 export async function resolveMendedApp(io: CoordinatorIo, job: Job, name: string): Promise<MendedApp | undefined> {
-  const { id, user, spec, chunkCount } = job.record
+  const { id, user, spec } = job.record
   const { allowWasm } = spec.config
   const app = await findBlock(io, name, 'app', { allowWasm, isOwner: user === io.state.config.user })
   const params = await validateParams(named(app), spec.params.app, user)
@@ -123,7 +123,7 @@ export async function resolveMendedApp(io: CoordinatorIo, job: Job, name: string
   if (job.task === undefined) return found
   const content = io.locks.openStep(id, io.blobs)
   try {
-    const task = await content.put(Buffer.from(JSON.stringify(taskOf(mended, chunkCount))))
+    const task = await content.put(Buffer.from(JSON.stringify(taskOf(mended, job.record.chunkCount))))
     await io.blobs.sync()
     return task.sha256 === job.task.ref.sha256 ? undefined : { ...found, task }
   } finally {
