@@ -187,6 +187,8 @@ export class Webhooks {
 
   async #noteChange(id: string): Promise<void> {
     const { jobs, store } = this.#context
+    // a user can make and remove jobs without end
+    if (!jobs.has(id)) this.#told.delete(id)
     if (this.#hooks.size === 0 || !jobs.has(id)) return
     const { user, createdAt } = jobs.submitted(id)
     const event = eventOf(jobs.record(id)?.state)
