@@ -10,9 +10,17 @@ import { TarNames } from './tar-names.ts'
 /** What a file or folder takes on most disks beside its content. */
 const NAME_BYTES = 4096
 
+/**
+ * The files of an image times the names in its longest link. On the way to each file an engine may follow forty links,
+ * and nothing stops it: with long ones a few megabytes take it hours, in which Podman starts no container.
+ */
+const MOST_LINK_STEPS = 20_000_000
+
 /** Room that is left for the unpacked layers of one image. */
 interface Allowance {
   bytes: number
+  /** of its layers so far, see `MOST_LINK_STEPS` */
+  seen?: { files: number; linkNames: number }
   /** ends the unpacking at once: one small piece of a layer can become gigabytes */
   readonly signal?: AbortSignal
 }
@@ -114,6 +122,16 @@ class Unpacking {
     this.#done?.catch(() => undefined)
   }
 
+  #checkLinks(newFiles: number): void {
+    const seen = (this.#allowance.seen ??= { files: 0, linkNames: 0 })
+    seen.files += newFiles
+    seen.linkNames = Math.max(seen.linkNames, this.names.linkNames)
+    if (seen.files * seen.linkNames > MOST_LINK_STEPS)
+      throw new NightshiftError('NS_E_IMAGE', `the image has links that are too long for its ${seen.files} files`, {
+        remedy: 'build the image with shorter links, or with fewer files'
+      })
+  }
+
   #open(head: Uint8Array): Writable {
     const count = new Writable({
       write: (bytes: Uint8Array, _, next) => {
@@ -123,6 +141,7 @@ class Unpacking {
         try {
           this.#allowance.signal?.throwIfAborted()
           this.names.add(bytes)
+          this.#checkLinks(this.names.count - before)
         } catch (error) {
           return next(error as Error)
         }

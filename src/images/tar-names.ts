@@ -7,13 +7,15 @@ const PACKED = /^(\x1f\x8b|BZh|\xfd7zXZ|\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18
 const PAX = 'x'
 const BEFORE_OTHERS = [PAX, 'L', 'K', 'g']
 const FILE = '0'
-const LINKS = ['1', '2']
+const SYMBOLIC_LINK = '2'
+const LINKS = ['1', SYMBOLIC_LINK]
 /** Both kinds of devices, and pipes. */
 const DEVICES = ['3', '4', '6']
 /** An engine fills the holes of a sparse file, so one header can take a whole disk. */
 const SPARSE = { kind: 'S', key: ' GNU.sparse.' }
 /** Of each link into this folder an engine may make a whole copy. */
 const COPIED_LINKS = '.wh..wh.plnk'
+const LONG_LINK = { kind: 'K', key: ' linkpath=' }
 const TAIL_CHARS = Math.max(SPARSE.key.length, COPIED_LINKS.length)
 /** After a link the same name can lead to new folders. So many count as known still, or honest links would be dear. */
 const KNOWN_AFTER_LINK = 8
@@ -31,6 +33,10 @@ export class TarNames {
   count = 0
   /** whether an engine could make a device or a pipe of it */
   hasDevices = false
+  /** no link has more names in it */
+  linkNames = 0
+  /** those of a long one so far, with all that follows it in its header; 0 elsewhere */
+  #longLinkNames = 0
   #rest: Buffer = Buffer.alloc(0)
   #isFirst = true
   /** whether all programs agree on where the entries so far end */
@@ -78,6 +84,7 @@ export class TarNames {
     }
     const isInName = this.#long > 0
     if (isInName) this.#readLong(block)
+    else this.#longLinkNames = 0
     const isEntry = isHeader(block)
     // a header inside a name, or none where one belongs
     if (isEntry === isInName) this.#isPlain = false
@@ -86,7 +93,10 @@ export class TarNames {
     if (!isEntry) return
     const kind = textAt(block, 156, 157)
     if (kind === SPARSE.kind) throw sparse()
-    if (textAt(block, 157, 257).includes(COPIED_LINKS)) throw copiedLinks()
+    const link = textAt(block, 157, 257)
+    if (link.includes(COPIED_LINKS)) throw copiedLinks()
+    if (kind === SYMBOLIC_LINK) this.linkNames = Math.max(this.linkNames, link.split('/').length)
+    if (kind === LONG_LINK.kind) this.#longLinkNames ||= 1
     if (DEVICES.includes(kind)) {
       this.hasDevices = true
       makeFile(block)
@@ -134,6 +144,9 @@ export class TarNames {
     this.#tail = text.slice(-TAIL_CHARS)
     if (joined.includes(SPARSE.key)) throw sparse()
     if (joined.includes(COPIED_LINKS)) throw copiedLinks()
+    if (joined.includes(LONG_LINK.key)) this.#longLinkNames ||= 1
+    if (this.#longLinkNames > 0) this.#longLinkNames += text.split('/').length - 1
+    this.linkNames = Math.max(this.linkNames, this.#longLinkNames)
     const isStart = this.#last !== ''
     const isPath = this.#last === PAX
     if (joined.includes(' size=')) {
