@@ -25,10 +25,16 @@ interface Allowance {
   readonly signal?: AbortSignal
 }
 
+export interface LayerFacts {
+  /** of its tar */
+  readonly bytes: number
+  readonly names: Pick<TarNames, 'hasDevices' | 'sbinLinks'>
+}
+
 /**
  * Passes a layer's bytes on and checks their size and hash, and the size and hash of their unpacked content. The last
  * piece comes only after all checks, so a reader never gets a whole layer that is wrong.
- * @param onDevices told the size of its tar, where that has devices or pipes
+ * @param onRead told what the layer has, once it is checked
  * @throws NS_E_IMAGE, NS_E_TOO_LARGE
  */
 export async function* verifiedLayer(
@@ -36,7 +42,7 @@ export async function* verifiedLayer(
   diffId: string,
   data: AsyncIterable<Uint8Array>,
   allowance: Allowance,
-  onDevices?: (tarBytes: number) => void
+  onRead?: (read: LayerFacts) => void
 ): AsyncGenerator<Uint8Array> {
   const packed = createHash('sha256')
   const unpacking = new Unpacking(diffId, allowance)
@@ -60,7 +66,7 @@ export async function* verifiedLayer(
     allowance.signal?.throwIfAborted()
     throw asNightshiftError(error, 'NS_E_UNREACHABLE')
   }
-  if (unpacking.names.hasDevices) onDevices?.(unpacking.bytes)
+  onRead?.(unpacking)
   if (last !== undefined) yield last
 }
 

@@ -23,6 +23,7 @@ const KNOWN_AFTER_LINK = 8
 export const MOST_ENTRIES = 1_000_000
 /** Beside the headers of entries: long names, attributes, and what stands between entries and after them. */
 const MOST_EXTRA_BYTES = 64 * 1024 * 1024
+const SBIN = /^(?:\.?\/)?((?:usr\/)?sbin)(?:\/|$)/
 const ZEROS = Buffer.alloc(BLOCK_BYTES)
 
 /**
@@ -33,6 +34,8 @@ export class TarNames {
   count = 0
   /** whether an engine could make a device or a pipe of it */
   hasDevices = false
+  /** where `sbin` and `usr/sbin` lead, as far as the headers of an honest layer tell; empty for what is no link */
+  readonly sbinLinks = new Map<string, string>()
   /** no link has more names in it */
   linkNames = 0
   /** those of a long one so far, with all that follows it in its header; 0 elsewhere */
@@ -120,7 +123,10 @@ export class TarNames {
     if (this.#isPlain) this.#content = size
     const [name, prefix] = [textAt(block, 0, 100), textAt(block, 345, 500)]
     this.count++
-    this.#enter(prefix === '' ? name : `${prefix}/${name}`)
+    const path = prefix === '' ? name : `${prefix}/${name}`
+    this.#enter(path)
+    const [start, sbin] = SBIN.exec(path) ?? []
+    if (sbin !== undefined) this.sbinLinks.set(sbin, kind === SYMBOLIC_LINK && start === path ? link : '')
     if (LINKS.includes(kind)) this.#before = this.#before.slice(0, KNOWN_AFTER_LINK)
   }
 

@@ -5,6 +5,7 @@ import { LOCKED_KIB, processorShares } from '../processes.ts'
 import type { Mount } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
 import type { EngineInfo } from './engine.ts'
+import { withShortPath } from './image-setup.ts'
 import { sandboxFailure, TaskFailure } from '../failures.ts'
 
 const MIB = 1024 * 1024
@@ -71,7 +72,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
     Image: plan.imageId,
     Entrypoint: [program],
     Cmd: args,
-    Env: Object.entries({ ...plan.env, ...(plan.devices.length === 0 ? NO_GPUS : {}) }).map(
+    Env: Object.entries({ ...withShortPath(plan.env), ...(plan.devices.length === 0 ? NO_GPUS : {}) }).map(
       ([name, value]) => `${name}=${value}`
     ),
     WorkingDir: APP_DIR,

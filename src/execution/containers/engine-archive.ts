@@ -1,4 +1,5 @@
 import { createHash, type Hash, randomUUID } from 'node:crypto'
+import { posix } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
 import { manifestFile, type PackedFile, wholeFile } from '../../images/archive.ts'
@@ -23,11 +24,13 @@ export async function* engineArchive(
   beforeEnd: () => Promise<void>
 ): AsyncGenerator<PackedFile> {
   const files: string[] = []
+  const sbinLinks = new Map<string, string>()
   // one that is named twice comes twice: an engine unpacks it twice, and who counts what comes must see that
   for (const [i, part] of image.layers.entries()) {
     let tarBytes = 0
-    const data = content.layer(part, i, bytes => {
-      tarBytes = bytes
+    const data = content.layer(part, i, ({ bytes, names }) => {
+      if (names.hasDevices) tarBytes = bytes
+      for (const [name, to] of names.sbinLinks) sbinLinks.set(name, to)
     })
     yield { name: `${i}.tar`, size: part.size, data }
     if (tarBytes === 0) {
@@ -42,7 +45,7 @@ export async function* engineArchive(
     layers.push(`sha256:${hash.digest('hex')}`)
   }
   await beforeEnd()
-  const top = await topLayer(settingsOf(content.config).volumes)
+  const top = await topLayer(settingsOf(content.config).volumes, sbinOf(sbinLinks))
   yield wholeFile('top.tar', top)
   layers.push(`sha256:${createHash('sha256').update(top).digest('hex')}`)
   yield wholeFile('config.json', configOf(image, content.config, layers))
@@ -70,22 +73,39 @@ async function* hashed(data: AsyncIterable<Uint8Array>, hash: Hash): AsyncGenera
 
 /** A folder in memory gets the rights of the one that it covers. */
 const WRITABLE: readonly string[] = ['tmp', 'cache/user', 'var/tmp']
-/** What is mounted in these has names that depend on the task or the engine, so nothing of an image stays there. */
-const EMPTIED = ['extra', 'run']
+/**
+ * Nothing of an image stays in these, nor in writable ones. What is mounted there has names that depend on the task or
+ * the engine, and Podman copies all that a folder in memory covers.
+ */
+const EMPTIED = ['extra', 'run', 'cache/shared']
+
+/** The real folder for `/sbin`, where Docker mounts the first process. Only the links of usual systems stay. */
+function sbinOf(links: ReadonlyMap<string, string>): string {
+  const follow = (path: string): string => {
+    const to = links.get(path) ?? ''
+    return to === '' ? path : posix.resolve('/', path, '..', to).slice(1)
+  }
+  const found = follow(follow('sbin'))
+  return ['usr/sbin', 'usr/bin'].includes(found) ? found : 'sbin'
+}
 
 /**
  * Covers what an engine reads or mounts on. A link there could bring a pipe of the app into its way, or have it make
- * folders among the results, which only root can remove.
+ * folders among the results, which only root can remove. To follow long ones can take it hours, and nothing can end a
+ * container before it has started.
  */
-async function topLayer(volumes: readonly string[]): Promise<Buffer> {
+async function topLayer(volumes: readonly string[], sbinFolder: string): Promise<Buffer> {
   const tar = pack()
   const mtime = new Date(0)
   const writable = [...WRITABLE, ...volumes].map(path => path.split('/').filter(Boolean).join('/'))
   const folders = ['etc', ...EMPTIED, ...MOUNT_POINTS, ...writable].flatMap(withParents)
-  for (const path of new Set(folders)) {
+  const sbin = folders.includes('sbin') ? 'sbin' : sbinFolder
+  for (const path of new Set([...folders, ...withParents(sbin)])) {
     tar.entry({ name: `${path}/`, type: 'directory', mode: writable.includes(path) ? 0o1777 : 0o755, mtime })
-    if (EMPTIED.includes(path)) tar.entry({ name: `${path}/.wh..wh..opq`, mtime }, '')
+    if ([...EMPTIED, ...writable].includes(path)) tar.entry({ name: `${path}/.wh..wh..opq`, mtime }, '')
   }
+  if (sbin !== 'sbin') tar.entry({ name: 'sbin', type: 'symlink', linkname: sbin, mtime })
+  tar.entry({ name: `${sbin}/docker-init`, mtime }, '')
   for (const [name, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES }))
     tar.entry({ name, mode: 0o644, mtime }, text)
   tar.finalize()

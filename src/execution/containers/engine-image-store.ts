@@ -37,9 +37,9 @@ export class EngineImageStore implements ImageStore {
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
     const { unpackedBytes } = content
     const admit = async (): Promise<void> => await this.#admit()
-    const layer: ImageContent['layer'] = async function* (part, i, onDevices) {
+    const layer: ImageContent['layer'] = async function* (part, i, onRead) {
       signal.throwIfAborted()
-      yield* content.layer(part, i, onDevices)
+      yield* content.layer(part, i, onRead)
       await admit()
     }
     this.#coming.add(unpackedBytes)

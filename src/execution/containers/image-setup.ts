@@ -1,3 +1,5 @@
+import type { Variables } from '../../model/task.ts'
+
 /** Where something is mounted in every container, so that an image must have real folders there. */
 export const MOUNT_POINTS = [
   'app',
@@ -35,7 +37,7 @@ const MAX_VOLUMES = 16
 const VOLUME_CHARS = 255
 
 /** Variables and volumes that an image's config names. Whatever is no such thing is left out. */
-export function settingsOf(config: Uint8Array): { env: Record<string, string>; volumes: readonly string[] } {
+export function settingsOf(config: Uint8Array): { env: Variables; volumes: readonly string[] } {
   const { config: settings } = JSON.parse(Buffer.from(config).toString('utf8')) as {
     config?: { Env?: unknown; Volumes?: unknown } | null
   }
@@ -46,7 +48,15 @@ export function settingsOf(config: Uint8Array): { env: Record<string, string>; v
   })
   const volumes =
     typeof settings?.Volumes === 'object' && settings.Volumes !== null ? Object.keys(settings.Volumes) : []
-  return { env: Object.fromEntries(pairs), volumes: volumes.filter(isVolume).slice(0, MAX_VOLUMES) }
+  return { env: withShortPath(Object.fromEntries(pairs)), volumes: volumes.filter(isVolume).slice(0, MAX_VOLUMES) }
+}
+
+const PATH_FOLDERS = 32
+
+/** An engine may look for the program before anything can end its container, and links can make each look long. */
+export function withShortPath(env: Variables): Variables {
+  const path = env['PATH']
+  return path === undefined ? env : { ...env, PATH: path.split(':', PATH_FOLDERS).join(':') }
 }
 
 /**

@@ -1,3 +1,4 @@
+import type { LayerFacts } from '../../images/layers.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 
 /** An image that containers can start from. */
@@ -26,8 +27,8 @@ export interface ImageContent {
   readonly from: string
   readonly config: Uint8Array
   readonly diffIds: readonly string[]
-  /** for `onDevices` see `verifiedLayer` */
-  readonly layer: (part: ImagePart, index: number, onDevices?: (tarBytes: number) => void) => AsyncIterable<Uint8Array>
+  /** for `onRead` see `verifiedLayer` */
+  readonly layer: (part: ImagePart, index: number, onRead?: (read: LayerFacts) => void) => AsyncIterable<Uint8Array>
   /** what the layers that were read take when they are unpacked, bytes */
   readonly unpackedBytes: () => number
 }
