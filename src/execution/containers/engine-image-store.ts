@@ -14,12 +14,20 @@ import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './image-st
 /** The engine's repository for images that came with tasks. The tag is the hash of the config. */
 const REPOSITORY = 'localhost/nightshift/image'
 
+/** Podman first copies an image there: as it was sent, and then unpacked. */
+const COPIES_FOLDER = '/var/tmp'
+
+interface Coming {
+  readonly unpackedBytes: () => number
+  sentBytes: number
+}
+
 /** Images in a container engine. */
 export class EngineImageStore implements ImageStore {
   readonly copiesLayers: boolean
   readonly #engine: ContainerEngine
-  /** tell what the images take that it unpacks at the moment, or is about to, bytes */
-  readonly #coming = new Set<() => number>()
+  /** the images that it unpacks at the moment, or is about to */
+  readonly #coming = new Set<Coming>()
   /** what images take with all their files: an engine counts what is in files, and a million empty ones as nothing */
   readonly #sizes = new Map<string, number>()
   /** by sender: no recall stops an engine that unpacks, so it gets the end of one archive of each at a time */
@@ -36,13 +44,15 @@ export class EngineImageStore implements ImageStore {
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
     const { unpackedBytes } = content
+    const coming = { unpackedBytes, sentBytes: 0 }
     const admit = async (): Promise<void> => await this.#admit()
     const layer: ImageContent['layer'] = async function* (part, i, onRead) {
       signal.throwIfAborted()
       yield* content.layer(part, i, onRead)
+      coming.sentBytes += part.size
       await admit()
     }
-    this.#coming.add(unpackedBytes)
+    this.#coming.add(coming)
     const layers: string[] = []
     const broken = new AbortController()
     let turn: Promise<(() => void) | undefined> | undefined
@@ -77,7 +87,7 @@ export class EngineImageStore implements ImageStore {
       signal.throwIfAborted()
       throw broken.signal.aborted ? broken.signal.reason : error
     } finally {
-      this.#coming.delete(unpackedBytes)
+      this.#coming.delete(coming)
       // an engine may fail while its archive waits for the turn
       broken.abort()
       const endTurn = await turn
@@ -106,10 +116,16 @@ export class EngineImageStore implements ImageStore {
 
   /** @throws TaskFailure when what is coming would take the last space of the engine's disk */
   async #admit(): Promise<void> {
+    const { name, dataDir } = this.#engine.info
+    let [kept, copied] = [0, 0]
+    for (const { unpackedBytes, sentBytes } of this.#coming) {
+      kept += unpackedBytes()
+      if (name === 'podman') copied += Math.max(sentBytes, unpackedBytes())
+    }
+    const looks = [isDiskLow(dataDir, kept + copied), ...(copied > 0 ? [isDiskLow(COPIES_FOLDER, copied)] : [])]
     // the disk of one in a virtual machine is not ours
-    const coming = [...this.#coming].reduce((sum, bytes) => sum + bytes(), 0)
-    const isLow = await isDiskLow(this.#engine.info.dataDir, coming).catch(() => false)
-    if (isLow) throw new TaskFailure(diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2)))
+    const areLow = await Promise.all(looks.map(async look => await look.catch(() => false)))
+    if (areLow.includes(true)) throw new TaskFailure(diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2)))
   }
 
   async list(): Promise<readonly KeptImage[]> {
