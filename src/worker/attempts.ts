@@ -46,7 +46,7 @@ export interface QueuedAttempt extends LeasedTask {
 }
 
 /** The sandbox has it. Like a queued attempt it is lost when the process ends. */
-export interface RunningAttempt extends LeasedTask {
+export interface StartedAttempt extends LeasedTask {
   readonly state: 'RUNNING'
   readonly begunAtMs: number
   /** machine time charged to its coordinator in advance */
@@ -78,7 +78,7 @@ export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'announced'
   closedAtMs?: number
 }
 
-export type WorkerAttempt = QueuedAttempt | RunningAttempt | FinishedAttempt
+export type WorkerAttempt = QueuedAttempt | StartedAttempt | FinishedAttempt
 
 /** What came of a task that has a result. */
 export interface Outcome {

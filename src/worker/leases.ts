@@ -14,7 +14,7 @@ import {
   type LeasedTask,
   localKey,
   removeAttempt,
-  type RunningAttempt
+  type StartedAttempt
 } from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
@@ -76,7 +76,7 @@ const [MUCH_LONGER, LONG_MS] = [10, 60_000]
  * After a task: gives back the leases of its host that wait, where the credit does not last for them any more, or the
  * task was much longer than expected. They were taken as usual ones, and hundreds could each run for a day.
  */
-export function giveBackWaiting(turn: WorkerTurn, done: RunningAttempt, ranMs: number): void {
+export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: number): void {
   const { attempts, config } = turn.state
   const wasLong = ranMs > Math.max(LONG_MS, MUCH_LONGER * done.chargedMs) && !isOwn(turn.state, done.coordinator)
   const why =

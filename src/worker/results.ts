@@ -23,7 +23,7 @@ import {
   type LeasedTask,
   localKey,
   removeAttempt,
-  type RunningAttempt
+  type StartedAttempt
 } from './attempts.ts'
 import { recordOf } from './coordinator-records.ts'
 import { addLoss, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
@@ -57,7 +57,7 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
 function keepResult(
   turn: WorkerTurn,
   key: string,
-  attempt: RunningAttempt,
+  attempt: StartedAttempt,
   result: TaskResult,
   content: readonly string[]
 ): void {

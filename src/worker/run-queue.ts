@@ -1,4 +1,4 @@
-import type { QueuedAttempt, RunningAttempt } from './attempts.ts'
+import type { QueuedAttempt, StartedAttempt } from './attempts.ts'
 import { boundsOf, Shares } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
@@ -78,7 +78,7 @@ export function slotFreeAt({ ends, config }: Pick<WorkerState, 'ends' | 'config'
  * includes the transfer of content; it is at least the time that the task ran.
  * @returns that time, milliseconds
  */
-export function endRun(state: WorkerState, attempt: RunningAttempt, ranMs: number, now: number): number {
+export function endRun(state: WorkerState, attempt: StartedAttempt, ranMs: number, now: number): number {
   const { ends, queue, config } = state
   const tookMs = Math.max(ranMs, now - Math.max(attempt.begunAtMs, slotFreeAt(state)))
   queue.end(attempt.charged, attempt.chargedMs, tookMs)

@@ -10,7 +10,7 @@ import type { FailureClass, FailureCode, Isolation, Usage } from '../model/task.
 import type { Message } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import type { TokenBucket } from '../util/token-bucket.ts'
-import { ATTEMPTS, Attempts, type LeasedTask, type RunningAttempt, type Outcome } from './attempts.ts'
+import { ATTEMPTS, Attempts, type LeasedTask, type StartedAttempt, type Outcome } from './attempts.ts'
 import type { AuctionView } from './auction-history.ts'
 import { OWNER_COMMAND } from './availability.ts'
 import { LAST_OFFER_SEQ, type StandingBid } from './bidding.ts'
@@ -57,7 +57,7 @@ export interface WorkerState {
   /** keys of the last attempts that ended here, so that a repeated lease is not run, and paid, twice */
   readonly ended: BoundedMap<string, true>
   /** tasks that the sandbox is about to end, by the same keys */
-  readonly cancelled: Map<string, RunningAttempt>
+  readonly cancelled: Map<string, StartedAttempt>
   readonly earnings: Map<string, Earnings>
   /** by date in UTC, see `credit.ts` */
   readonly days: Map<string, Earnings>
