@@ -31,17 +31,15 @@ describe('a member has no honest worker banned for others', () => {
     expect(net.coordinator.incidents).toEqual([])
   })
 
-  it('by a job whose tasks are of another app than the one that results are checked against', () => {
+  it('by a job in which its results are not shown as they should be', () => {
     const net = withMember({ trusted: ['friend'] })
-    net.addWorker('friend', { taskMs: 100 })
-    const record = { ...simulatedJob(ID, { replicas: 1 }), user: 'eve' }
-    net.submit(record, 4)
-    // as after a retry that was sent while the input was still being cut
-    net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
-    net.onCoordinator({ kind: 'retry', jobId: ID, mended: { app: record.spec.app, params: { other: 1 } } })
+    let signs = false
+    net.addWorker('friend', { taskMs: 100, attests: signature => (signs ? signature : new Uint8Array(64)) })
+    net.submit({ ...simulatedJob(ID, { replicas: 1 }), user: 'eve' }, 4)
     net.run(10_000)
     expect(net.coordinator.incidents.map(({ reason }) => reason.code)).toEqual(['BAD_REVEAL', 'BAD_REVEAL'])
     expect(isTrusted(net.coordinator, 'friend', net.now)).toBe(true)
+    signs = true
     const next = simulatedJob(NEXT, { replicas: 1 })
     net.submit(next, 4)
     net.run(10_000)
