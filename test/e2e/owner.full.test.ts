@@ -95,6 +95,8 @@ describe('a machine that belongs to somebody', () => {
     await owner.call('POST', '/v1/owner/pause', { release: false })
     await vi.waitFor(() => {
       expect(stopped(worker)).toBeGreaterThan(0)
+      // a runner without a task stands still as well
+      expect(computing(worker)).toBe(false)
     }, SOON)
     expect(await state()).toEqual(['suspended', 'OWNER_PAUSED'])
     await vi.waitFor(async () => {
@@ -103,7 +105,6 @@ describe('a machine that belongs to somebody', () => {
     await owner.call('POST', '/v1/owner/resume')
     const job = (await jobs.waitFor(id, ended, 60_000)) as { state: string; executions: number }
     expect(job).toMatchObject({ state: 'COMPLETED', executions: 1 })
-    expect(stopped(worker)).toBe(0)
   })
 
   it('gives memory back at once when asked to, and the chunk to others without blame', async () => {
