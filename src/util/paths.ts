@@ -8,9 +8,13 @@ function movedTo(variable: string): string | undefined {
   return process.env[variable] === '' ? undefined : process.env[variable]
 }
 
+function dataRoot(): string {
+  return movedTo('NIGHTSHIFT_DATA') ?? paths.data
+}
+
 /** Default folder for the data of a node, which it must not lose. */
 export function dataFolder(role: 'coordinator' | 'worker'): string {
-  return join(movedTo('NIGHTSHIFT_DATA') ?? paths.data, role)
+  return join(dataRoot(), role)
 }
 
 /** Where commands of the same user put files that a coordinator shall read in place of an upload. */
@@ -35,17 +39,17 @@ export function crewMemberFolder(dataDir: string, index: number): string {
 
 /** The folder for clusters that last no longer than one command. */
 export function throwAwayClusters(): string {
-  return join(movedTo('NIGHTSHIFT_DATA') ?? paths.data, 'throw-away')
+  return join(dataRoot(), 'throw-away')
 }
 
 /** For optional parts of built-in engines; all nodes of this user share them. */
 export function enginePartsFolder(): string {
-  return join(movedTo('NIGHTSHIFT_DATA') ?? paths.data, 'engine-parts')
+  return join(dataRoot(), 'engine-parts')
 }
 
 /** Where "nightshift map" remembers what it has done, so that it can go on. */
 export function mapRecords(): string {
-  return join(movedTo('NIGHTSHIFT_DATA') ?? paths.data, 'map')
+  return join(dataRoot(), 'map')
 }
 
 /** For what this user told the command, such as where to log in. */
@@ -55,7 +59,7 @@ export function configFolder(): string {
 
 /** Where all nodes and commands of this user keep keys and data, unless told otherwise. */
 export function privateFolders(): readonly string[] {
-  return [movedTo('NIGHTSHIFT_DATA') ?? paths.data, configFolder()]
+  return [dataRoot(), configFolder()]
 }
 
 /** For files that can be made again at any time; all nodes of this user share it. */
