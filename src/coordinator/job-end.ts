@@ -2,8 +2,7 @@ import { balance, escrowAccount, userAccount } from '../ledger/accounts.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import type { JobError } from '../model/job.ts'
-import { LIMITS } from '../model/limits.ts'
-import { reason, type Reason } from '../model/reasons.ts'
+import { reason, type Reason, shortened } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import { jobEnded, type JobState, moveJob } from '../model/states.ts'
 import { openAttempts } from './attempt.ts'
@@ -39,14 +38,6 @@ export function failJob(turn: Turn, job: Job, error: JobError): void {
     ...(remedy === undefined ? {} : { remedy: shortened(remedy) })
   }
   endJob(turn, job, 'FAILED')
-}
-
-/** An error may quote megabytes of what a user or a server said, and all news of its job would have them. */
-function shortened(text: string): string {
-  if (text.length <= LIMITS.reasonChars) return text
-  const half = LIMITS.reasonChars / 2
-  // a copy, as what was cut out of a text keeps all of it in memory
-  return structuredClone(`${text.slice(0, half)} … ${text.slice(-half)}`)
 }
 
 export function abortJob(turn: Turn, job: Job): void {

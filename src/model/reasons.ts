@@ -1,3 +1,5 @@
+import { LIMITS } from './limits.ts'
+
 /** Rules of a worker's owner that keep it from working, or slow it. */
 export const OWNER_CODES = [
   'OWNER_PAUSED',
@@ -112,5 +114,15 @@ export interface Reason {
 }
 
 export function reason(code: ReasonCode, text: string): Reason {
-  return { code, text }
+  return { code, text: shortened(text) }
+}
+
+const GAP = ' … '
+
+/** A text may quote megabytes of what a user, an app or a server said. No node takes a message with so much. */
+export function shortened(text: string): string {
+  if (text.length <= LIMITS.reasonChars) return text
+  const half = Math.floor((LIMITS.reasonChars - GAP.length) / 2)
+  // a copy, as what was cut out of a text keeps all of it in memory
+  return structuredClone(text.slice(0, half) + GAP + text.slice(-half))
 }
