@@ -190,6 +190,18 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect((await ask('/auth/user', apiKey, undefined, 'GET')).status).toBe(401)
   })
 
+  it('cannot use a signed link once it is shut out', async () => {
+    const { apiKey } = await newAdmin('lee')
+    const dataSource = { dataSourceDescriptor: 'file', params: {} }
+    const made = await ask('/computing/jobs', apiKey, JSON.stringify({ app: 'a', dataSource }))
+    const [link = made.text] = /http:[^"]+signature=[^"]+/.exec(made.text) ?? []
+    const statusAt = async (url: string): Promise<number> => (await fetch(url, { method: 'HEAD' })).status
+    expect(await statusAt(link)).toBe(200)
+    await ask('/auth/users/lee', owner, '{"disabled":true}', 'PATCH')
+    expect(await statusAt(link)).toBe(401)
+    expect(await statusAt(link.replace('by=lee', 'by=zoe'))).toBe(401)
+  })
+
   it('has few images pulled at a time, as each takes memory for as long as its registry likes', async () => {
     const asked: ServerResponse[] = []
     const server = createServer((_, response) => asked.push(response)).listen(0, '127.0.0.1')

@@ -16,7 +16,11 @@ import { listText } from '../list-text.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { LIMITS } from '../../model/limits.ts'
 
-const Signed = Type.Object({ until: Type.Number(), signature: Type.String({ maxLength: 100 }) })
+const Signed = Type.Object({
+  by: Type.String({ maxLength: 100 }),
+  until: Type.Number(),
+  signature: Type.String({ maxLength: 100 })
+})
 const FilePath = Type.Object({ id: Type.String(), '*': Type.String() })
 const SignedFile = Type.Object({ ...Signed.properties, sha256: Sha256 })
 const Result = Type.Object({

@@ -7,18 +7,21 @@ import type { Service } from '../../service/service.ts'
 const LINK_MS = 48 * 3_600_000
 
 interface Signed {
+  /** the user who asked for it */
+  readonly by: string
   readonly until: number
   readonly signature: string
   readonly sha256?: string
 }
 
 /** Addresses that need no header: the signature in them allows one thing, for a while. */
-export function fileLinks({ key }: Service) {
+export function fileLinks({ key, people }: Service) {
   const make = (request: FastifyRequest, path: string, sha256 = ''): string => {
     const until = Date.now() + LINK_MS
-    const signature = key.sign(`${path} ${until} ${sha256}`)
+    const by = request.user.id
+    const signature = key.sign(`${path} ${by} ${until} ${sha256}`)
     const content = sha256 === '' ? '' : `&sha256=${sha256}`
-    return `${request.protocol}://${request.host}${path}?until=${until}&signature=${signature}${content}`
+    return `${request.protocol}://${request.host}${path}?by=${by}&until=${until}&signature=${signature}${content}`
   }
   return {
     /** where the input file of a job is sent with PUT */
@@ -28,10 +31,11 @@ export function fileLinks({ key }: Service) {
       make(request, `/v1/computing/files/${jobId}/${path.split('/').map(encodeURIComponent).join('/')}`, sha256),
     /** where all output files of a job are read as one zip archive */
     archive: (request: FastifyRequest, jobId: string) => make(request, `/v1/computing/archives/${jobId}`),
-    /** @throws NS_E_UNAUTHORIZED when the address was changed, or its time is over */
-    check: (request: FastifyRequest, { until, signature, sha256 = '' }: Signed): void => {
+    /** @throws NS_E_UNAUTHORIZED when the address was changed, its time is over, or its user is shut out */
+    check: (request: FastifyRequest, { by, until, signature, sha256 = '' }: Signed): void => {
       const [path = ''] = request.url.split('?')
-      if (until > Date.now() && key.isSigned(`${path} ${until} ${sha256}`, signature)) return
+      const isValid = until > Date.now() && key.isSigned(`${path} ${by} ${until} ${sha256}`, signature)
+      if (isValid && people.user(by).disabled !== true) return
       throw new NightshiftError('NS_E_UNAUTHORIZED', 'this link is not valid, or not any more', {
         remedy: 'ask for the job again: its answer has a new link'
       })
