@@ -139,7 +139,7 @@ export function createCoordinatorApi(
   // again, as a client can hold a request back for as long as it likes, until its key has ended
   server.addHook('preHandler', requireRights)
   queueRequests(server)
-  endLostRights(server, service)
+  endLostRights(server, service, page)
   server.addHook('preValidation', async request => {
     const { body } = request.routeOptions.schema ?? {}
     // a request without a body is one with an empty body: published clients send either
@@ -189,13 +189,14 @@ function pageAccess({ sessions, people, coordinator }: Service): PageAccess {
 const LOOK_MS = 2000
 
 /** Ends an answer or an upload that goes on after its user lost the right to it. */
-function endLostRights(server: FastifyInstance, { people }: Service): void {
+function endLostRights(server: FastifyInstance, { people }: Service, page: PageAccess): void {
   const watch = (request: FastifyRequest, { raw }: FastifyReply): void => {
     const { user, keyId } = request as Partial<Asking>
     // the reader may have gone before there was an answer
     if (user === undefined || raw.destroyed) return
+    const session = sessionOf(request, page)
     const looking = setInterval(() => {
-      if (!people.isStill(user, keyId)) raw.destroy()
+      if (!people.isStill(user, keyId) || sessionOf(request, page) !== session) raw.destroy()
     }, LOOK_MS)
     raw.once('close', () => clearInterval(looking))
   }

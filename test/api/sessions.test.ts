@@ -59,6 +59,15 @@ describe('signing in to the page', () => {
     expect((await ask('GET', '/v1/auth/user', own)).status).toBe(401)
   })
 
+  it('sends no more news to a browser that has signed out', async () => {
+    const { pair, proof } = await signIn()
+    const own = { cookie: pair, 'x-nightshift-page': proof }
+    const news = await ask('GET', '/v1/computing/events', own)
+    expect(news.status).toBe(200)
+    await ask('DELETE', '/v1/auth/session', own)
+    await expect(news.text()).rejects.toThrow(/terminated/)
+  }, 20_000)
+
   it.each(['', 'the link of '])('ends a session with %sthe API key that began it', async by => {
     const made = await ask('POST', '/v1/auth/api_key', { authorization: token }, { name: 'page' })
     const { apiKey, id } = (await made.json()) as { apiKey: string; id: string }
