@@ -1,6 +1,6 @@
 import { existsSync, openSync } from 'node:fs'
 import { mkdir, readFile, realpath } from 'node:fs/promises'
-import { delimiter, join, sep } from 'node:path'
+import { delimiter, join } from 'node:path'
 import { createInterface } from 'node:readline/promises'
 import { ReadStream } from 'node:tty'
 import type { ApiClient } from '../api/client/api-client.ts'
@@ -13,7 +13,7 @@ import { secretsOf, type Template } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheFolder, clusterFile, configFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
-import { checkOwner, isLedAway } from '../util/files/other-users.ts'
+import { checkOwner, folderContains, isLedAway } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { printable, say } from './output.ts'
 
@@ -187,8 +187,7 @@ async function askForTrust(dir: string, what: string, isFetched = false): Promis
   const remembered = await checkOwner(place).then(trustedFolders, () => [])
   const around = isFetched ? own : [...own, ...remembered]
   const isTrusted =
-    remembered.some(trusted => trusted === place) ||
-    around.some(trusted => `${place}${sep}`.startsWith(`${trusted}${sep}`))
+    remembered.some(trusted => trusted === place) || around.some(trusted => folderContains(trusted, place))
   // they can also swap their folder for a link to a trusted one, just for this moment
   if (isTrusted && !(await isLedAway(dir, place))) return
   say(`${dir} ${what}`)

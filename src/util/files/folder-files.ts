@@ -2,7 +2,7 @@ import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promi
 import { homedir } from 'node:os'
 import { dirname, join, relative, resolve, sep } from 'node:path'
 import { checkRelativePath, comparePaths, isHidden } from '../../model/paths.ts'
-import { checkWay, type Rights } from './other-users.ts'
+import { checkWay, folderContains, type Rights } from './other-users.ts'
 
 export interface FolderFile {
   /** below the folder, in NFC */
@@ -92,7 +92,7 @@ export async function leavesByLink(named: string): Promise<boolean> {
     const parent = dirname(path)
     if (parent === home || (await lstat(path).catch(() => undefined))?.isSymbolicLink() !== true) continue
     const target = await realpath(path).catch(() => undefined)
-    if (target !== undefined && !(target + sep).startsWith((await realpath(parent)) + sep)) return true
+    if (target !== undefined && !folderContains(await realpath(parent), target)) return true
   }
   return false
 }
@@ -106,6 +106,6 @@ export async function hidesByLink(named: string, place: string): Promise<boolean
 async function withRealStart(named: string): Promise<string> {
   const path = resolve(named)
   const home = resolve(homedir())
-  const start = (path + sep).startsWith(home + sep) ? home : path.split(sep, 2).join(sep)
+  const start = folderContains(home, path) ? home : path.split(sep, 2).join(sep)
   return join(await realpath(start).catch(() => start), path.slice(start.length))
 }
