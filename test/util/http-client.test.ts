@@ -1,0 +1,114 @@
+import { once } from 'node:events'
+import { createServer as createHttpServer } from 'node:http'
+import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
+import { inspect } from 'node:util'
+import { gzipSync } from 'node:zlib'
+import { fetch } from 'undici'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { readAll, RegistryClient } from '../../src/images/registry.ts'
+import { openConnections } from '../../src/sources/network-guard.ts'
+import { deadline } from '../../src/util/deadline.ts'
+
+async function listen(server: Server): Promise<{ host: string; sockets: readonly Socket[] }> {
+  const sockets: Socket[] = []
+  server.on('connection', socket => sockets.push(socket.on('error', () => undefined)))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => {
+    for (const socket of sockets) socket.destroy()
+    server.close()
+  })
+  return { host: `127.0.0.1:${(server.address() as AddressInfo).port}`, sockets }
+}
+
+/** A server that answers with exactly this text. */
+async function serveText(answer: string): Promise<string> {
+  return (await listen(createServer(socket => socket.once('data', () => socket.end(answer))))).host
+}
+
+/** More than fits into the buffers on its way. */
+const TEXT = 'a line\n'.repeat(100_000)
+
+/** A server that compresses its answer so many times. */
+async function servePacked(levels: number, header: string | string[]): Promise<string> {
+  let body = Buffer.from(TEXT)
+  for (let level = 0; level < levels; level++) body = gzipSync(body, { level: 0 })
+  const server = createHttpServer(({ headers }, response) => {
+    // an honest one may take any way that it is offered
+    response.setHeader('content-encoding', headers['accept-encoding'] === 'gzip' ? header : 'deflate').end(body)
+  })
+  return (await listen(server)).host
+}
+
+async function asUserNamed(host: string): Promise<string> {
+  const { dispatcher, close } = openConnections(true)
+  onTestFinished(close)
+  const response = await fetch(`http://${host}/`, { dispatcher })
+  if (response.ok) return await response.text()
+  await response.body?.cancel()
+  return ''
+}
+
+async function asRegistry(registry: string): Promise<string> {
+  const blob = await new RegistryClient(registry).blob({ registry, repository: 'app' }, 'sha256:0', deadline(60_000))
+  return Buffer.from(await readAll(blob)).toString()
+}
+
+const CHUNKED = 'HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n'
+const BLANK_HEADERS = `a:${' '.repeat(60_000)}\r\n`.repeat(20)
+const WHOLE = 'HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 1\r\n\r\na'
+const chunkOf = (bytes: number): string => `${bytes.toString(16)}\r\n${'x'.repeat(bytes)}\r\n`
+const endless = (status: number): string =>
+  `HTTP/1.1 ${status} X\r\nlocation: /next\r\ncontent-length: 9999999\r\n\r\n${'x'.repeat(200_000)}`
+
+describe.each([
+  ['a webhook or a data source', asUserNamed],
+  ['a registry', asRegistry]
+])('the answer of %s', (_, read) => {
+  const errorAt = async (host: string): Promise<string> =>
+    await read(host).then(
+      () => 'no error',
+      (error: Error) => inspect(error)
+    )
+
+  it('may be compressed once', async () => {
+    expect(await read(await servePacked(1, 'gzip'))).toHaveLength(TEXT.length)
+  })
+
+  it.each([['gzip, X-GZIP'], [['gzip', 'gzip']]])('is not unpacked as %j, which could take years', async header => {
+    expect(await errorAt(await servePacked(2, header))).toMatch(/compressed more than once/)
+  })
+
+  it.each(['zstd', 'BR', 'deflate'])('is not unpacked as %s, where a few bytes take much memory', async header => {
+    expect(await errorAt(await servePacked(0, header))).toMatch(/not asked for/)
+  })
+
+  it.each([
+    [3_000_000, 1],
+    [1, 70_000]
+  ])('may have chunks of %i bytes', async (bytes, count) => {
+    const host = await serveText(`${CHUNKED}\r\n${chunkOf(bytes).repeat(count)}0\r\n\r\n`)
+    expect(await read(host)).toHaveLength(bytes * count)
+  })
+
+  it.each([
+    ['blanks in its head', `${CHUNKED}${BLANK_HEADERS}\r\n0\r\n\r\n`],
+    ['blanks behind much content', `${CHUNKED}\r\n${chunkOf(1_000_000)}0\r\n${BLANK_HEADERS}\r\n`],
+    ['remarks on its chunks', `${CHUNKED}\r\n${`1;${'a'.repeat(60_000)}\r\nx\r\n`.repeat(20)}0\r\n\r\n`],
+    ['heads before the last one', `${`HTTP/1.1 103 ${'a'.repeat(1000)}\r\n\r\n`.repeat(1000)}${CHUNKED}\r\n0\r\n\r\n`]
+  ])('is ended when it is padded with %s, which would stay in memory or take time', async (_how, answer) => {
+    expect(await errorAt(await serveText(answer))).toMatch(/padded/)
+  })
+
+  it.each([
+    [421, endless(421), ''],
+    [205, WHOLE, ''],
+    [302, WHOLE, 'a']
+  ])('leaves no connection open when it is not read, with status %i', async (status, later, content) => {
+    let asked = 0
+    const { host, sockets } = await listen(
+      createServer(socket => socket.on('data', () => socket.write(asked++ === 0 ? endless(status) : later)))
+    )
+    expect(await read(host).catch(() => '')).toBe(content)
+    await vi.waitFor(() => expect(sockets.filter(({ closed, bytesRead }) => !closed && bytesRead > 0)).toHaveLength(0))
+  })
+})
