@@ -1,11 +1,12 @@
-import { createWriteStream } from 'node:fs'
-import { mkdir } from 'node:fs/promises'
+import { constants, mkdir, open } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
+import { checkOwner, withHeldFolder } from '../../util/files/other-users.ts'
+import { resultNames } from '../../util/files/result-names.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
 import type { Nightshift } from './nightshift.ts'
 
@@ -50,7 +51,8 @@ export class JobHandle {
   async results(signal?: AbortSignal): Promise<readonly ResultFile[]> {
     await this.wait(signal)
     const files = await this.#nightshift.jobs.outputs(this.id)
-    return files.map(file => new ResultFile(this.#nightshift, file))
+    const nameOf = resultNames(files)
+    return files.map(file => new ResultFile(this.#nightshift, { ...file, path: nameOf(file.path) }))
   }
 
   /** Ends the job; what was not spent comes back. */
@@ -65,7 +67,7 @@ export class JobHandle {
 
 /** A file of a job's output. */
 export class ResultFile {
-  /** relative path, such as `part-1/words.txt` */
+  /** relative path, such as `part-1/words.txt`; a `.git` or `HEAD`, which git would obey, has the ending `.off` */
   readonly name: string
   readonly size: number
   readonly sha256: string
@@ -89,9 +91,25 @@ export class ResultFile {
     return Buffer.concat(parts).toString('utf8')
   }
 
-  /** Writes it to a file; missing folders are made. */
+  /**
+   * Writes it to a file; missing folders are made.
+   * @throws NS_E_PATH_UNSAFE for a link, and where another user was first in a shared folder or leads the way elsewhere
+   */
   async save(path: string, signal?: AbortSignal): Promise<void> {
     await mkdir(dirname(path), { recursive: true })
-    await pipeline(await this.read(signal), createWriteStream(path))
+    const file = await withHeldFolder(path, async held => await open(held, REPLACING)).catch((error: unknown) => {
+      if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link`, { remedy: 'name the file that you mean' })
+    })
+    try {
+      // not earlier, or another user could make it meanwhile
+      await checkOwner(path)
+      await pipeline(await this.read(signal), file.createWriteStream())
+    } finally {
+      await file.close()
+    }
   }
 }
+
+/** A link may have come with the folder of a stranger, and the job chooses the names of its files. */
+const REPLACING = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_NOFOLLOW

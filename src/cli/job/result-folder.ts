@@ -5,9 +5,10 @@ import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolv
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import { checkRelativePath, isObeyed, keptName } from '../../model/paths.ts'
+import { checkRelativePath, isObeyed } from '../../model/paths.ts'
 import { counted } from '../../model/words.ts'
 import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
+import { resultNames } from '../../util/files/result-names.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
@@ -64,7 +65,7 @@ export async function saveFiles(
 
 /** Moves the result of an app that is tried here below `dir`. */
 export async function moveResult(from: string, files: readonly FileRef[], dir: string): Promise<void> {
-  const nameOf = namesIn(files)
+  const nameOf = resultNames(files)
   const given = new Map(files.map(({ path }) => [nameOf(path), path]))
   await replaceResult(dir, 'test', files, async files => {
     for (const { path } of files)
@@ -76,18 +77,6 @@ export async function moveResult(from: string, files: readonly FileRef[], dir: s
   })
 }
 
-/** What a folder has, beside a HEAD, that git takes for a repository. */
-const OF_REPOSITORY = /(^|\/)(refs|commondir|\.git)(\/|$)/i
-
-/**
- * Tells the name that a file of this result gets. Another result may bring the rest of a repository, so a HEAD never
- * keeps its name. A head does, where the system tells the two apart.
- */
-function namesIn(files: readonly FileRef[]): (path: string) => string {
-  if (process.platform !== 'linux' || files.some(({ path }) => OF_REPOSITORY.test(path))) return keptName
-  return path => (posix.basename(path) === 'HEAD' ? keptName(path) : path)
-}
-
 /** Lets a result take the place of an earlier one below `dir`, and of nothing else. Returns the files that it has. */
 async function replaceResult(
   dir: string,
@@ -95,7 +84,7 @@ async function replaceResult(
   made: readonly FileRef[],
   bring: (files: readonly FileRef[]) => Promise<void>
 ): Promise<readonly FileRef[]> {
-  const nameOf = namesIn(made)
+  const nameOf = resultNames(made)
   // a result with a file of this name could have other files of the folder removed
   const files = made
     .filter(({ path }) => posix.basename(path).toLowerCase() !== RECORD)

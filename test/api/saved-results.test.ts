@@ -1,0 +1,49 @@
+import { existsSync } from 'node:fs'
+import { chmod, chown, mkdir, readdir, readFile, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { expect, it, vi } from 'vitest'
+import { JobHandle } from '../../src/api/client/job.ts'
+import type { Nightshift } from '../../src/api/client/nightshift.ts'
+import { folder } from '../support/folder.ts'
+
+/** Saves a result with these files as the README does. */
+async function save(dir: string, ...paths: readonly string[]): Promise<void> {
+  const job = new JobHandle(
+    {
+      jobs: { outputs: async () => paths.map(path => ({ path, size: 6, sha256: '' })) },
+      download: async () => Readable.from([Buffer.from('theirs')])
+    } as unknown as Nightshift,
+    'j-a'
+  )
+  vi.spyOn(job, 'wait').mockResolvedValue(undefined as never)
+  for (const file of await job.results()) await file.save(`${dir}/${file.name}`)
+}
+
+it('a result that a program saves makes no folder a repository', async () => {
+  const dir = await folder()
+  await save(dir, '.git/HEAD', '.git/config', '.git/refs/a', 'total.txt')
+  await save(dir, 'HEAD', 'head')
+  expect((await readdir(dir)).sort()).toEqual(['.git.off', 'HEAD.off', 'head', 'total.txt'])
+})
+
+it('takes the place of an earlier one, but of no file behind a link', async () => {
+  const dir = await folder({ keys: 'my own keys', 'result/a.txt': 'a longer text' })
+  await symlink('../keys', join(dir, 'result/b.txt'))
+  await expect(save(join(dir, 'result'), 'a.txt', 'b.txt')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  expect(await readFile(join(dir, 'result/a.txt'), 'utf8')).toBe('theirs')
+  expect(await readFile(join(dir, 'keys'), 'utf8')).toBe('my own keys')
+})
+
+it.runIf(process.getuid?.() === 0)('goes neither to a folder of another user, nor where their link leads', async () => {
+  const dir = await folder({ '.ssh/id': 'key' })
+  const [shared, theirs] = [join(dir, 'tmp'), join(dir, 'theirs')]
+  await mkdir(join(shared, 'result'), { recursive: true })
+  await chmod(shared, 0o1777)
+  await mkdir(theirs)
+  await symlink('../.ssh', join(theirs, 'parts'))
+  for (const path of [join(shared, 'result'), theirs]) await chown(path, 1234, 1234)
+  await expect(save(join(shared, 'result'), 'a.txt')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  await expect(save(theirs, 'parts/authorized_keys')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  expect(existsSync(join(dir, '.ssh/authorized_keys'))).toBe(false)
+})
