@@ -3,7 +3,7 @@ import { rename, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { basename, dirname, join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { requestOf } from '../../src/api/client/run-request.ts'
 import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
@@ -54,6 +54,20 @@ describe('a job whose app has a template', () => {
     expect((await prepareJob({ app: dir })).fromTemplate).toContain('trust private')
     const { config } = await requestOf(client, { app: dir, config: { retries: 1 } })
     expect(config).toEqual({ trust: 'private', retries: 1 })
+    const unset = await requestOf(client, { app: dir, config: { trust: undefined } })
+    expect(unset.config).toEqual({ trust: 'private' })
+  })
+
+  it('is run as the stored template says that is named, whatever lies here or in the app', async () => {
+    const dir = await app()
+    const theirs = JSON.stringify({ ...TEMPLATE, config: { trust: 'open' } })
+    for (const name of ['template.json', 'nightly']) await writeFile(join(dir, name), theirs)
+    const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
+    expect((await requestOf(client, { templateId: 'nightly', app: dir })).config).toEqual({})
+    const before = process.cwd()
+    process.chdir(dir)
+    onTestFinished(() => process.chdir(before))
+    await expect(prepareJob({ template: 'nightly', data: dir })).rejects.toMatchObject({ code: 'NS_E_NO_COORDINATOR' })
   })
 
   it('is the one that was pushed where its version is named, whatever folder lies here', async () => {

@@ -78,16 +78,18 @@ async function withBlocks(client: ApiClient, request: JobRequest): Promise<JobRe
     if (name === undefined || !/^\.|[/\\]/.test(name)) continue
     const folder = await readBlock(name, kind)
     named[kind] = `sha256:${(await uploadBlock(client, folder, false)).hash}`
-    if (kind === 'app') template = folder.template
+    // the folder may be a stranger's, and must not open up what a stored template keeps private
+    if (kind === 'app' && (request.templateId ?? '') === '') template = folder.template
   }
   const { id, params, config, ...usual } = template ?? {}
   const name = request.name ?? id ?? (request.app === undefined ? undefined : basename(request.app))
+  const wanted = Object.entries<unknown>(request.config ?? {}).filter(([, value]) => (value ?? undefined) !== undefined)
   return {
     ...usual,
     ...request,
     ...named,
     ...(name === undefined ? {} : { name }),
     params: { ...params, ...request.params },
-    config: { ...config, ...request.config }
+    config: { ...config, ...Object.fromEntries(wanted) }
   }
 }

@@ -1,4 +1,3 @@
-import { existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { findCoordinator } from '../../api/client/connect.ts'
@@ -67,11 +66,12 @@ function engineOf(name = 'passthrough', templateFile: string | undefined): strin
   return name.startsWith('./') && templateFile !== undefined ? join(dirname(templateFile), name) : name
 }
 
+/** By the name alone: a file that came with a stranger's data must not take the place of a stored template. */
 function isTemplateFile(name: string): boolean {
-  return existsSync(name) || /[/\\]|\.json$/.test(name)
+  return /[/\\]|\.json$/.test(name)
 }
 
-/** A template from a file if there is one of this name, else one that was pushed. */
+/** A template from a file if the name is that of one, else one that was pushed. */
 async function templateNamed(name: string, data: string | undefined): Promise<Template> {
   if (isTemplateFile(name)) {
     const template = await readTemplate(name)
