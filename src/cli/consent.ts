@@ -4,13 +4,14 @@ import { delimiter, join } from 'node:path'
 import { createInterface } from 'node:readline/promises'
 import { ReadStream } from 'node:tty'
 import type { ApiClient } from '../api/client/api-client.ts'
+import type { Nightshift } from '../api/client/nightshift.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
 import { choosePlatform } from '../execution/platform-choice.ts'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import type { Recipe } from '../images/recipes/recipe.ts'
 import { addressOf, isRemote } from '../model/address.ts'
 import { secretsOf, type Template } from '../model/block.ts'
-import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheFolder, clusterFile, configFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
 import { checkOwner, folderContains, isLedAway } from '../util/files/other-users.ts'
@@ -170,6 +171,18 @@ export async function requireTrustInTemplate(
   )
   if (places.length === 0) return
   await askForTrust(file, `may send results and secrets of yours to ${[...new Set(places)].join(' and ')}`)
+}
+
+/**
+ * Asks before a block is pushed under the name of another, which jobs and templates of this user may name.
+ * @throws NS_E_ISOLATION without a yes
+ */
+export async function requireTrustToReplace({ blocks }: Nightshift, { dir, block }: BlockFolder): Promise<void> {
+  const earlier = await blocks.get(block.manifest.name).catch((error: unknown) => {
+    if (asNightshiftError(error).code !== 'NS_E_BLOCK_UNKNOWN') throw error
+  })
+  if (earlier === undefined || earlier.block.hash === block.hash) return
+  await askForTrust(dir, `has the name of ${earlier.tag}: it could run in its place, in other jobs of yours too`)
 }
 
 /** Names folders and files that need no question, for scripts. They are separated as in PATH. */

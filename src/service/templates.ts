@@ -13,6 +13,8 @@ export interface StoredTemplate extends Template {
   /** the id of its user */
   readonly owner: string
   readonly isPublic: boolean
+  /** the name of the block in whose folder it was; none where its user stored it */
+  readonly cameWith?: string
   readonly createdAt: number
   readonly updatedAt: number
 }
@@ -46,8 +48,8 @@ export class Templates {
    * Stores a template in place of an earlier one of this user with the same id.
    * @throws NS_E_TEMPLATE_INVALID
    */
-  async set(userId: string, raw: JsonObject): Promise<StoredTemplate> {
-    const { isPublic, owner: _, userName: __, createdAt: ___, updatedAt: ____, ...rest } = raw
+  async set(userId: string, raw: JsonObject, cameWith?: string): Promise<StoredTemplate> {
+    const { isPublic, owner: _, userName: __, createdAt: ___, updatedAt: ____, cameWith: _____, ...rest } = raw
     // clients send null for what a template lacks
     const filled = Object.fromEntries(Object.entries(rest).filter(([, value]) => value !== null))
     const template = this.#places.sealedIn(userId, normaliseTemplate(filled, 'the template'))
@@ -63,6 +65,7 @@ export class Templates {
     const stored: StoredTemplate = {
       ...template,
       owner: userId,
+      ...(cameWith === undefined ? {} : { cameWith }),
       isPublic: typeof isPublic === 'boolean' ? isPublic : (earlier?.isPublic ?? false),
       createdAt: earlier?.createdAt ?? now,
       updatedAt: now
@@ -70,6 +73,19 @@ export class Templates {
     await this.#store.batch([TEMPLATES.put([userId, template.id], stored)])
     this.#stored = undefined
     return stored
+  }
+
+  /**
+   * Stores the template in the folder of a block, unless its id means one that did not come with that block. A stranger
+   * may have chosen the id, to have their app run on the data of a private job, and on their machines.
+   * @returns whether it was stored
+   */
+  async setOfBlock(userId: string, template: Template, block: string): Promise<boolean> {
+    const named = (await this.list(userId)).filter(({ id }) => id === template.id)
+    const meant = named.find(({ owner }) => owner === userId) ?? named.find(({ owner }) => owner === OWNER)
+    if (meant !== undefined && meant.cameWith !== block) return false
+    await this.set(userId, template, block)
+    return true
   }
 
   /** Those of all users. */

@@ -73,13 +73,15 @@ export async function uploadBlock(
   })
 }
 
-/** Uploads a block, and the template that comes with it, so that jobs can name both. */
+/** Uploads a block, and the template that comes with it, so that jobs can name both. Another of its id stays. */
 export async function pushBlock(
   client: ApiClient,
   folder: BlockFolder,
   register: true | 'replace'
-): Promise<{ readonly hash: string; readonly tag: string }> {
+): Promise<{ readonly hash: string; readonly tag: string; readonly isTemplateStored: boolean }> {
   const pushed = await uploadBlock(client, folder, register)
-  if (folder.template !== undefined) await client.post('/v1/dev/templates', folder.template)
-  return pushed
+  if (folder.template === undefined) return { ...pushed, isTemplateStored: false }
+  const path = `/v1/dev/blocks/${encodeURIComponent(pushed.tag)}/template`
+  const { isStored } = await client.post<{ readonly isStored: boolean }>(path, folder.template)
+  return { ...pushed, isTemplateStored: isStored }
 }

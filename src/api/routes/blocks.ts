@@ -3,6 +3,7 @@ import { StringDecoder } from 'node:string_decoder'
 import { Type } from '@sinclair/typebox'
 import { blockArchive, withBlockArchive } from '../../blocks/block-archive.ts'
 import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
+import { normaliseTemplate } from '../../blocks/template.ts'
 import type { ContentAccess } from '../../coordinator/access/content.ts'
 import type { PushedBlock } from '../../coordinator/io/block-registry.ts'
 import { builtinEngines, type Engine } from '../../engines/engines.ts'
@@ -163,7 +164,8 @@ function kindRoutes(server: Routes, { coordinator, catalog, templates }: Service
       const tag = await withBlockArchive(Buffer.from(body.data, 'base64'), async dir => {
         const folder = await readBlock(dir)
         const pushed = await catalog.push(user, { ...(await withFilesStored(content, folder)), register: true })
-        if (folder.template !== undefined) await templates.set(user.id, folder.template)
+        if (folder.template !== undefined)
+          await templates.setOfBlock(user.id, folder.template, folder.block.manifest.name)
         return pushed.tag
       })
       return publishedBlock(await find(user, tag))
@@ -248,7 +250,7 @@ async function* jsonWith(object: object, field: string, content: AsyncIterable<U
   yield `${base64.end()}"}`
 }
 
-function publishedTemplate({ createdAt, updatedAt, ...template }: StoredTemplate): object {
+function publishedTemplate({ cameWith: _, createdAt, updatedAt, ...template }: StoredTemplate): object {
   return {
     dataSource: null,
     dataDestination: null,
@@ -259,13 +261,28 @@ function publishedTemplate({ createdAt, updatedAt, ...template }: StoredTemplate
   }
 }
 
-function templateRoutes(server: Routes, { templates }: Service): void {
+function templateRoutes(server: Routes, { catalog, templates }: Service): void {
   server.post(
     '/templates',
     { schema: { summary: 'Store a template', body: Free, response: GenericResponse } },
     async ({ user, body }) => {
       await templates.set(user.id, body)
       return DONE
+    }
+  )
+  server.post(
+    '/blocks/:tag/template',
+    {
+      schema: {
+        summary: 'Store the template that comes with a block, unless its id is that of another',
+        params: ByTag,
+        body: Free,
+        response: Type.Object({ isStored: Type.Boolean() })
+      }
+    },
+    async ({ user, params, body }) => {
+      const { name } = (await catalog.get(user, params.tag)).block.manifest
+      return { isStored: await templates.setOfBlock(user.id, normaliseTemplate(body, 'the template'), name) }
     }
   )
   server.get(

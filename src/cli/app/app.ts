@@ -24,7 +24,13 @@ import {
   withCoordinator
 } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
-import { requireTrustInBlock, requireTrustInPackages, requireTrustToSend, trustFolder } from '../consent.ts'
+import {
+  requireTrustInBlock,
+  requireTrustInPackages,
+  requireTrustToReplace,
+  requireTrustToSend,
+  trustFolder
+} from '../consent.ts'
 import type { TestCommand } from './app-test.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */
@@ -210,12 +216,20 @@ async function push(noun: Noun, dir: string, command: PushCommand): Promise<void
   const client = await findCoordinator(command.data)
   sayElsewhere(client)
   await requireTrustToSend(client, [folder])
+  // its user has seen the name of the folder, but perhaps not the one in the manifest
+  if (basename(resolve(dir)) !== folder.block.manifest.name) await requireTrustToReplace(client, folder)
   if (noun === 'app' && command.selfTest !== false) await (await import('./app-test.ts')).testExample(folder)
   else if (noun === 'app')
     say('pushed without a test: jobs will show whether its results are as deterministic as it says')
   const mode = command.force === true ? 'replace' : true
-  const { tag, hash } = await pushBlock(client, await withPushedEngines(client, folder, mode), mode)
-  const template = folder.template === undefined ? '' : `, with the template ${folder.template.id}`
+  const { tag, hash, isTemplateStored } = await pushBlock(client, await withPushedEngines(client, folder, mode), mode)
+  const id = folder.template?.id
+  if (id !== undefined && !isTemplateStored)
+    say(
+      `warning: the template ${id} stays as it is, as it did not come with this ${noun}; ` +
+        'choose another id in template.json, or delete the stored one'
+    )
+  const template = isTemplateStored ? `, with the template ${id ?? ''}` : ''
   printResult(command.output, { tag, hash }, `pushed ${tag}${template}; jobs may use it by that name`)
 }
 
@@ -232,6 +246,7 @@ async function withPushedEngines(
       const engine = await readBlock(join(folder.dir, template[kind]), kind)
       await requireTrustInBlock(engine)
       await requireTrustToSend(client, [engine])
+      await requireTrustToReplace(client, engine)
       template[kind] = (await pushBlock(client, engine, mode)).tag
     }
   return { ...folder, template }

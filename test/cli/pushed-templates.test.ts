@@ -1,0 +1,87 @@
+import { execFileSync } from 'node:child_process'
+import { join } from 'node:path'
+import { afterAll, afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
+import { findCoordinator } from '../../src/api/client/connect.ts'
+import type { Nightshift } from '../../src/api/client/nightshift.ts'
+import { runCommand } from '../../src/cli/program.ts'
+import { folder } from '../support/folder.ts'
+import { hear } from '../support/heard.ts'
+import { type LocalNetwork, localNetwork } from '../support/network.ts'
+
+let network: LocalNetwork
+let client: Nightshift
+let said = ''
+
+beforeAll(async () => {
+  network = await localNetwork(0)
+  client = await findCoordinator(join(network.dir, 'coordinator'))
+}, 60_000)
+afterAll(async () => await network.close())
+beforeEach(async () => {
+  vi.stubEnv('NIGHTSHIFT_CONFIG', await folder())
+  said = ''
+  hear('stdout', text => (said += text))
+  hear('stderr', text => (said += text))
+})
+afterEach(() => void vi.unstubAllEnvs())
+
+const block = (name: string, version: string, below = '', type = 'app') => ({
+  [`${below}manifest.json`]: { name, version, type, platform: 'python-wasm', entrypoint: 'main.py' },
+  [`${below}app/main.py`]: 'pass'
+})
+const push = async (dir: string, noun = 'app'): Promise<number> =>
+  await runCommand(['node', 'nightshift', noun, 'push', dir, '--force', '--data', join(network.dir, 'coordinator')])
+const stored = async (id: string): Promise<object> => await client.get(`/v1/dev/templates/${id}`)
+
+it('the template in an app takes the place of none that its user has stored', async () => {
+  const mine = { id: 'nightly', app: 'payroll', config: { trust: 'private' } }
+  await client.post('/v1/dev/templates', { ...mine, cameWith: 'words' })
+  const dir = await folder({ ...block('words', '1.0'), 'template.json': { id: 'nightly', app: 'words' } })
+  expect(await push(dir)).toBe(0)
+  expect(await stored('nightly')).toMatchObject(mine)
+  expect(said).toContain('the template nightly stays')
+  await client.blocks.push(dir)
+  await client.post('/v1/dev/apps', { data: execFileSync('tar', ['-C', dir, '-cf', '-', '.']).toString('base64') })
+  expect(await stored('nightly')).toMatchObject(mine)
+})
+
+it('nor of that of another app, but of its own earlier one', async () => {
+  const app = async (name: string, version: string): Promise<string> =>
+    await folder({ ...block(name, version), 'template.json': { id: 'count', app: `${name}@${version}` } })
+  await push(await app('counter', '1.0'))
+  await push(await app('counter', '1.1'))
+  await push(await app('other', '1.0'))
+  expect(await stored('count')).toMatchObject({ app: 'counter@1.1' })
+})
+
+it('an app takes the name of another only from a folder of that name, or a trusted one', async () => {
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
+  const dir = await folder({
+    ...block('wages', '1.0', 'first/'),
+    ...block('wages', '9.0', 'hello/'),
+    ...block('wages', '1.1', 'wages/')
+  })
+  const exitCodes: number[] = []
+  for (const name of ['first', 'first', 'hello', 'wages']) exitCodes.push(await push(join(dir, name)))
+  expect(exitCodes).toEqual([0, 0, 1, 0])
+  expect(await client.blocks.get('wages')).toMatchObject({ tag: 'wages@1.1' })
+})
+
+it('an engine that comes with an app takes the name of another block only from a trusted folder', async () => {
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
+  await push(await folder(block('merge', '1.0', '', 'assembler')), 'engine')
+  const app = async (engine: string): Promise<string> =>
+    await folder({
+      ...block('sums', '1.0'),
+      ...block(engine, '9.0', 'end/', 'assembler'),
+      'template.json': { id: 'sums', app: 'sums', assembler: './end' }
+    })
+  const dir = await app('merge')
+  expect(await push(dir)).toBe(1)
+  expect(await client.blocks.get('merge')).toMatchObject({ tag: 'merge@1.0' })
+  const plain = await app('sums-end')
+  expect([await push(plain), await push(plain)]).toEqual([0, 0])
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', dir)
+  expect(await push(dir)).toBe(0)
+  expect(await stored('sums')).toMatchObject({ assembler: 'merge@9.0' })
+})
