@@ -5,36 +5,35 @@ import { pipeline } from 'node:stream/promises'
 import zlib from 'node:zlib'
 import { asNightshiftError, NightshiftError } from '../model/errors.ts'
 import type { ImagePart } from '../model/machine.ts'
+import type { OnEntry } from './tar-entries.ts'
 import { TarNames } from './tar-names.ts'
 
 /** What a file or folder takes on most disks beside its content. */
 const NAME_BYTES = 4096
 
-/**
- * The files of an image times the names in its longest link. On the way to each file an engine may follow forty links,
- * and nothing stops it: with long ones a few megabytes take it hours, in which Podman starts no container.
- */
-const MOST_LINK_STEPS = 20_000_000
-
 /** Room that is left for the unpacked layers of one image. */
 interface Allowance {
   bytes: number
-  /** of its layers so far, see `MOST_LINK_STEPS` */
-  seen?: { files: number; linkNames: number }
   /** ends the unpacking at once: one small piece of a layer can become gigabytes */
   readonly signal?: AbortSignal
 }
 
-export interface LayerFacts {
+interface LayerFacts {
   /** of its tar */
   readonly bytes: number
   readonly names: Pick<TarNames, 'hasDevices' | 'sbinLinks'>
 }
 
+/** Who looks at a layer that passes. What they throw ends it. */
+export interface LayerWatch {
+  readonly onEntry?: OnEntry
+  /** told what the layer has, once it is checked */
+  readonly onRead?: (read: LayerFacts) => void
+}
+
 /**
  * Passes a layer's bytes on and checks their size and hash, and the size and hash of their unpacked content. The last
  * piece comes only after all checks, so a reader never gets a whole layer that is wrong.
- * @param onRead told what the layer has, once it is checked
  * @throws NS_E_IMAGE, NS_E_TOO_LARGE
  */
 export async function* verifiedLayer(
@@ -42,10 +41,10 @@ export async function* verifiedLayer(
   diffId: string,
   data: AsyncIterable<Uint8Array>,
   allowance: Allowance,
-  onRead?: (read: LayerFacts) => void
+  { onEntry, onRead }: LayerWatch = {}
 ): AsyncGenerator<Uint8Array> {
   const packed = createHash('sha256')
-  const unpacking = new Unpacking(diffId, allowance)
+  const unpacking = new Unpacking(diffId, allowance, onEntry)
   let size = 0
   let last: Uint8Array | undefined
   try {
@@ -89,7 +88,7 @@ export async function* withoutDevices(layer: AsyncIterable<Uint8Array>): AsyncGe
 
 /** Unpacks a layer to count and hash its content, without keeping it. */
 class Unpacking {
-  readonly names = new TarNames()
+  readonly names: TarNames
   bytes = 0
   readonly #diffId: string
   readonly #allowance: Allowance
@@ -98,7 +97,8 @@ class Unpacking {
   #done: Promise<void> | undefined
   #error: Error | undefined
 
-  constructor(diffId: string, allowance: Allowance) {
+  constructor(diffId: string, allowance: Allowance, onEntry: OnEntry | undefined) {
+    this.names = new TarNames(onEntry)
     this.#diffId = diffId
     this.#allowance = allowance
   }
@@ -128,16 +128,6 @@ class Unpacking {
     this.#done?.catch(() => undefined)
   }
 
-  #checkLinks(newFiles: number): void {
-    const seen = (this.#allowance.seen ??= { files: 0, linkNames: 0 })
-    seen.files += newFiles
-    seen.linkNames = Math.max(seen.linkNames, this.names.linkNames)
-    if (seen.files * seen.linkNames > MOST_LINK_STEPS)
-      throw new NightshiftError('NS_E_IMAGE', `the image has links that are too long for its ${seen.files} files`, {
-        remedy: 'build the image with shorter links, or with fewer files'
-      })
-  }
-
   #open(head: Uint8Array): Writable {
     const count = new Writable({
       write: (bytes: Uint8Array, _, next) => {
@@ -147,7 +137,6 @@ class Unpacking {
         try {
           this.#allowance.signal?.throwIfAborted()
           this.names.add(bytes)
-          this.#checkLinks(this.names.count - before)
         } catch (error) {
           return next(error as Error)
         }

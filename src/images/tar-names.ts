@@ -1,11 +1,13 @@
 import { NightshiftError } from '../model/errors.ts'
+import { attributesOf, entryOf, type OnEntry, textAt } from './tar-entries.ts'
 
 const BLOCK_BYTES = 512
 /** Engines unpack what begins so, also where it is no tar: with bzip2, a hundred bytes become as many megabytes. */
 const PACKED = /^(\x1f\x8b|BZh|\xfd7zXZ|\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18)/
 /** Kinds of headers that only say something of the next one, such as its long name. */
 const PAX = 'x'
-const BEFORE_OTHERS = [PAX, 'L', 'K', 'g']
+const GLOBAL = 'g'
+const BEFORE_OTHERS = [PAX, 'L', 'K', GLOBAL]
 const FILE = '0'
 const SYMBOLIC_LINK = '2'
 const LINKS = ['1', SYMBOLIC_LINK]
@@ -15,7 +17,8 @@ const DEVICES = ['3', '4', '6']
 const SPARSE = { kind: 'S', key: ' GNU.sparse.' }
 /** Of each link into this folder an engine may make a whole copy. */
 const COPIED_LINKS = '.wh..wh.plnk'
-const LONG_LINK = { kind: 'K', key: ' linkpath=' }
+/** Engines read no longer header. */
+const HEADER_BYTES = 1024 * 1024
 const TAIL_CHARS = Math.max(SPARSE.key.length, COPIED_LINKS.length)
 /** After a link the same name can lead to new folders. So many count as known still, or honest links would be dear. */
 const KNOWN_AFTER_LINK = 8
@@ -36,10 +39,13 @@ export class TarNames {
   hasDevices = false
   /** where `sbin` and `usr/sbin` lead, as far as the headers of an honest layer tell; empty for what is no link */
   readonly sbinLinks = new Map<string, string>()
-  /** no link has more names in it */
-  linkNames = 0
-  /** those of a long one so far, with all that follows it in its header; 0 elsewhere */
-  #longLinkNames = 0
+  readonly #onEntry: OnEntry | undefined
+  /** what the headers before the next entry say, by their kind */
+  readonly #headers = new Map<string, string>()
+  /** kind of the one that is being read */
+  #reading = ''
+  /** whether `#headers` is all that they say */
+  #areClear = true
   #rest: Buffer = Buffer.alloc(0)
   #isFirst = true
   /** whether all programs agree on where the entries so far end */
@@ -61,6 +67,10 @@ export class TarNames {
   /** the last path with new folders: what it shares with the next one is counted */
   #before: readonly string[] = []
 
+  constructor(onEntry?: OnEntry) {
+    this.#onEntry = onEntry
+  }
+
   /**
    * @returns the blocks that are whole now, with empty files in the place of devices and pipes
    * @throws NS_E_IMAGE for what is no tar, or has a sparse file, a link of AUFS, or too much beside its files
@@ -75,6 +85,8 @@ export class TarNames {
 
   end(): void {
     if (this.#rest.length > 0) throw noTar()
+    // no entry has ended them
+    if (this.#headers.size > 0) this.#onEntry?.(undefined)
   }
 
   #look(block: Buffer): void {
@@ -87,7 +99,6 @@ export class TarNames {
     }
     const isInName = this.#long > 0
     if (isInName) this.#readLong(block)
-    else this.#longLinkNames = 0
     const isEntry = isHeader(block)
     // a header inside a name, or none where one belongs
     if (isEntry === isInName) this.#isPlain = false
@@ -98,8 +109,6 @@ export class TarNames {
     if (kind === SPARSE.kind) throw sparse()
     const link = textAt(block, 157, 257)
     if (link.includes(COPIED_LINKS)) throw copiedLinks()
-    if (kind === SYMBOLIC_LINK) this.linkNames = Math.max(this.linkNames, link.split('/').length)
-    if (kind === LONG_LINK.kind) this.#longLinkNames ||= 1
     if (DEVICES.includes(kind)) {
       this.hasDevices = true
       makeFile(block)
@@ -111,6 +120,12 @@ export class TarNames {
       // where its size cannot be read, all that follows may be the name
       this.#long = Math.max(this.#long, Number.isNaN(size) ? Infinity : size)
       this.#last = isInName ? '' : kind
+      const dropsOthers = kind === GLOBAL ? this.#awaitsEntry && this.#reading !== GLOBAL : this.#headers.has(kind)
+      if (dropsOthers) this.#areClear = false
+      // engines take it for an entry
+      if (kind === GLOBAL) this.#tell(block)
+      this.#reading = kind
+      this.#headers.set(kind, '')
       // an engine keeps all blocks on its way to an entry, also empty ones
       if (this.#awaitsEntry) this.#countExtra(2 * BLOCK_BYTES)
       this.#awaitsEntry = true
@@ -123,11 +138,18 @@ export class TarNames {
     if (this.#isPlain) this.#content = size
     const [name, prefix] = [textAt(block, 0, 100), textAt(block, 345, 500)]
     this.count++
+    this.#tell(block)
     const path = prefix === '' ? name : `${prefix}/${name}`
     this.#enter(path)
     const [start, sbin] = SBIN.exec(path) ?? []
     if (sbin !== undefined) this.sbinLinks.set(sbin, kind === SYMBOLIC_LINK && start === path ? link : '')
     if (LINKS.includes(kind)) this.#before = this.#before.slice(0, KNOWN_AFTER_LINK)
+  }
+
+  #tell(header: Buffer): void {
+    const isRenamed = this.#headers.get(GLOBAL)?.includes(' path=') === true
+    this.#onEntry?.(this.#isPlain && this.#areClear && !isRenamed ? entryOf(header, this.#headers) : undefined)
+    this.#headers.clear()
   }
 
   #countExtra(bytes: number): void {
@@ -150,9 +172,9 @@ export class TarNames {
     this.#tail = text.slice(-TAIL_CHARS)
     if (joined.includes(SPARSE.key)) throw sparse()
     if (joined.includes(COPIED_LINKS)) throw copiedLinks()
-    if (joined.includes(LONG_LINK.key)) this.#longLinkNames ||= 1
-    if (this.#longLinkNames > 0) this.#longLinkNames += text.split('/').length - 1
-    this.linkNames = Math.max(this.linkNames, this.#longLinkNames)
+    const read = this.#headers.get(this.#reading) ?? ''
+    if (read.length < HEADER_BYTES) this.#headers.set(this.#reading, read + text.slice(0, this.#long))
+    else this.#areClear = false
     const isStart = this.#last !== ''
     const isPath = this.#last === PAX
     if (joined.includes(' size=')) {
@@ -202,27 +224,18 @@ function sizeOf(header: Buffer): number {
   return Number.parseInt(/^ *([0-7]+)[ \0]*$/.exec(header.toString('latin1', 124, 136))?.[1] ?? '', 8)
 }
 
-/** The size among the attributes of an entry, each of which begins with its length; NaN where it is unclear. */
-function sizeAmong(attributes: string): number | undefined {
-  let size: number | undefined
-  for (let rest = attributes; rest !== '';) {
-    const length = Number(/^([1-9]\d*) /.exec(rest)?.[1])
-    if (!(length <= rest.length)) return Number.NaN
-    const [, value] = /^\d+ size=(.*)$/s.exec(rest.slice(0, length)) ?? []
-    if (value !== undefined) size = /^\d{1,15}\n$/.test(value) ? Number(value) : Number.NaN
-    rest = rest.slice(length)
-  }
-  return size
+/** The size among the attributes of an entry; NaN where it is unclear. */
+function sizeAmong(text: string): number | undefined {
+  const attributes = attributesOf(text)
+  const size = attributes?.get('size')
+  if (attributes !== undefined && size === undefined) return undefined
+  return /^\d{1,15}$/.test(size ?? '') ? Number(size) : Number.NaN
 }
 
 function makeFile(header: Buffer): void {
   header.write(FILE, 156)
   const sum = header.fill(' ', 148, 156).reduce((all, byte) => all + byte, 0)
   header.write(`${sum.toString(8).padStart(6, '0')}\0`, 148)
-}
-
-function textAt(block: Buffer, from: number, to: number): string {
-  return block.toString('latin1', from, to).replace(/\0.*$/s, '')
 }
 
 function sparse(): NightshiftError {

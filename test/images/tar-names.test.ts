@@ -1,5 +1,4 @@
 import { execFileSync } from 'node:child_process'
-import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import zlib, { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
@@ -74,29 +73,6 @@ describe('what an engine makes of a layer', () => {
       file(`link${'/a'.repeat(120)}`)
     ])
     expect(count(await tar(rounds.flat()))).toBeGreaterThan(1000)
-  })
-
-  it('is nothing where the way to its files could take an engine hours', async () => {
-    const link = { name: 'link', type: 'symlink' as const, linkname: `${'x/../'.repeat(800)}x` }
-    const files = await tar(Array.from({ length: 15_000 }, (_, i) => file(`link/${i}`, '')))
-    const image = async (...layers: readonly Buffer[]): Promise<void> => {
-      const allowance = { bytes: 2 ** 30 }
-      for (const layer of layers) {
-        const part = { sha256: sha256(layer), size: layer.byteLength }
-        await buffer(verifiedLayer(part, `sha256:${part.sha256}`, Readable.from([layer]), allowance))
-      }
-    }
-    const inAttributes = await tar([link])
-    const ofGnu = await tar([file('././@LongLink', link.linkname), { ...link, linkname: 'x' }])
-    ofGnu.fill(' ', 148, 156).write('K', 156)
-    const sum = ofGnu.subarray(0, BLOCK).reduce((sum, byte) => sum + byte, 0)
-    ofGnu.write(`${sum.toString(8).padStart(6, '0')}\0`, 148)
-    for (const links of [inAttributes, ofGnu]) {
-      await expect(image(Buffer.concat([links.subarray(0, -2 * BLOCK), files]))).rejects.toThrow(/links/)
-      await expect(image(links, files)).rejects.toThrow(/links/)
-    }
-    const usual = { ...link, linkname: `../../${'node_modules/a/'.repeat(12)}x` }
-    await image(await tar([file('a/'.repeat(1500) + 'a'), ...Array.from({ length: 100 }, () => usual)]), files)
   })
 
   it('is nothing where a file has holes, wherever its header says so', async () => {

@@ -3,6 +3,7 @@ import { posix } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
 import { manifestFile, type PackedFile, wholeFile } from '../../images/archive.ts'
+import { EngineWays } from '../../images/engine-ways.ts'
 import { withoutDevices } from '../../images/layers.ts'
 import { parseConfig } from '../../images/manifests.ts'
 import type { Image } from '../../model/machine.ts'
@@ -25,12 +26,16 @@ export async function* engineArchive(
 ): AsyncGenerator<PackedFile> {
   const files: string[] = []
   const sbinLinks = new Map<string, string>()
+  const ways = new EngineWays()
   // one that is named twice comes twice: an engine unpacks it twice, and who counts what comes must see that
   for (const [i, part] of image.layers.entries()) {
     let tarBytes = 0
-    const data = content.layer(part, i, ({ bytes, names }) => {
-      if (names.hasDevices) tarBytes = bytes
-      for (const [name, to] of names.sbinLinks) sbinLinks.set(name, to)
+    const data = content.layer(part, i, {
+      onEntry: ways.layer(),
+      onRead: ({ bytes, names }) => {
+        if (names.hasDevices) tarBytes = bytes
+        for (const [name, to] of names.sbinLinks) sbinLinks.set(name, to)
+      }
     })
     yield { name: `${i}.tar`, size: part.size, data }
     if (tarBytes === 0) {

@@ -46,9 +46,9 @@ export class EngineImageStore implements ImageStore {
     const { unpackedBytes } = content
     const coming = { unpackedBytes, sentBytes: 0 }
     const admit = async (): Promise<void> => await this.#admit()
-    const layer: ImageContent['layer'] = async function* (part, i, onRead) {
+    const layer: ImageContent['layer'] = async function* (part, i, watch) {
       signal.throwIfAborted()
-      yield* content.layer(part, i, onRead)
+      yield* content.layer(part, i, watch)
       coming.sentBytes += part.size
       await admit()
     }

@@ -1,4 +1,4 @@
-import type { LayerFacts } from '../../images/layers.ts'
+import type { LayerWatch } from '../../images/layers.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 
 /** An image that containers can start from. */
@@ -27,8 +27,7 @@ export interface ImageContent {
   readonly from: string
   readonly config: Uint8Array
   readonly diffIds: readonly string[]
-  /** for `onRead` see `verifiedLayer` */
-  readonly layer: (part: ImagePart, index: number, onRead?: (read: LayerFacts) => void) => AsyncIterable<Uint8Array>
+  readonly layer: (part: ImagePart, index: number, watch?: LayerWatch) => AsyncIterable<Uint8Array>
   /** what the layers that were read take when they are unpacked, bytes */
   readonly unpackedBytes: () => number
 }

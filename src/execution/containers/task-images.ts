@@ -214,9 +214,9 @@ export class TaskImages {
     const { copiesLayers = false } = this.#store
     let copied = 0
     const inTurn = (data: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> => this.#inTurn(from, data, signal)
-    const layer: ImageContent['layer'] = async function* (part, index, onRead) {
+    const layer: ImageContent['layer'] = async function* (part, index, watch) {
       const data = inTurn(progress.count(await fetch(part, signal)))
-      yield* verifiedLayer(part, diffIds[index] ?? '', data, allowance, onRead)
+      yield* verifiedLayer(part, diffIds[index] ?? '', data, allowance, watch)
       if (!copiesLayers) return
       // the next layer begins with all that came so far, however small it is
       const copy = unpackedBytes() - copied

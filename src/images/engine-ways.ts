@@ -1,0 +1,133 @@
+import { posix } from 'node:path'
+import { NightshiftError } from '../model/errors.ts'
+import type { EngineEntry, OnEntry } from './tar-entries.ts'
+
+const HARD_LINK = '1'
+const SYMBOLIC_LINK = '2'
+const FOLDER = '5'
+/** For each of these an engine without overlays looks at all that is in the folder. */
+const EMPTIES_FOLDER = '/.wh..wh..opq'
+
+/** Each can take an engine seconds. Programs that pack a folder make none; a layer made by hand may have a few. */
+const MOST_DETOURS = 32
+/** A deeper one counts as several. */
+const DETOUR_NAMES = 8
+/** The depths of all files, each times itself: an engine may go from the root to each folder on the way. */
+const MOST_STEPS = 1_000_000_000
+
+/**
+ * Refuses an image whose files an engine would take long to find a place for. Nothing stops one that unpacks, and
+ * Podman starts no container meanwhile: with files behind links a few megabytes take it hours.
+ */
+export class EngineWays {
+  /** all that ever were links, as an engine may look into the layers below */
+  readonly #links = new PathSet()
+  #detours = 0
+  #steps = 0
+
+  /** What looks at the entries of a layer, and throws NS_E_IMAGE. */
+  layer(): OnEntry {
+    /** a folder that this layer has made, with no link on the way */
+    let made = '/'
+    /** its folders, and the marks that empty some */
+    const seen = new PathSet()
+    return entry => {
+      if (entry === undefined) throw refused('has headers that programs read in different ways')
+      const { kind, path } = entry
+      const folder = `${path.slice(0, path.lastIndexOf('/'))}/`
+      const isBehindLink = !made.startsWith(folder) && this.#links.hasOneOf(folder)
+      const isLink = kind === SYMBOLIC_LINK || (kind === HARD_LINK && this.#mayLeadToLink(entry))
+      const empties = path.endsWith(EMPTIES_FOLDER)
+      // it would be known under a name that is not its own
+      if (isBehindLink && (isLink || empties)) throw refused('has files behind links')
+      // an engine goes to all folders again at the end
+      if (isLink && seen.has(`${path}/`)) throw refused('has folders behind links')
+      if (isBehindLink || (empties && seen.has(path))) this.#detour(path)
+      if (isLink) this.#links.add(`${path}/`)
+      if (empties) seen.add(path)
+      if (kind === FOLDER) seen.addAllOf(`${path}/`)
+      // an engine may skip such a name
+      const isMade = kind === FOLDER && !path.includes('/.wh.')
+      made = isBehindLink ? '/' : isMade ? `${path}/` : folder
+      this.#walk(path)
+    }
+  }
+
+  #mayLeadToLink({ link }: EngineEntry): boolean {
+    this.#walk(link)
+    const to = `${posix.resolve('/', link)}/`
+    const hasDetour = link.split('/').includes('..') || this.#links.hasOneOf(`${posix.dirname(to)}/`)
+    if (hasDetour) this.#detour(link)
+    return hasDetour || this.#links.has(to)
+  }
+
+  #detour(path: string): void {
+    this.#detours += Math.ceil(path.split('/').length / DETOUR_NAMES)
+    if (this.#detours > MOST_DETOURS) throw refused('has files behind links, or empties a folder again and again')
+  }
+
+  #walk(path: string): void {
+    this.#steps += path.split('/').length ** 2
+    if (this.#steps > MOST_STEPS) throw refused('has too many files in deep folders')
+  }
+}
+
+function refused(why: string): NightshiftError {
+  return new NightshiftError('NS_E_IMAGE', `a layer of the image ${why}`, {
+    remedy: 'build the image again with an engine of today'
+  })
+}
+
+const BITS = 24
+const PLACES = 12
+
+/** A Bloom filter: it takes 2 MiB whatever it gets. With 400,000 paths it has one in ten million others by mistake. */
+class PathSet {
+  readonly #bits = new Uint8Array(2 ** BITS / 8)
+
+  add(path: string): void {
+    this.#scan(path, (a, b, isWhole) => isWhole && this.#add(a, b))
+  }
+
+  /** Adds the path, and each start of it that ends with a slash. */
+  addAllOf(path: string): void {
+    this.#scan(path, (a, b) => this.#add(a, b))
+  }
+
+  has(path: string): boolean {
+    return this.#scan(path, (a, b, isWhole) => isWhole && this.#has(a, b))
+  }
+
+  /** Whether it has the path, or such a start of it. */
+  hasOneOf(path: string): boolean {
+    return this.#scan(path, (a, b) => this.#has(a, b))
+  }
+
+  #add(a: number, b: number): false {
+    for (let i = 0; i < PLACES; i++) {
+      const bit = (a + i * b) >>> (32 - BITS)
+      this.#bits[bit >> 3] = (this.#bits[bit >> 3] ?? 0) | (1 << (bit & 7))
+    }
+    return false
+  }
+
+  #has(a: number, b: number): boolean {
+    for (let i = 0; i < PLACES; i++) {
+      const bit = (a + i * b) >>> (32 - BITS)
+      if (((this.#bits[bit >> 3] ?? 0) & (1 << (bit & 7))) === 0) return false
+    }
+    return true
+  }
+
+  /** Gives two hashes of each such start, until `isFound` says so. */
+  #scan(path: string, isFound: (a: number, b: number, isWhole: boolean) => boolean): boolean {
+    let [a, b] = [1, 2]
+    for (let at = 0; at < path.length; at++) {
+      a = Math.imul(a ^ (a >>> 15) ^ path.charCodeAt(at), 0x85ebca6b)
+      b = Math.imul(b ^ (b >>> 13) ^ path.charCodeAt(at), 0xc2b2ae35)
+      const isWhole = at === path.length - 1
+      if ((isWhole || path[at] === '/') && isFound(a, b, isWhole)) return true
+    }
+    return false
+  }
+}

@@ -1,0 +1,130 @@
+import { execFileSync } from 'node:child_process'
+import { linkSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import { describe, expect, it } from 'vitest'
+import { EngineImageStore } from '../../src/execution/containers/engine-image-store.ts'
+import type { ContainerEngine } from '../../src/execution/containers/engine.ts'
+import { TaskImages } from '../../src/execution/containers/task-images.ts'
+import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
+import { type Entry, makeImage, tar } from '../containers/support/image.ts'
+import { scratch } from './support/tasks.ts'
+
+const BLOCK = 512
+const link = (name: string, linkname = 'x'): Entry => ({ name, type: 'symlink', linkname })
+const hardLink = (name: string, linkname: string): Entry => ({ name, type: 'link', linkname })
+const folder = (name: string): Entry => ({ name: `${name}/`, type: 'directory' })
+const file = (name: string, content = ''): Entry => ({ name, content })
+const many = (entry: (i: number) => Entry, length = 40): Entry[] => Array.from({ length }, (_, i) => entry(i))
+const below = (path: string): Entry[] => many(i => file(`${path}/${i}/file`))
+
+/** A header of this kind, with its text. */
+async function header(kind: string, text: string, name = 'header'): Promise<Buffer> {
+  const bytes = (await tar([file(name, text)])).subarray(0, -2 * BLOCK)
+  bytes.fill(' ', 148, 156).write(kind, 156)
+  const sum = bytes.subarray(0, BLOCK).reduce((sum, byte) => sum + byte, 0)
+  bytes.write(`${sum.toString(8).padStart(6, '0')}\0`, 148)
+  return bytes
+}
+
+/** Resolves when an engine has got all of the image. */
+async function give(...layers: readonly (Buffer | readonly Entry[])[]): Promise<void> {
+  const tars = await Promise.all(layers.map(async layer => (Buffer.isBuffer(layer) ? layer : await tar(layer))))
+  const { image, imagePart } = makeImage(tars)
+  let isLoaded = false
+  const api = {
+    listImages: () => Promise.resolve([]),
+    getImage: () => ({ inspect: () => (isLoaded ? { Id: 'id' } : Promise.reject(NOT_FOUND)) }),
+    loadImage: async (archive: Readable) => {
+      isLoaded = (await buffer(archive)).length > 0
+      return Readable.from([])
+    }
+  }
+  const dir = scratch()
+  const store = new EngineImageStore({ api, info: { name: 'docker', dataDir: dir } } as unknown as ContainerEngine)
+  const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => {} })
+  await images.acquire(image, imagePart, new AbortController().signal).finally(() => images.close())
+}
+
+const NOT_FOUND = Object.assign(new Error('no such image'), { statusCode: 404 })
+const LONG = `${'n'.repeat(200)}/`.repeat(4)
+
+// Nothing stops an engine that unpacks, and each of these files can take it a second.
+describe('an engine gets no image', () => {
+  it.each<[string, ...Entry[][]]>([
+    ['of the same layer', [link('l'), ...below('l')]],
+    ['and deep folders', [link('l'), ...many(i => file(`l/${'a/'.repeat(200)}${i}/file`), 2)]],
+    ['of a lower layer', [link('l')], below('l')],
+    ['that a folder hides', [link('l')], [folder('l'), ...below('l')]],
+    ['that has replaced a folder', [file('l/file'), link('l'), ...many(i => file(`l/${i}`))]],
+    ['that comes after them', [...many(i => folder(`a/l/${i}`)), link('a/l')]],
+    ['whose folder an engine skips', [link('/.wh..wh.a/l'), folder('.wh..wh.a/l'), ...below('/.wh..wh.a/l')]],
+    ['under another spelling', [link('./a//l/'), ...below('/../a/b/../l')]],
+    ['with a long name', [link(`${LONG}l`), ...below(`${LONG}l`)]],
+    ['with a second name', [link('l'), hardLink('h', 'l'), ...below('h')]],
+    ['with a second name by a detour', [link('l'), hardLink('h', 'l/other'), ...below('h')]],
+    ['that was made behind another', [link('l', '.'), link('l/m'), ...below('m')]],
+    ['as the aim of hard links', [link('l'), ...many(i => hardLink(`${i}`, 'l/../file'))]]
+  ])('with files behind a link %s', async (_, ...layers) => {
+    await expect(give(...layers)).rejects.toThrow(/behind links/)
+  })
+
+  it('whose links have their names in other headers', async () => {
+    const rest = await tar([link('other'), ...below('l')])
+    for (const headers of [
+      [header('L', 'l\0ignored')],
+      [header('x', '10 path=a\n10 path=l\n')],
+      [header('L', 'l'), header('x', '10 path=a\n')],
+      [header('L', 'l'), header('L', '')],
+      [header('x', '+11 path=l\n')],
+      [header('L', 'a'), header('g', '', 'l/a')],
+      [header('5', 'odd')]
+    ])
+      await expect(give(Buffer.concat([...(await Promise.all(headers)), rest]))).rejects.toThrow(/links|headers/)
+  })
+
+  it('with global headers behind a link, for which it makes folders too', async () => {
+    const named = await Promise.all(below('l').map(async ({ name }) => await header('g', '', name)))
+    const end = await tar([file('end')])
+    await expect(give([link('l')], Buffer.concat([...named, end]))).rejects.toThrow(/behind links/)
+    const renamed = await header('g', '14 path=l/a/b\n')
+    for (const rest of [end, await tar([])])
+      await expect(give([link('l')], Buffer.concat([renamed, rest]))).rejects.toThrow(/headers/)
+  })
+
+  it('that empties a folder again and again, or behind a link', async () => {
+    await expect(give(many(i => file(`${'../'.repeat(i)}d/.wh..wh..opq`)))).rejects.toThrow(/again and again/)
+    await expect(give([link('l')], [file('l/.wh..wh..opq')])).rejects.toThrow(/behind links/)
+  })
+
+  it('with many files in deep folders', async () => {
+    await expect(give(many(i => file(`${'a/'.repeat(2000)}${i}/file`), 300))).rejects.toThrow(/deep folders/)
+  })
+})
+
+describe('an engine gets an image', () => {
+  it('with a few files behind a link, a folder in the place of another, and many that are emptied', async () => {
+    const emptied = many(i => file(`etc/${i}/.wh..wh..opq`))
+    await give(
+      [link('lib', 'usr/lib'), link('cuda'), ...below('usr/lib'), ...emptied],
+      [file('lib/one'), file('lib/two'), folder('cuda'), ...many(i => file(`cuda/${i}`)), ...emptied]
+    )
+  })
+
+  it.skipIf(process.platform !== 'linux').each(['gnu', 'oldgnu', 'posix'])(
+    'that tar has packed as %s',
+    async format => {
+      const root = scratch()
+      for (let i = 0; i < 40; i++) {
+        const dir = join(root, LONG, `ä${i}`)
+        mkdirSync(dir, { recursive: true })
+        writeFileSync(join(dir, 'file'), 'text')
+        linkSync(join(dir, 'file'), join(dir, 'same'))
+        symlinkSync(dir, join(dir, 'link'))
+      }
+      const global = format === 'posix' ? ['--pax-option=comment=text'] : []
+      await give(execFileSync('tar', [`--format=${format}`, ...global, '-C', root, '-c', '.']))
+    }
+  )
+})
