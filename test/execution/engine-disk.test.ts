@@ -1,8 +1,10 @@
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { EngineImageStore } from '../../src/execution/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../src/execution/containers/engine.ts'
+import type { ReadyImage } from '../../src/execution/containers/image-store.ts'
+import type { TaskFailure } from '../../src/execution/failures.ts'
 import { freeBytes } from '../../src/util/files/disk-reserve.ts'
 import { makeImage, tar } from '../containers/support/image.ts'
 import { scratch } from './support/tasks.ts'
@@ -26,4 +28,41 @@ it('Podman gets no image where the disk has no room for the copy that it makes f
   }
   await load('docker')
   await expect(load('podman')).rejects.toThrow(/disk of this machine is full/)
+})
+
+describe.each([
+  ['with vfs', { name: 'docker', copiesLayers: true }, 2, 1],
+  ['a rootless Podman', { name: 'podman', rootless: true }, 1, 2],
+  ['with overlays', { name: 'docker', rootless: true }, 0, 1]
+])('an engine, %s,', (_, info, copies, kept) => {
+  const storeWith = (bytes: () => number, dataDir: string): EngineImageStore => {
+    const api = {
+      getImage: () => ({ inspect: () => Promise.resolve({ Id: 'id', Size: bytes() }) }),
+      listImages: () => Promise.resolve([{ RepoTags: ['localhost/nightshift/image:key'], Size: bytes(), Created: 0 }])
+    }
+    return new EngineImageStore({ api, info: { ...info, dataDir } } as unknown as ContainerEngine)
+  }
+
+  it('makes a container only where the disk has room for what it copies of the image', async () => {
+    const dataDir = scratch()
+    const free = await freeBytes(dataDir)
+    let share = 0
+    const store = storeWith(() => share * free, dataDir)
+    const imageOf = async (part: number): Promise<ReadyImage> => {
+      share = part
+      return (await store.find('key'))!
+    }
+    const create = async (image: ReadyImage): Promise<boolean> =>
+      await store
+        .whileCopied(image, new AbortController().signal, () => Promise.resolve(true))
+        .catch((error: TaskFailure) => error.failure.code !== 'DISK_FULL')
+    expect(await create(await imageOf(1.5))).toBe(copies === 0)
+    expect(await create(await imageOf(0.7))).toBe(copies < 2)
+    const small = await imageOf(0.1)
+    expect(await Promise.all(Array.from({ length: 16 }, async () => await create(small)))).not.toContain(false)
+  })
+
+  it('has an image count with the copy that stays', async () => {
+    expect(await storeWith(() => 1000, '').list()).toMatchObject([{ bytes: kept * 1000 }])
+  })
 })

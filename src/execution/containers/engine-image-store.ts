@@ -32,14 +32,44 @@ export class EngineImageStore implements ImageStore {
   readonly #sizes = new Map<string, number>()
   /** by sender: no recall stops an engine that unpacks, so it gets the end of one archive of each at a time */
   readonly #turns = new Turns()
+  /** a rootless Podman copies an image for its first container, to give the files other owners, and keeps that */
+  readonly #keepsCopy: boolean
+  /** the images that have it */
+  readonly #copied = new WeakSet<ReadyImage>()
+  /** containers that need a copy are made one at a time: each finds what the last one left of the disk */
+  readonly #copyTurns = new Turns()
+  /** of the container that is being made, bytes */
+  #copying = 0
 
   constructor(engine: ContainerEngine) {
     this.#engine = engine
     this.copiesLayers = engine.info.copiesLayers
+    this.#keepsCopy = engine.info.name === 'podman' && engine.info.rootless
   }
 
   async find(key: string): Promise<ReadyImage | undefined> {
-    return (await this.#inspect(`${REPOSITORY}:${key}`)) ?? (await this.#inspect(`sha256:${key}`))
+    return (await this.#inspect(`${REPOSITORY}:${key}`, key)) ?? (await this.#inspect(`sha256:${key}`, key))
+  }
+
+  /**
+   * Has `create` make a container. Nothing stops an engine that copies an image for it at the last space of the disk.
+   * @throws TaskFailure where the copy has no room
+   */
+  async whileCopied<T>(image: ReadyImage, signal: AbortSignal, create: () => Promise<T>): Promise<T> {
+    const bytes = (): number => (this.#copied.has(image) && !this.copiesLayers ? 0 : (image.copiedBytes ?? 0))
+    if (bytes() === 0) return await create()
+    const endTurn = await this.#copyTurns.take('', signal)
+    try {
+      signal.throwIfAborted()
+      this.#copying = bytes()
+      await this.#admit()
+      const made = await create()
+      this.#copied.add(image)
+      return made
+    } finally {
+      if (endTurn !== undefined) this.#copying = 0
+      endTurn?.()
+    }
   }
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
@@ -117,7 +147,7 @@ export class EngineImageStore implements ImageStore {
   /** @throws TaskFailure when what is coming would take the last space of the engine's disk */
   async #admit(): Promise<void> {
     const { name, dataDir } = this.#engine.info
-    let [kept, copied] = [0, 0]
+    let [kept, copied] = [this.#copying, 0]
     for (const { unpackedBytes, sentBytes } of this.#coming) {
       kept += unpackedBytes()
       if (name === 'podman') copied += Math.max(sentBytes, unpackedBytes())
@@ -130,11 +160,12 @@ export class EngineImageStore implements ImageStore {
 
   async list(): Promise<readonly KeptImage[]> {
     const listed = await this.#engine.api.listImages({ filters: JSON.stringify({ reference: [REPOSITORY] }) })
+    const copies = this.#keepsCopy ? 2 : 1
     return listed.flatMap(({ RepoTags, Size, Created }) =>
       (RepoTags ?? [])
         .filter(tag => tag.includes(`${REPOSITORY}:`))
         .map(tag => tag.slice(tag.lastIndexOf(':') + 1))
-        .map(key => ({ key, bytes: Math.max(Size, this.#sizes.get(key) ?? 0), madeAtMs: Created * 1000 }))
+        .map(key => ({ key, bytes: copies * Math.max(Size, this.#sizes.get(key) ?? 0), madeAtMs: Created * 1000 }))
     )
   }
 
@@ -150,11 +181,14 @@ export class EngineImageStore implements ImageStore {
     }
   }
 
-  async #inspect(name: string): Promise<ReadyImage | undefined> {
+  async #inspect(name: string, key: string): Promise<ReadyImage | undefined> {
     try {
-      const { Id, Config } = await this.#engine.api.getImage(name).inspect()
+      const { Id, Config, Size } = await this.#engine.api.getImage(name).inspect()
       const { Volumes, Labels } = (Config ?? {}) as { Volumes?: object | null; Labels?: object | null }
-      return { id: Id, volumes: Object.keys(Volumes ?? {}), labels: Object.keys(Labels ?? {}) }
+      // Docker gives each container two layers; what was counted of such an image has two copies already
+      const copies = this.copiesLayers ? 2 : Number(this.#keepsCopy)
+      const copiedBytes = copies === 0 ? 0 : Math.max(copies * Size, this.#sizes.get(key) ?? 0)
+      return { id: Id, volumes: Object.keys(Volumes ?? {}), labels: Object.keys(Labels ?? {}), copiedBytes }
     } catch (error) {
       if (statusOf(error) === 404) return undefined
       throw error

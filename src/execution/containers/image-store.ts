@@ -9,6 +9,8 @@ export interface ReadyImage {
   readonly volumes: readonly string[]
   /** names of its labels, which an engine gives to its containers */
   readonly labels?: readonly string[]
+  /** what an engine copies of it to make a container, bytes */
+  readonly copiedBytes?: number
   /** its own variables, where no engine sets them */
   readonly env?: Readonly<Record<string, string>>
 }

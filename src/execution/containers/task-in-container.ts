@@ -109,7 +109,7 @@ class ContainerRun {
 
   /** Creates the container ahead, and starts it when there is a slot. */
   async #runToEnd(): Promise<ProgramEnd | Failure> {
-    const { host, task, io, container, folders, devices } = this.#input
+    const { host, task, io, image, container, folders, devices } = this.#input
     const { slots, workspace } = host
     const created: Docker.Container[] = []
     let hasSlot = false
@@ -117,7 +117,7 @@ class ContainerRun {
     let spentMs = 0
     try {
       for (const command of entryCommands(task.entrypoint)) {
-        const next = await this.#create(command)
+        const next = await workspace.store.whileCopied(image, io.signal, async () => await this.#create(command))
         created.push(next)
         hasSlot ||= await slots.acquire(io.signal)
         if (!hasSlot) return cancelledFailure()

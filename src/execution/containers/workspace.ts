@@ -29,6 +29,7 @@ export async function openScratch(dir: string, owner: Owner): Promise<ResultArea
 export interface Workspace {
   readonly engine: ContainerEngine
   readonly images: TaskImages
+  readonly store: Pick<EngineImageStore, 'whileCopied'>
   readonly areas: ResultAreas
   readonly apps: AppFolders
   readonly inputs: string
@@ -83,15 +84,11 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
   const hosts = join(scratchDir, 'hosts')
   await writeFile(hosts, NETWORK_FILES['etc/hosts'])
   await chmod(hosts, 0o644)
+  const store = new EngineImageStore(engine)
   return {
     engine,
-    images: await TaskImages.open({
-      store: new EngineImageStore(engine),
-      rules: options.rules,
-      names: options.imageNames,
-      dir: scratchDir,
-      log
-    }),
+    store,
+    images: await TaskImages.open({ store, rules: options.rules, names: options.imageNames, dir: scratchDir, log }),
     areas,
     apps: new AppFolders(join(scratchDir, 'apps')),
     inputs: join(scratchDir, 'inputs'),
