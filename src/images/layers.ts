@@ -21,7 +21,7 @@ interface Allowance {
 interface LayerFacts {
   /** of its tar */
   readonly bytes: number
-  readonly names: Pick<TarNames, 'hasDevices' | 'sbinLinks'>
+  readonly names: Pick<TarNames, 'count' | 'hasDevices' | 'sbinLinks'>
 }
 
 /** Who looks at a layer that passes. What they throw ends it. */

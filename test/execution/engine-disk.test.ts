@@ -1,9 +1,11 @@
+import { statfsSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { describe, expect, it } from 'vitest'
 import { EngineImageStore } from '../../src/execution/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../src/execution/containers/engine.ts'
-import type { ReadyImage } from '../../src/execution/containers/image-store.ts'
+import type { ImageContent, ReadyImage } from '../../src/execution/containers/image-store.ts'
 import type { TaskFailure } from '../../src/execution/failures.ts'
 import { freeBytes } from '../../src/util/files/disk-reserve.ts'
 import { makeImage, tar } from '../containers/support/image.ts'
@@ -65,4 +67,31 @@ describe.each([
   it('has an image count with the copy that stays', async () => {
     expect(await storeWith(() => 1000, '').list()).toMatchObject([{ bytes: kept * 1000 }])
   })
+})
+
+// Some disks have room for any number of files.
+it.skipIf(statfsSync(tmpdir()).files === 0)('an engine gets no more files than its disk can have', async () => {
+  const dataDir = scratch()
+  const { image, parts } = makeImage([await tar([{ name: 'a', content: 'a' }])])
+  const { signal } = new AbortController()
+  const load = async (share: number, copiesLayers: boolean): Promise<EngineImageStore> => {
+    const api = {
+      loadImage: async (archive: Readable) => Readable.from([(await buffer(archive)).subarray(0, 0)]),
+      getImage: () => ({ inspect: () => Promise.resolve({ Id: 'id', Size: 1 }) })
+    }
+    const store = new EngineImageStore({ api, info: { dataDir, copiesLayers } } as unknown as ContainerEngine)
+    const names = { count: share * statfsSync(dataDir).ffree, hasDevices: false, sbinLinks: new Map() }
+    const layer: ImageContent['layer'] = ({ sha256 }, _, watch) => {
+      watch?.onRead?.({ bytes: 1, names })
+      return Readable.from([parts.get(sha256)])
+    }
+    const config = parts.get(image.config.sha256) ?? new Uint8Array()
+    await store.load(image, { from: 'c', config, diffIds: [''], layer, unpackedBytes: () => 1 }, signal)
+    return store
+  }
+  await expect(load(1.2, false)).rejects.toThrow(/disk of this machine is full/)
+  await load(0.6, false)
+  await expect(load(0.6, true)).rejects.toThrow(/disk of this machine is full/)
+  const store = await load(0.1, true)
+  expect((await store.find(image.config.sha256))?.copy?.files).toBeGreaterThan(0.15 * statfsSync(dataDir).ffree)
 })

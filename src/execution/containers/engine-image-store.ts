@@ -9,7 +9,7 @@ import { diskFull, TaskFailure } from '../failures.ts'
 import { Turns } from '../slots.ts'
 import { archiveOfKnown, engineArchive } from './engine-archive.ts'
 import { type ContainerEngine, engineIsGone, statusOf } from './engine.ts'
-import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
+import type { ImageContent, ImageRoom, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
 
 /** The engine's repository for images that came with tasks. The tag is the hash of the config. */
 const REPOSITORY = 'localhost/nightshift/image'
@@ -20,7 +20,10 @@ const COPIES_FOLDER = '/var/tmp'
 interface Coming {
   readonly unpackedBytes: () => number
   sentBytes: number
+  files: number
 }
+
+const NOTHING: ImageRoom = { bytes: 0, files: 0 }
 
 /** Images in a container engine. */
 export class EngineImageStore implements ImageStore {
@@ -29,7 +32,7 @@ export class EngineImageStore implements ImageStore {
   /** the images that it unpacks at the moment, or is about to */
   readonly #coming = new Set<Coming>()
   /** what images take with all their files: an engine counts what is in files, and a million empty ones as nothing */
-  readonly #sizes = new Map<string, number>()
+  readonly #sizes = new Map<string, ImageRoom>()
   /** by sender: no recall stops an engine that unpacks, so it gets the end of one archive of each at a time */
   readonly #turns = new Turns()
   /** a rootless Podman copies an image for its first container, to give the files other owners, and keeps that */
@@ -38,8 +41,8 @@ export class EngineImageStore implements ImageStore {
   readonly #copied = new WeakSet<ReadyImage>()
   /** containers that need a copy are made one at a time: each finds what the last one left of the disk */
   readonly #copyTurns = new Turns()
-  /** of the container that is being made, bytes */
-  #copying = 0
+  /** of the container that is being made */
+  #copying = NOTHING
 
   constructor(engine: ContainerEngine) {
     this.#engine = engine
@@ -56,29 +59,39 @@ export class EngineImageStore implements ImageStore {
    * @throws TaskFailure where the copy has no room
    */
   async whileCopied<T>(image: ReadyImage, signal: AbortSignal, create: () => Promise<T>): Promise<T> {
-    const bytes = (): number => (this.#copied.has(image) && !this.copiesLayers ? 0 : (image.copiedBytes ?? 0))
-    if (bytes() === 0) return await create()
+    const copy = (): ImageRoom | undefined => (this.#copied.has(image) && !this.copiesLayers ? undefined : image.copy)
+    if (copy() === undefined) return await create()
     const endTurn = await this.#copyTurns.take('', signal)
     try {
       signal.throwIfAborted()
-      this.#copying = bytes()
+      this.#copying = copy() ?? NOTHING
       await this.#admit()
       const made = await create()
       this.#copied.add(image)
       return made
     } finally {
-      if (endTurn !== undefined) this.#copying = 0
+      if (endTurn !== undefined) this.#copying = NOTHING
       endTurn?.()
     }
   }
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
     const { unpackedBytes } = content
-    const coming = { unpackedBytes, sentBytes: 0 }
+    const coming = { unpackedBytes, sentBytes: 0, files: 0 }
+    const { copiesLayers } = this
+    let files = 0
     const admit = async (): Promise<void> => await this.#admit()
     const layer: ImageContent['layer'] = async function* (part, i, watch) {
       signal.throwIfAborted()
-      yield* content.layer(part, i, watch)
+      yield* content.layer(part, i, {
+        ...watch,
+        onRead: read => {
+          files += read.names.count
+          // the next layer begins with all that came so far
+          coming.files += read.names.count + (copiesLayers ? files : 0)
+          watch?.onRead?.(read)
+        }
+      })
       coming.sentBytes += part.size
       await admit()
     }
@@ -109,7 +122,7 @@ export class EngineImageStore implements ImageStore {
     )
     try {
       await Promise.all([done, answer])
-      this.#sizes.set(image.config.sha256, unpackedBytes())
+      this.#sizes.set(image.config.sha256, { bytes: unpackedBytes(), files })
     } catch (error) {
       stream.destroy()
       const wasSent = layers.length > image.layers.length
@@ -147,12 +160,17 @@ export class EngineImageStore implements ImageStore {
   /** @throws TaskFailure when what is coming would take the last space of the engine's disk */
   async #admit(): Promise<void> {
     const { name, dataDir } = this.#engine.info
-    let [kept, copied] = [this.#copying, 0]
-    for (const { unpackedBytes, sentBytes } of this.#coming) {
+    let { bytes: kept, files: keptFiles } = this.#copying
+    let copied = 0
+    for (const { unpackedBytes, sentBytes, files } of this.#coming) {
+      keptFiles += files
       kept += unpackedBytes()
       if (name === 'podman') copied += Math.max(sentBytes, unpackedBytes())
     }
-    const looks = [isDiskLow(dataDir, kept + copied), ...(copied > 0 ? [isDiskLow(COPIES_FOLDER, copied)] : [])]
+    const looks = [
+      isDiskLow(dataDir, kept + copied, keptFiles),
+      ...(copied > 0 ? [isDiskLow(COPIES_FOLDER, copied)] : [])
+    ]
     // the disk of one in a virtual machine is not ours
     const areLow = await Promise.all(looks.map(async look => await look.catch(() => false)))
     if (areLow.includes(true)) throw new TaskFailure(diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2)))
@@ -165,7 +183,11 @@ export class EngineImageStore implements ImageStore {
       (RepoTags ?? [])
         .filter(tag => tag.includes(`${REPOSITORY}:`))
         .map(tag => tag.slice(tag.lastIndexOf(':') + 1))
-        .map(key => ({ key, bytes: copies * Math.max(Size, this.#sizes.get(key) ?? 0), madeAtMs: Created * 1000 }))
+        .map(key => ({
+          key,
+          bytes: copies * Math.max(Size, this.#sizes.get(key)?.bytes ?? 0),
+          madeAtMs: Created * 1000
+        }))
     )
   }
 
@@ -185,10 +207,11 @@ export class EngineImageStore implements ImageStore {
     try {
       const { Id, Config, Size } = await this.#engine.api.getImage(name).inspect()
       const { Volumes, Labels } = (Config ?? {}) as { Volumes?: object | null; Labels?: object | null }
-      // Docker gives each container two layers; what was counted of such an image has two copies already
+      // Docker gives each container two layers; the bytes that were counted have two copies already
       const copies = this.copiesLayers ? 2 : Number(this.#keepsCopy)
-      const copiedBytes = copies === 0 ? 0 : Math.max(copies * Size, this.#sizes.get(key) ?? 0)
-      return { id: Id, volumes: Object.keys(Volumes ?? {}), labels: Object.keys(Labels ?? {}), copiedBytes }
+      const { bytes, files } = this.#sizes.get(key) ?? NOTHING
+      const copy = copies === 0 ? undefined : { bytes: Math.max(copies * Size, bytes), files: copies * files }
+      return { id: Id, volumes: Object.keys(Volumes ?? {}), labels: Object.keys(Labels ?? {}), copy }
     } catch (error) {
       if (statusOf(error) === 404) return undefined
       throw error

@@ -1,6 +1,12 @@
 import type { LayerWatch } from '../../images/layers.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 
+/** What something takes of a disk, which has room for only so many files and folders. */
+export interface ImageRoom {
+  readonly bytes: number
+  readonly files: number
+}
+
 /** An image that containers can start from. */
 export interface ReadyImage {
   /** the engine's name for exactly this image, or its root folder */
@@ -9,8 +15,8 @@ export interface ReadyImage {
   readonly volumes: readonly string[]
   /** names of its labels, which an engine gives to its containers */
   readonly labels?: readonly string[]
-  /** what an engine copies of it to make a container, bytes */
-  readonly copiedBytes?: number
+  /** what an engine copies of it to make a container */
+  readonly copy?: ImageRoom | undefined
   /** its own variables, where no engine sets them */
   readonly env?: Readonly<Record<string, string>>
 }

@@ -19,10 +19,13 @@ const RESERVE_FILES = 50_000
 /**
  * Whether a disk has no space to spare.
  * @param coming what is about to be written there, bytes
+ * @param comingFiles and in how many files and folders
  */
-export async function isDiskLow(dir: string, coming = 0): Promise<boolean> {
+export async function isDiskLow(dir: string, coming = 0, comingFiles = 0): Promise<boolean> {
   const { bavail, bsize, files, ffree } = await statfs(dir)
-  return bavail * bsize - coming < RESERVE_BYTES || ffree < Math.min(RESERVE_FILES, files / 20)
+  return (
+    bavail * bsize - coming < RESERVE_BYTES || (files > 0 && ffree - comingFiles < Math.min(RESERVE_FILES, files / 20))
+  )
 }
 
 /** A database has what it stores several times for a while: in its log, its files and their mirror. */
