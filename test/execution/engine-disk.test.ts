@@ -11,6 +11,8 @@ import { freeBytes } from '../../src/util/files/disk-reserve.ts'
 import { makeImage, tar } from '../containers/support/image.ts'
 import { scratch } from './support/tasks.ts'
 
+const MIB = 1024 * 1024
+
 it('Podman gets no image where the disk has no room for the copy that it makes first', async () => {
   const dataDir = scratch()
   const { image, parts } = makeImage([await tar([{ name: 'a', content: 'a' }])])
@@ -94,4 +96,18 @@ it.skipIf(statfsSync(tmpdir()).files === 0)('an engine gets no more files than i
   await expect(load(0.6, true)).rejects.toThrow(/disk of this machine is full/)
   const store = await load(0.1, true)
   expect((await store.find(image.config.sha256))?.copy?.files).toBeGreaterThan(0.15 * statfsSync(dataDir).ffree)
+})
+
+it('an engine gets no more of a layer once its disk has no room, which need not be that of the node', async () => {
+  const dataDir = scratch()
+  const { image } = makeImage([Buffer.alloc(64 * MIB)], { gzip: false })
+  const loadImage = async (archive: Readable): Promise<Readable> => Readable.from([await buffer(archive)])
+  const store = new EngineImageStore({ api: { loadImage }, info: { dataDir } } as unknown as ContainerEngine)
+  let sent = 0
+  const layer = async function* (): AsyncGenerator<Uint8Array> {
+    for (; sent < 64; sent++) yield await Promise.resolve(Buffer.alloc(MIB))
+  }
+  const content = { from: 'c', config: new Uint8Array(), diffIds: [''], layer, unpackedBytes: () => Infinity }
+  await expect(store.load(image, content, new AbortController().signal)).rejects.toThrow(/disk of this machine is full/)
+  expect(sent).toBeLessThan(16)
 })

@@ -4,7 +4,7 @@ import { buffer } from 'node:stream/consumers'
 import { packFiles } from '../../images/archive.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
-import { isDiskLow, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
+import { CHECKED_BYTES, isDiskLow, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
 import { diskFull, TaskFailure } from '../failures.ts'
 import { Turns } from '../slots.ts'
 import { archiveOfKnown, engineArchive } from './engine-archive.ts'
@@ -83,7 +83,7 @@ export class EngineImageStore implements ImageStore {
     const admit = async (): Promise<void> => await this.#admit()
     const layer: ImageContent['layer'] = async function* (part, i, watch) {
       signal.throwIfAborted()
-      yield* content.layer(part, i, {
+      const data = content.layer(part, i, {
         ...watch,
         onRead: read => {
           files += read.names.count
@@ -92,7 +92,16 @@ export class EngineImageStore implements ImageStore {
           watch?.onRead?.(read)
         }
       })
-      coming.sentBytes += part.size
+      // an engine writes it down as it comes, and not always on the disk of the node
+      let unchecked = 0
+      for await (const bytes of data) {
+        yield bytes
+        coming.sentBytes += bytes.byteLength
+        unchecked += bytes.byteLength
+        if (unchecked < CHECKED_BYTES) continue
+        unchecked = 0
+        await admit()
+      }
       await admit()
     }
     this.#coming.add(coming)

@@ -6,7 +6,7 @@ import { NightshiftError } from '../../model/errors.ts'
 /** Space that stays free on the disk of a node, bytes: it ends when its database cannot write. */
 export const RESERVE_BYTES = 256 * 1024 * 1024
 /** Bytes that may be written between two looks at the disk. */
-const CHECKED_BYTES = 8 * 1024 * 1024
+export const CHECKED_BYTES = 8 * 1024 * 1024
 
 export async function freeBytes(dir: string): Promise<number> {
   const { bavail, bsize } = await statfs(dir)
