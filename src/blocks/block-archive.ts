@@ -1,5 +1,4 @@
-import { createWriteStream } from 'node:fs'
-import { mkdir, mkdtemp, readdir, rm } from 'node:fs/promises'
+import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -62,7 +61,10 @@ async function unpack(archive: Uint8Array, dir: string): Promise<void> {
   const entries = tarReader()
   const reserve = new DiskReserve(dir, RESERVE_BYTES / 4)
   let [files, bytes] = [0, 0]
-  const writing = (async () => {
+  const data = Readable.from([archive])
+  const feeding = isGzip ? pipeline(data, createGunzip(), bounded, entries) : pipeline(data, entries)
+  feeding.catch(() => undefined)
+  try {
     for await (const entry of entries) {
       const path = entry.header.name.replace(/^(\.\/)+/, '').replace(/(?<!\/)\/+$/, '')
       if (entry.header.type === 'file' && path !== '' && !IGNORED.test(path)) {
@@ -73,14 +75,20 @@ async function unpack(archive: Uint8Array, dir: string): Promise<void> {
         await reserve.admit(size + depth * FOLDER_BYTES)
         const target = join(dir, checkRelativePath(path))
         await mkdir(dirname(target), { recursive: true })
-        await pipeline(entry, createWriteStream(target, { flags: 'wx' }))
+        // a pipeline would not hear of an entry that has broken off by now, and keep its file open for good
+        await writeFile(target, entry as AsyncIterable<Uint8Array>, { flag: 'wx' })
       } else entry.resume()
     }
-  })()
-  try {
-    const data = Readable.from([archive])
-    await Promise.all([isGzip ? pipeline(data, createGunzip(), bounded, entries) : pipeline(data, entries), writing])
-  } catch (error) {
+    await feeding
+  } catch (thrown) {
+    // such an entry does not say why
+    const isBroken = (thrown as NodeJS.ErrnoException).code === 'STREAM_DESTROYED'
+    const error = isBroken
+      ? await feeding.then(
+          () => thrown,
+          (why: unknown) => why
+        )
+      : thrown
     if (error instanceof NightshiftError) throw error
     throw new NightshiftError('NS_E_BLOCK_INVALID', `the data is no tar of a block's folder: ${errorMessage(error)}`, {
       remedy: 'send the folder with manifest.json and app/ as a tar, in base64',

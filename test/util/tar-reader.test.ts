@@ -1,9 +1,12 @@
 import { once } from 'node:events'
+import { readdirSync } from 'node:fs'
+import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { pack } from 'tar-stream'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { withBlockArchive } from '../../src/blocks/block-archive.ts'
 import { tarReader } from '../../src/util/files/tar-reader.ts'
+import { folder } from '../support/folder.ts'
 
 /** Names in an archive of so many folders, each with so many bytes of attributes. */
 async function read(folders: number, bytes: number): Promise<readonly string[]> {
@@ -53,3 +56,18 @@ it('an entry whose size is no number keeps no other archive waiting', async () =
   const unpacked = withBlockArchive(Buffer.concat([header, Buffer.alloc(1024)]), () => Promise.resolve())
   await expect(unpacked).rejects.toThrow(/is no number/)
 }, 3000)
+
+it('an archive that breaks off leaves no file open, and no folder behind', async () => {
+  const tar = pack()
+  tar.entry({ name: `${'deep/'.repeat(15)}a` }, 'a'.repeat(1000))
+  tar.finalize()
+  const cut = (await buffer(tar)).subarray(0, 600)
+  const temporary = await folder()
+  vi.stubEnv('TMPDIR', temporary)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  const before = readdirSync('/dev/fd').length
+  for (let i = 0; i < 20; i++)
+    await expect(withBlockArchive(cut, () => Promise.resolve())).rejects.toThrow(/Unexpected end/)
+  expect.soft(readdirSync('/dev/fd').length).toBeLessThan(before + 3)
+  expect(readdirSync(temporary)).toEqual([])
+})
