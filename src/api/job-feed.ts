@@ -1,12 +1,15 @@
 import type { RunningTask } from '../coordinator/access/jobs.ts'
+import { NightshiftError } from '../model/errors.ts'
 import type { User } from '../service/people.ts'
 import type { Service } from '../service/service.ts'
 import type { FeedFormat } from './lasting-answer.ts'
 import { Rounds } from './rounds.ts'
 import { jobNews } from './routes/job-shapes.ts'
 
-/** Messages that are kept for a slow reader. */
+/** Messages of tasks that are kept for a slow reader. */
 const MAX_WAITING = 1000
+/** A reader that leaves more characters for the next round gets no more: jobs can come and go without end. */
+const MAX_WAITING_CHARS = 16 * 1024 * 1024
 /**
  * Tasks of one job that readers are told of in a round; the others come in the next ones, if they still run. A job may
  * have hundreds of tasks a second, more than anybody can follow, and hundreds of readers.
@@ -49,30 +52,44 @@ class Round {
 class Backlog {
   readonly #jobs = new Map<string, Message>()
   readonly #tasks = new Map<string, Message>()
+  #chars = 0
+  #isLost = false
 
   get isEmpty(): boolean {
-    return this.#jobs.size + this.#tasks.size === 0
+    return this.#chars === 0
   }
 
   add({ messages }: Round): void {
+    this.#isLost ||= this.#chars > MAX_WAITING_CHARS
+    if (this.#isLost) {
+      this.#jobs.clear()
+      return
+    }
     for (const [key, message] of messages) {
       const alike = message.event === 'job' ? this.#jobs : this.#tasks
-      alike.delete(key)
+      this.#drop(alike, key)
       alike.set(key, message)
+      this.#chars += message.text.length
     }
     for (const key of this.#tasks.keys()) {
       if (this.#tasks.size <= MAX_WAITING) break
-      this.#tasks.delete(key)
+      this.#drop(this.#tasks, key)
     }
   }
 
+  #drop(alike: Map<string, Message>, key: string): void {
+    this.#chars -= alike.get(key)?.text.length ?? 0
+    alike.delete(key)
+  }
+
   take(format: FeedFormat): Buffer | undefined {
+    if (this.#isLost) throw new NightshiftError('NS_E_ABORTED', 'the reader of events is too slow for them')
     const taken: Message[] = []
     let chars = 0
     for (const alike of [this.#jobs, this.#tasks])
       for (const [key, message] of alike) {
         if (chars > PIECE_CHARS) break
-        alike.delete(key)
+        this.#drop(alike, key)
         taken.push(message)
         chars += message.text.length
       }

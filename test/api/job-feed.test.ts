@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { JobFeed } from '../../src/api/job-feed.ts'
 import type { RunningTask } from '../../src/coordinator/access/jobs.ts'
 import type { User } from '../../src/service/people.ts'
@@ -81,5 +81,18 @@ describe('the stream of jobs and tasks', () => {
       if (told.length < ids.length) text = next()
     }
     expect(told).toEqual(ids)
+  })
+
+  it('ends for a reader that takes nothing, as jobs can be made and removed without end', async () => {
+    const running = vi.fn(() => [])
+    const { next, change } = openFeed(running, { text: 'a'.repeat(15_000) })
+    const first = next()
+    change(JOB)
+    await first
+    for (const round of [1, 2, 3]) {
+      for (let i = 0; i < 600; i++) change(`j-${round}-${i}`)
+      await vi.waitFor(() => expect(running).toHaveBeenCalledTimes(1 + 600 * round), 10_000)
+    }
+    await expect(next()).rejects.toMatchObject({ code: 'NS_E_ABORTED' })
   })
 })
