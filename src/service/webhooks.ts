@@ -1,5 +1,4 @@
 import { createHmac } from 'node:crypto'
-import pLimit, { type LimitFunction } from 'p-limit'
 import { fetch } from 'undici'
 import type { JobAccess } from '../coordinator/access/jobs.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -75,7 +74,8 @@ export class Webhooks {
   readonly #waiting = new Map<string, Delivery>()
   readonly #told = new Map<string, string>()
   readonly #ended = new AbortController()
-  readonly #turns = new Map<string, LimitFunction>()
+  /** how many messages of each user are on their way */
+  readonly #underWay = new Map<string, number>()
   readonly #sending = new Map<string, Promise<void>>()
   #seq = 0
   #timer: NodeJS.Timeout | undefined
@@ -155,8 +155,7 @@ export class Webhooks {
   async test(userId: string, id: string): Promise<void> {
     const hook = this.#find(userId, id)
     const body = JSON.stringify({ type: 'test', timestamp: this.#timestamp(), data: {} })
-    const delivery = this.#deliveryOf(hook, body)
-    const error = await this.#turnsOf(id)(async () => await this.#post(hook, delivery))
+    const error = await this.#post(hook, this.#deliveryOf(hook, body))
     await this.#noteEnd(hook, error)
     if (error !== undefined)
       throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${hook.url} could not be told: ${error}`, {
@@ -213,7 +212,7 @@ export class Webhooks {
     if (deliveries.length > 0) this.#sendDue()
   }
 
-  /** Sends all messages whose time has come, and sleeps until the next one. */
+  /** Sends messages whose time has come, and sleeps until the next one. */
   #sendDue(): void {
     clearTimeout(this.#timer)
     if (this.#ended.signal.aborted) return
@@ -222,31 +221,31 @@ export class Webhooks {
     for (const delivery of this.#waiting.values()) {
       if (this.#sending.has(delivery.id)) continue
       if (delivery.nextAt > now) next = Math.min(next, delivery.nextAt)
-      else {
-        const sending = this.#turnsOf(delivery.webhookId)(async () => await this.#deliver(delivery))
-          .catch((err: unknown) =>
-            this.#context.log.error({ err, webhook: delivery.webhookId }, 'a message could not be kept')
-          )
-          .finally(() => {
-            this.#sending.delete(delivery.id)
-            this.#sendDue()
-          })
-        this.#sending.set(delivery.id, sending)
-      }
+      else this.#sendInTurn(delivery)
     }
     if (next < Infinity) this.#timer = setTimeout(() => this.#sendDue(), next - now).unref()
   }
 
-  #turnsOf(webhookId: string): LimitFunction {
-    const userId = this.#hooks.get(webhookId)?.userId ?? ''
-    const turns = this.#turns.get(userId) ?? pLimit(AT_ONCE)
-    this.#turns.set(userId, turns)
-    return turns
+  /** A message whose user has no turn free waits in no line: there it would outlast its webhook, and all limits. */
+  #sendInTurn(delivery: Delivery): void {
+    const userId = this.#hooks.get(delivery.webhookId)?.userId ?? ''
+    const count = (): number => this.#underWay.get(userId) ?? 0
+    if (count() >= AT_ONCE) return
+    this.#underWay.set(userId, count() + 1)
+    const sending = this.#deliver(delivery)
+      .catch((err: unknown) =>
+        this.#context.log.error({ err, webhook: delivery.webhookId }, 'a message could not be kept')
+      )
+      .finally(() => {
+        this.#underWay.set(userId, count() - 1)
+        this.#sending.delete(delivery.id)
+        this.#sendDue()
+      })
+    this.#sending.set(delivery.id, sending)
   }
 
   async #deliver(delivery: Delivery): Promise<void> {
     const { store, clock } = this.#context
-    if (this.#ended.signal.aborted) return
     const hook = this.#hooks.get(delivery.webhookId)
     const error = hook === undefined ? undefined : await this.#post(hook, delivery)
     // a node that ends keeps what is on disk as it is
@@ -261,7 +260,8 @@ export class Webhooks {
     } else {
       const failures = delivery.failures + 1
       const later = { ...delivery, failures, nextAt: now + backoff(RETRY, failures, Math.random()) }
-      // first here: where the disk is full it waits all the same
+      // first here: where the disk is full it waits all the same, behind those that were not tried yet
+      this.#waiting.delete(later.id)
       this.#waiting.set(later.id, later)
       await store.batch([DELIVERIES.put(place, later)])
     }

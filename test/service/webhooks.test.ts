@@ -1,0 +1,44 @@
+import { randomBytes } from 'node:crypto'
+import type { ServerResponse } from 'node:http'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import type { JobAccess } from '../../src/coordinator/access/jobs.ts'
+import { systemClock as clock, systemRandom as random } from '../../src/node/system-services.ts'
+import { ServiceKey } from '../../src/service/service-key.ts'
+import { DELIVERIES, WEBHOOKS } from '../../src/service/tables.ts'
+import { Webhooks } from '../../src/service/webhooks.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { startService } from '../sources/service.ts'
+import { folder } from '../support/folder.ts'
+import { heapBytes } from '../support/memory.ts'
+import { openPlainStore } from '../support/plain-store.ts'
+
+const MIB = 2 ** 20
+
+it('messages go with their webhook, also while those of another one wait for a slow server', async () => {
+  const unanswered: ServerResponse[] = []
+  const { connections, endpoint: url } = await startService((_, response) => unanswered.push(response))
+  const store = await openPlainStore(await folder())
+  const key = new ServiceKey(randomBytes(32))
+  const addHook = async (id: string, messages: number, chars: number): Promise<void> => {
+    const message = { webhookId: id, body: 'a'.repeat(chars), madeAt: clock.now(), failures: 0, nextAt: 0 }
+    await store.batch([
+      WEBHOOKS.put(id, { id, userId: 'eve', url, events: [], createdAt: 0, sealed: key.seal('whsec_a', id) }),
+      ...Array.from({ length: messages }, (_, seq) => DELIVERIES.put([id, seq], { ...message, id: id + seq, seq }))
+    ])
+  }
+  await addHook('a', 6, 1)
+  await addHook('b', 40, MIB / 2)
+  const jobs = { ids: () => [], changedJobs: () => [] } as unknown as JobAccess
+  const webhooks = await Webhooks.open({ store, key, clock, random, jobs, connections, log: createLogger('silent') })
+  onTestFinished(async () => {
+    await webhooks.close()
+    await store.close()
+  })
+  await vi.waitFor(() => expect(unanswered).toHaveLength(4), 10_000)
+  const before = heapBytes()
+  await webhooks.remove('eve', 'b')
+  expect(before - heapBytes()).toBeGreaterThan(15 * MIB)
+
+  for (const response of unanswered.splice(0)) response.end()
+  await vi.waitFor(() => expect(unanswered).toHaveLength(2), 10_000)
+})
