@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
-import { lookup } from 'node:dns/promises'
 import { buildConnector } from 'undici'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { IDLE_MS, isInnerAddress } from '../sources/network-guard.ts'
 import { gather } from '../util/byte-queue.ts'
 import { boundedDispatcher } from '../util/http-client.ts'
+import { addressesOfName } from '../util/name-lookup.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
 
@@ -225,7 +225,7 @@ export class RegistryClient {
 
   /** Each name is looked up once: its server could give one address to a check, and another one to a connection. */
   async #addressesOf(host: string): Promise<LookupAddress[]> {
-    const found = this.#addresses.get(host) ?? lookup(host.replace(/^\[|\]$/g, ''), { all: true })
+    const found = this.#addresses.get(host) ?? addressesOfName(host.replace(/^\[|\]$/g, ''))
     this.#addresses.set(host, found)
     return await found
   }

@@ -1,4 +1,3 @@
-import dns from 'node:dns'
 import { type ClientRequest, Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import { BlockList, isIP, isIPv6, type LookupFunction, Socket } from 'node:net'
@@ -6,6 +5,7 @@ import { networkInterfaces } from 'node:os'
 import { buildConnector, type Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
 import { boundedDispatcher } from '../util/http-client.ts'
+import { addressesOfName } from '../util/name-lookup.ts'
 
 const INNER = new BlockList()
 for (const [address, bits] of [
@@ -65,23 +65,23 @@ function checkAddress(host: string, ip: string): void {
   )
 }
 
-/** Looks a name up, and refuses it when any of its addresses is an inner one. */
-const guardedLookup: LookupFunction = (host, options, done) => {
-  dns.lookup(host, { ...options, all: true }, (error, found) => {
-    if (error !== null) {
-      done(Object.assign(error, { message: `the name ${host} could not be looked up` }), '')
-      return
-    }
-    try {
-      for (const { address } of found) checkAddress(host, address)
-    } catch (refused) {
-      done(refused as NodeJS.ErrnoException, '')
-      return
-    }
-    if (options.all === true) done(null, found)
-    else done(null, found[0]?.address ?? '', found[0]?.family)
-  })
-}
+/** Looks a name up. Unless that is allowed, it is refused when any of its addresses is an inner one. */
+const guardedLookup =
+  (allowInner: boolean): LookupFunction =>
+  (host, options, done) => {
+    addressesOfName(host, options)
+      .catch((error: Error) => {
+        throw Object.assign(error, { message: `the name ${host} could not be looked up` })
+      })
+      .then(found => {
+        if (!allowInner) for (const { address } of found) checkAddress(host, address)
+        return found
+      })
+      .then(
+        found => (options.all === true ? done(null, found) : done(null, found[0]?.address ?? '', found[0]?.family)),
+        (error: NodeJS.ErrnoException) => done(error, '')
+      )
+  }
 
 /** An address that is written as numbers is never looked up, so it is checked before the connection. */
 function checkNumbers(host: string): void {
@@ -122,13 +122,9 @@ export const IDLE_MS = 4_000
  * @param allowInner whether they may lead into the coordinator's own network. If not, each redirect is checked, too.
  */
 export function openConnections(allowInner: boolean): Connections {
-  const options = {
-    keepAlive: true,
-    maxSockets: MAX_SOCKETS,
-    timeout: IDLE_MS,
-    ...(allowInner ? {} : { lookup: guardedLookup })
-  }
-  const dial = buildConnector(allowInner ? {} : { lookup: guardedLookup })
+  const lookup = guardedLookup(allowInner)
+  const options = { keepAlive: true, maxSockets: MAX_SOCKETS, timeout: IDLE_MS, lookup }
+  const dial = buildConnector({ lookup })
   const dispatcher = boundedDispatcher({
     bodyTimeout: SILENCE_MS,
     headersTimeout: SILENCE_MS,

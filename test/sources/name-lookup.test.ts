@@ -1,0 +1,47 @@
+import dns from 'node:dns'
+import { syncBuiltinESMExports } from 'node:module'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { RegistryClient } from '../../src/images/registry.ts'
+import { openHttp } from '../../src/sources/http.ts'
+import { openConnections } from '../../src/sources/network-guard.ts'
+import { deadline } from '../../src/util/deadline.ts'
+
+/** Has the system wait for name servers until the test ends. Returns what it was asked. */
+function silenceSystem(): readonly string[] {
+  const asked: string[] = []
+  const waiting: (() => void)[] = []
+  vi.spyOn(dns, 'lookup').mockImplementation(name => void asked.push(name))
+  vi.spyOn(dns.promises, 'lookup').mockImplementation(async name => {
+    asked.push(name)
+    return await new Promise((_, reject) => {
+      waiting.push(() => reject(new Error('no answer')))
+    })
+  })
+  vi.spyOn(dns.promises.Resolver.prototype, 'resolve4').mockResolvedValue(['10.0.0.1'])
+  vi.spyOn(dns.promises.Resolver.prototype, 'resolve6').mockRejectedValue(new Error('no data'))
+  syncBuiltinESMExports()
+  onTestFinished(() => {
+    vi.restoreAllMocks()
+    syncBuiltinESMExports()
+    for (const end of waiting) end()
+  })
+  return asked
+}
+
+function lister(allowInner: boolean): (name: string) => Promise<unknown> {
+  const connections = openConnections(allowInner)
+  onTestFinished(connections.close)
+  return async name => await openHttp({ kind: 'http', url: `http://${name}/a` }, connections).list(deadline(5000))
+}
+
+it('names whose servers are silent keep no other from being looked up, and checked', async () => {
+  const asked = silenceSystem()
+  const [guarded, open] = [lister(false), lister(true)]
+  void open('silent.example').catch(() => undefined)
+  await vi.waitFor(() => expect(asked).toEqual(['silent.example']))
+  const isInner = new RegistryClient('registry.example').isInner()
+  await expect.soft(guarded('data.example')).rejects.toThrow(/inside the coordinator's own network/)
+  // the system would keep each of them in its one line, long after its caller has gone
+  expect(asked).toEqual(['silent.example'])
+  expect(await isInner).toBe(true)
+}, 20_000)
