@@ -65,7 +65,7 @@ export class RegistryClient {
   /** Fetches a manifest by tag or digest. A digest is checked. Throws NS_E_IMAGE, NS_E_UNREACHABLE. */
   async manifest({ repository }: ImageReference, which: string, signal: AbortSignal): Promise<Uint8Array> {
     const response = await this.#get(repository, `${repository}/manifests/${which}`, signal)
-    const bytes = await readAll(bodyOf(response))
+    const bytes = await readAll(bodyOf(response, signal))
     const digest = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
     if (which.startsWith('sha256:') && which !== digest)
       throw new NightshiftError(
@@ -96,7 +96,7 @@ export class RegistryClient {
     const response = await this.#get(repository, `${repository}/blobs/${digest}`, signal)
     if (response.body === null)
       throw new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} sent nothing for ${digest}`)
-    return bodyOf(response)
+    return bodyOf(response, signal)
   }
 
   async #get(repository: string, path: string, signal: AbortSignal): Promise<Response> {
@@ -156,7 +156,7 @@ export class RegistryClient {
       await response.body?.cancel()
       throw this.#refusal(response.status === 404 ? 401 : response.status, repository)
     }
-    const bearer = tokenOf(Buffer.from(await readAll(bodyOf(response), 1024 * 1024)).toString('utf8'))
+    const bearer = tokenOf(Buffer.from(await readAll(bodyOf(response, signal), 1024 * 1024)).toString('utf8'))
     if (bearer === undefined)
       throw new NightshiftError('NS_E_UNREACHABLE', `the login service of ${this.#host} sent no token`)
     return `Bearer ${bearer}`
@@ -257,10 +257,12 @@ export function registryTraffic(): number {
   return received
 }
 
-async function* bodyOf(response: Response): AsyncGenerator<Uint8Array> {
+async function* bodyOf(response: Response, signal: AbortSignal): AsyncGenerator<Uint8Array> {
   for await (const bytes of response.body as unknown as AsyncIterable<Uint8Array>) {
     received += bytes.byteLength
     yield bytes
+    // after the last bytes `fetch` of Node 20 would give neither an end nor an error
+    signal.throwIfAborted()
   }
 }
 

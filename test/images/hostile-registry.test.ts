@@ -87,6 +87,18 @@ describe('a hostile registry', () => {
     expect(connections).toBe(1)
   })
 
+  it('is not waited for when its reader is stopped after the last byte', async () => {
+    const size = 300_000
+    const host = await serve((_request, response) => response.end(Buffer.alloc(size)))
+    const stop = new AbortController()
+    const read = async (): Promise<void> => {
+      let left = size
+      for await (const bytes of await new RegistryClient(host).blob(IMAGE, 'sha256:a', stop.signal))
+        if ((left -= bytes.length) === 0) stop.abort()
+    }
+    await expect(read()).rejects.toThrow(/aborted/)
+  }, 5000)
+
   it('is known to be in the network of this machine in every spelling of its address', async () => {
     expect(await new RegistryClient('10.0x.0x.1:5000').isInner()).toBe(true)
   })
