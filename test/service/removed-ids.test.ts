@@ -6,6 +6,14 @@ import { simulatedJob } from '../simulation/jobs.ts'
 
 const ID = `j-${'a'.repeat(16)}`
 
+async function submission(bench: Bench) {
+  const file = await bench.put('pass')
+  const { spec } = simulatedJob(ID)
+  const manifest = { ...spec.app.manifest, entrypoint: file.path }
+  const app = `sha256:${(await bench.io.blocks.push({ manifest, files: [file], register: false })).hash}`
+  return { ...spec, source: [], app, partitioner: 'passthrough', assembler: 'passthrough' }
+}
+
 /** Submits a job whose checks take so long that something else happens meanwhile. */
 async function submitLate(meanwhile: (bench: Bench) => Promise<unknown>) {
   const bench = await Bench.open()
@@ -13,15 +21,11 @@ async function submitLate(meanwhile: (bench: Bench) => Promise<unknown>) {
   const { blocks } = bench.io
   const request = vi.fn(async () => undefined)
   Object.assign(bench.io, { request })
-  const file = await bench.put('pass')
-  const { spec } = simulatedJob(ID)
-  const manifest = { ...spec.app.manifest, entrypoint: file.path }
-  const app = `sha256:${(await blocks.push({ manifest, files: [file], register: false })).hash}`
+  const wanted = await submission(bench)
   vi.spyOn(blocks, 'find').mockImplementationOnce(async name => {
     await meanwhile(bench)
     return await blocks.find(name)
   })
-  const wanted = { ...spec, source: [], app, partitioner: 'passthrough', assembler: 'passthrough' }
   const answer = await new JobAccess(bench.io).submit(wanted, { id: ID }).catch((error: unknown) => error)
   return { answer, request }
 }
@@ -44,4 +48,22 @@ it('a job that has come meanwhile is not asked for again, as its removal could b
   const { answer, request } = await submitLate(async bench => await bench.job(ID, 'FAILED'))
   expect(request).not.toHaveBeenCalled()
   expect(answer).toMatchObject({ id: ID })
+})
+
+it('two jobs with one id take turns, as one could come and go while the id of the other is looked up', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const request = vi.fn(async () => await bench.job(ID, 'FAILED'))
+  Object.assign(bench.io, { request })
+  const wanted = await submission(bench)
+  const checked: (() => void)[] = []
+  vi.spyOn(bench.io.reserve, 'record').mockImplementation(async (_, write) => {
+    await new Promise<void>(resolve => {
+      if (checked.push(resolve) === 2) for (const goOn of checked) goOn()
+    })
+    return await write()
+  })
+  const jobs = new JobAccess(bench.io)
+  await Promise.all([jobs.submit(wanted, { id: ID }), jobs.submit(wanted, { id: ID })])
+  expect(request).toHaveBeenCalledOnce()
 })

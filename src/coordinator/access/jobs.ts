@@ -1,4 +1,5 @@
 import pLimit from 'p-limit'
+import { Turns } from '../../execution/slots.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -45,6 +46,8 @@ export class JobAccess {
   /** output of jobs, as long as somebody has it: it may have millions of files, and many readers */
   readonly #outputs = new WeakMap<JobRecord, WeakRef<readonly FileRef[]>>()
   readonly #oneByOne = pLimit(1)
+  /** by id: no job may come and go while that of another is looked up */
+  readonly #beginnings = new Turns()
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -55,12 +58,17 @@ export class JobAccess {
     const { reserve } = this.#io
     const bytes = JSON.stringify(record.spec).length
     await reserve.record(bytes, async () => {
-      // the removal of one that is there may wait for its turn already
-      if (this.has(record.id)) return
-      await requireUnusedId(this.#io, record.id)
-      await this.#io.request({ kind: 'submit', record })
+      const endTurn = await this.#beginnings.take(record.id, new AbortController().signal)
+      await this.#begin(record).finally(endTurn)
     })
     return this.get(record.id)
+  }
+
+  async #begin(record: JobRecord): Promise<void> {
+    // the removal of one that is there may wait for its turn already
+    if (this.has(record.id)) return
+    await requireUnusedId(this.#io, record.id)
+    await this.#io.request({ kind: 'submit', record })
   }
 
   /**
