@@ -112,8 +112,6 @@ export interface Connections {
 
 /** Longest silence in the middle of an answer, milliseconds. */
 export const SILENCE_MS = 60_000
-/** Sockets open to one place at a time. */
-const MAX_SOCKETS = 32
 /** How long a connection is kept that is not in use, milliseconds: its server could leave thousands open for good. */
 export const IDLE_MS = 4_000
 
@@ -123,7 +121,8 @@ export const IDLE_MS = 4_000
  */
 export function openConnections(allowInner: boolean): Connections {
   const lookup = guardedLookup(allowInner)
-  const options = { keepAlive: true, maxSockets: MAX_SOCKETS, timeout: IDLE_MS, lookup }
+  // users take turns elsewhere: in a line for sockets Node would keep requests that were stopped, with their data
+  const options = { keepAlive: true, timeout: IDLE_MS, lookup }
   const dial = buildConnector({ lookup })
   const dispatcher = boundedDispatcher({
     bodyTimeout: SILENCE_MS,
@@ -165,7 +164,7 @@ function checkConnections(agent: HttpAgent): void {
     try {
       checkNumbers(options.host ?? '')
     } catch (refused) {
-      // an error that is thrown here would end the process when the request had to wait for a free socket
+      // the request fails with it, as with any error of a connection
       done?.(refused as Error, new Socket())
       return undefined
     }

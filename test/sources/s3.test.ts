@@ -158,3 +158,20 @@ it('a request fails that is answered with a change of protocol, which no signal 
   await expect(store.list(deadline(2000))).rejects.toThrow(/another protocol/)
   await expect(store.write('a', streamOf(Buffer.from('a')), 1, deadline(2000))).rejects.toThrow(/another protocol/)
 }, 10_000)
+
+it('a write that was stopped leaves nothing in memory, however many connections its service holds', async () => {
+  let held = 0
+  const { connections, endpoint } = await startService(({ method }) => (held += Number(method === 'GET')))
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  const { httpAgent } = connections
+  const requests = (): number => [httpAgent.sockets, httpAgent.requests].flatMap(Object.values).flat().length
+  const [end, stop] = [new AbortController(), new AbortController()]
+  onTestFinished(() => end.abort())
+  for (let i = 0; i < 32; i++) store.list(end.signal).catch(() => undefined)
+  await vi.waitFor(() => expect(held).toBe(32), 8000)
+  const written = store.write('a', streamOf(Buffer.alloc(2 ** 20)), 2 ** 20, stop.signal)
+  await vi.waitFor(() => expect(requests()).toBe(33), 8000)
+  stop.abort()
+  await expect(written).rejects.toThrow()
+  await vi.waitFor(() => expect(requests()).toBe(32), 2000)
+}, 30_000)
