@@ -223,6 +223,30 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(collected).toBe(1)
   })
 
+  it('counts the time of a task that starts again, as one behind it was cancelled', async () => {
+    const printAndSpin = command(
+      `(i32.store (i32.const 0) (i32.const 1024)) (i32.store (i32.const 4) (i32.const 1))
+      (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8))) (loop $l (br $l))`,
+      '1',
+      name('x')
+    )
+    const quick = { ...wasmTask(copy), bundle: [inMemory('main.wasm', copy), inMemory('long.wasm', printAndSpin)] }
+    let now = performance.now()
+    vi.spyOn(performance, 'now').mockImplementation(() => now)
+    // after a short one, tasks wait in the pipe of the runner
+    await run(executor, quick)
+    const [behind, stop] = [new AbortController(), new AbortController()]
+    const long = run(executor, { ...quick, entrypoint: 'long.wasm' }, stop.signal, () => {
+      if (behind.signal.aborted) return stop.abort()
+      now += 10_000
+      behind.abort()
+    })
+    await run(executor, quick, behind.signal)
+    const { outcome, live } = await long
+    expect(live).toBe('xx')
+    expect(outcome.usage.wallMs).toBeCloseTo(10_000)
+  })
+
   it('cancels a running task and one that waits', async () => {
     const stop = new AbortController()
     const endless = wasmTask(

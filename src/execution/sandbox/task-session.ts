@@ -84,6 +84,10 @@ export class TaskSession {
     return this.#report !== undefined || this.#failure !== undefined
   }
 
+  get ranMs(): number {
+    return this.#clock.ranMs
+  }
+
   get hasResults(): boolean {
     return this.#files > 0
   }
@@ -148,7 +152,7 @@ export class TaskSession {
     this.#runner.kill()
   }
 
-  /** For a task that did not begin and goes to another runner: `outcome` never resolves. */
+  /** For a task that goes to another runner: `outcome` never resolves. */
   abandon(): void {
     this.#ended = true
     this.#stopClocks()

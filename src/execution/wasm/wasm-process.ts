@@ -142,9 +142,20 @@ export class WasmProcess {
     const unstarted = active.filter(task => !ended.includes(task))
     for (const { session } of ended) session.onExit(exit)
     for (const { session } of unstarted) session.abandon()
-    this.#onGone(
-      unstarted.map(({ queued }) => queued),
-      error
-    )
+    this.#onGone(unstarted.map(withTimeSpent), error)
+  }
+}
+
+/**
+ * The first task starts again when one behind it is cancelled. What it ran counts for its limit and its usage: else its
+ * coordinator could keep a slot without end, and never be charged for it.
+ */
+function withTimeSpent({ queued, session: { ranMs } }: Active): QueuedTask {
+  if (ranMs === 0) return queued
+  const { task, io, resolve } = queued
+  return {
+    task: { ...task, limits: { ...task.limits, wallMs: Math.max(1, task.limits.wallMs - ranMs) } },
+    io,
+    resolve: outcome => resolve({ ...outcome, usage: { ...outcome.usage, wallMs: outcome.usage.wallMs + ranMs } })
   }
 }
