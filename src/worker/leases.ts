@@ -107,7 +107,9 @@ function leaseProblem(
     return reason('STALE_INCARNATION', `this lease is of incarnation ${incarnation}, ${known} was seen`)
   const stopped = whyNoNewWork(state)
   if (stopped !== undefined) return stopped
-  if (state.ended.has(key)) return reason('STALE_EPOCH', 'this attempt has ended here already')
+  // `ended` forgets, and the end of a cancelled task would pass for that of the new one, which would run on unknown
+  if (state.ended.has(key) || state.cancelled.has(key))
+    return reason('STALE_EPOCH', 'this attempt has ended here already')
   if (spec.size > LIMITS.specBytes)
     return reason(
       'SPEC_INVALID',

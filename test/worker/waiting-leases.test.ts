@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import { isFinished } from '../../src/worker/attempts.ts'
+import { failure } from '../simulation/simulated-worker.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
 const HOST = '8.8.8.8'
@@ -50,4 +51,18 @@ it('leases that wait are given back with the reason, and only once the credit do
   bench.finish(1, HOUR_MS)
   expect(declined()).toEqual(Array.from({ length: 14 }, () => 'CREDIT_LIMIT'))
   expect(workOff(bench, 1000)).toBe(4)
+})
+
+it('a recalled task is not leased again before it has ended, however many others have ended since', () => {
+  const bench = new Bench()
+  bench.meet(0, '', HOST)
+  const recall = (chunk: number) =>
+    bench.say({ recall: { attempt: { jobId: JOB, chunk, epoch: 1 }, reason: undefined } })
+  for (let chunk = 0; chunk <= 10_000; chunk++) {
+    bench.lease(chunk, 1n)
+    recall(chunk)
+    if (chunk > 0) bench.turn({ kind: 'task-done', key: `c/${JOB}/${chunk}/1`, result: failure('app'), content: [] })
+  }
+  // the end of the first would pass for that of the second, which would run on unknown
+  expect(bench.lease(0, 1n)?.decline?.reason?.code).toBe('STALE_EPOCH')
 })
