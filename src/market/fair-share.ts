@@ -77,10 +77,13 @@ export class FairQueue {
     return charge
   }
 
-  /** Ends a run, and corrects its charge. */
-  end(key: string, charged: number, ranMs: number): void {
+  /**
+   * Ends a run, and corrects its charge.
+   * @param besideMs time of further slots that it took, which says nothing of the length of the next
+   */
+  end(key: string, charged: number, ranMs: number, besideMs = 0): void {
     const account = this.#account(key)
-    account.served += ranMs - charged
+    account.served += ranMs + besideMs - charged
     account.runMs = account.runMs === undefined ? ranMs : account.runMs + SMOOTHING * (ranMs - account.runMs)
   }
 

@@ -4,6 +4,7 @@ import { isLendable, type RequirementsView } from '../model/machine.ts'
 import { reason, type Reason } from '../model/reasons.ts'
 import type { Isolation } from '../model/task.ts'
 import type { Announce } from '../protocol/control.ts'
+import type { Announced } from './attempts.ts'
 import { chargedFor } from './coordinator-records.ts'
 import { isOwn } from './credit.ts'
 import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/allowance.ts'
@@ -89,6 +90,20 @@ export function lentMachine(state: WorkerState, coordinator: string) {
     bandwidth: machine.bandwidth,
     speed: Math.round(machine.speed * runShareOf(state))
   }
+}
+
+/** What a task takes of the slots, memory, cores and GPUs that are lent, each from 0 to 1. */
+export function partsOfMachine({ owner, machine }: WorkerState, needs: Announced): readonly number[] {
+  const { tasks, memoryMiB, cores } = owner.allowance
+  const partOf = (taken: number, all: number): number => Math.min(1, taken / Math.max(1, all))
+  // in the other sandboxes an app has one thread
+  const namesCores = needs.minCores > 0 && ['docker', 'host'].includes(needs.platform)
+  return [
+    partOf(1, tasks),
+    partOf(needs.minMemoryMiB, memoryMiB),
+    namesCores ? partOf(needs.minCores, cores) : partOf(1, tasks),
+    partOf(Math.max(needs.gpuCount, needs.gpus.length), machine.hardware.gpus.filter(isLendable).length)
+  ]
 }
 
 /** The free space on the disk, within what the owner allows. */

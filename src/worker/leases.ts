@@ -20,7 +20,7 @@ import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
 import { creditProblem, expectedPay, isOwn, lendsExtraRun } from './credit.ts'
 import { unfairTo } from './coordinator-fairness.ts'
-import { lentDiskMiB } from './eligibility.ts'
+import { lentDiskMiB, partsOfMachine } from './eligibility.ts'
 import { whyNoNewWork } from './owner/allowance.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
@@ -71,23 +71,29 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
 
 /** A task is much longer than expected from so many times that on, if it took a minute too. */
 const [MUCH_LONGER, LONG_MS] = [10, 60_000]
+/** Parts need not add up to the last bit. */
+const WHOLE_MACHINE = 1 + 1e-6
 
 /**
  * After a task: gives back the leases of its host that wait, where the credit does not last for them any more, or the
  * task was much longer than expected. They were taken as usual ones, and hundreds could each run for a day.
  */
 export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: number): void {
-  const { attempts, config } = turn.state
+  const { attempts } = turn.state
   const wasLong = ranMs > Math.max(LONG_MS, MUCH_LONGER * done.chargedMs) && !isOwn(turn.state, done.coordinator)
   const why =
     creditProblem(turn, done, 0n) ??
     (wasLong ? reason('BUSY', 'a task before it took much longer than expected') : undefined)
   if (why === undefined) return
-  // the sandbox has more than it runs, and runs the oldest
-  let mayRun = config.slots
+  // the sandbox has more than it runs, and runs the oldest that fit the machine together
+  let taken: readonly number[] = []
   for (const [key, attempt] of attempts) {
     if (attempt.charged !== done.charged || isFinished(attempt) || attempt.isExtra === true) continue
-    if (attempt.state === 'RUNNING' && attempt.awaitsContent !== true && mayRun-- > 0) continue
+    const withIt = partsOfMachine(turn.state, attempt.announced).map((part, i) => part + (taken[i] ?? 0))
+    if (attempt.state === 'RUNNING' && attempt.awaitsContent !== true && Math.max(...withIt) <= WHOLE_MACHINE) {
+      taken = withIt
+      continue
+    }
     cancelTask(turn, key, attempt)
     removeAttempt(turn, key, attempt)
     turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: why } })

@@ -30,7 +30,7 @@ import { addLoss, countEarnings, countLoss, setOwedInSum, setPaid } from './cred
 import { EXCUSED, expectDraw, noteDeed, noteFault, noteRecall } from './coordinator-fairness.ts'
 import { giveBackWaiting, hasRoomForList } from './leases.ts'
 import { runShareOf } from './owner/allowance.ts'
-import { endRun } from './run-queue.ts'
+import { endRun, slotsTakenBy } from './run-queue.ts'
 import type { TaskResult, WorkerTurn } from './state.ts'
 
 /** What a file takes in a list in memory, beside its path. */
@@ -39,18 +39,20 @@ const FILE_BYTES = 150
 /** A task has ended, by itself or because it was cancelled. */
 export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, content: readonly string[]): void {
   const { attempts, cancelled } = turn.state
-  const { wallMs } = result.usage
+  const { slotMs = 0, waitedMs = 0 } = result.held ?? {}
+  const ranMs = Math.max(result.usage.wallMs, slotMs)
   const attempt = attempts.get(key)
   const task = attempt ?? cancelled.get(key)
   cancelled.delete(key)
   turn.effect({ kind: 'release', key })
   if (attempt === undefined || !result.ok) turn.forget(content)
   // a cancelled task gets nothing of its charge back, or recalling work would be a way to get more than a share
-  if (task?.state !== 'RUNNING' || (attempt === undefined && wallMs <= task.chargedMs)) return
-  const tookMs = endRun(turn.state, task, wallMs, turn.now)
+  if (task?.state !== 'RUNNING' || (attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs))
+    return
+  const tookMs = endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
   if (attempt !== undefined) keepResult(turn, key, task, result, content)
-  // some failures come without their time
-  giveBackWaiting(turn, task, result.ok ? wallMs : tookMs)
+  // a task can also fail after a long wait for its content
+  giveBackWaiting(turn, task, result.ok ? ranMs : tookMs)
 }
 
 /** The worker keeps the result of a task and commits to it, or tells the coordinator why there is none. */
@@ -69,7 +71,7 @@ function keepResult(
     return
   }
   const { coordinator, id, spec, input, leasedAtMs, chunkSeed, lotHash, charged } = attempt
-  const { ok: _, ...outcome } = result
+  const { ok: _, held: __, ...outcome } = result
   const { files, usage } = outcome
   const listBytes = files.reduce((sum, { path }) => sum + JSON.stringify(path).length + FILE_BYTES, 0)
   if (!hasRoomForList(turn, attempt, listBytes)) {

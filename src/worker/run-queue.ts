@@ -1,4 +1,6 @@
-import type { QueuedAttempt, StartedAttempt } from './attempts.ts'
+import type { LeasedTask, QueuedAttempt, StartedAttempt } from './attempts.ts'
+import { isOwn } from './credit.ts'
+import { partsOfMachine } from './eligibility.ts'
 import { boundsOf, Shares } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
@@ -29,7 +31,7 @@ export function startQueued(turn: WorkerTurn): void {
     active.add(attempt.charged)
     if (attempt.state === 'RUNNING') {
       if (attempt.awaitsContent !== true) running++
-      handedOver.set(attempt.charged, (handedOver.get(attempt.charged) ?? 0) + 1)
+      handedOver.set(attempt.charged, (handedOver.get(attempt.charged) ?? 0) + placesOf(turn.state, attempt))
       reservedMiB.add(attempt.charged, attempt.announced.minDiskMiB)
       continue
     }
@@ -53,11 +55,16 @@ export function startQueued(turn: WorkerTurn): void {
     const neededMiB = task.announced.minDiskMiB
     if (neededMiB > 0 && running + own > 0 && !reservedMiB.hasRoom(charged, neededMiB, diskMiB)) continue
     reservedMiB.add(charged, neededMiB)
-    handedOver.set(charged, own + 1)
+    handedOver.set(charged, own + placesOf(turn.state, task))
     attempts.set(key, { ...task, state: 'RUNNING', begunAtMs: turn.now, chargedMs: queue.begin(charged) })
     turn.effect({ kind: 'run', key, task })
     running++
   }
+}
+
+/** Large tasks run one by one: two for each slot would keep others waiting for weeks. */
+function placesOf(state: WorkerState, task: LeasedTask): number {
+  return isOwn(state, task.coordinator) ? 1 : slotsTakenBy(state, task)
 }
 
 /** The tasks handed over in advance for each slot take about this long together. */
@@ -73,15 +80,25 @@ export function slotFreeAt({ ends, config }: Pick<WorkerState, 'ends' | 'config'
   return ends[ends.length - config.slots] ?? 0
 }
 
+/** A task that takes all memory, cores or GPUs counts as one in each slot. */
+export function slotsTakenBy(state: WorkerState, { announced }: LeasedTask): number {
+  return Math.max(1, state.owner.allowance.tasks * Math.max(...partsOfMachine(state, announced)))
+}
+
 /**
  * Charges a coordinator for the slot time of a task that has ended. That time begins when the slot became free, so it
- * includes the transfer of content; it is at least the time that the task ran.
+ * includes the transfer of content; it is at least the time that the task ran, and has none of its wait for others.
  * @returns that time, milliseconds
  */
-export function endRun(state: WorkerState, attempt: StartedAttempt, ranMs: number, now: number): number {
+export function endRun(
+  state: WorkerState,
+  attempt: StartedAttempt,
+  { ranMs, waitedMs }: { readonly ranMs: number; readonly waitedMs: number },
+  now: number
+): number {
   const { ends, queue, config } = state
-  const tookMs = Math.max(ranMs, now - Math.max(attempt.begunAtMs, slotFreeAt(state)))
-  queue.end(attempt.charged, attempt.chargedMs, tookMs)
+  const tookMs = Math.max(ranMs, now - Math.max(attempt.begunAtMs + waitedMs, slotFreeAt(state)))
+  queue.end(attempt.charged, attempt.chargedMs, tookMs, (slotsTakenBy(state, attempt) - 1) * ranMs)
   ends.push(now)
   if (ends.length > config.slots) ends.shift()
   return tookMs

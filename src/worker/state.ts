@@ -17,6 +17,7 @@ import { LAST_OFFER_SEQ, type StandingBid } from './bidding.ts'
 import { type CoordinatorRecord, EARNINGS, loadRecords } from './coordinator-records.ts'
 import { DAYS, type Earnings } from './credit.ts'
 import type { DueDraw } from './coordinator-fairness.ts'
+import type { Held } from './owner/admission.ts'
 import { type Allowance, type Conditions, freshOwner, type OwnerCommand, type OwnerState } from './owner/allowance.ts'
 import { type PriceAnswer, type PriceQuestion, PriceQueue } from './pricing.ts'
 import { Tally } from './tally.ts'
@@ -220,7 +221,7 @@ export interface OwnerNews {
 }
 
 /** `givenBack`: the task did not fail; the machine's owner wanted it to end. */
-export type TaskResult =
+export type TaskResult = { readonly held?: Held } & (
   | ({ readonly ok: true } & Outcome)
   | {
       readonly ok: false
@@ -233,6 +234,7 @@ export type TaskResult =
       readonly image?: string
       readonly givenBack?: Reason
     }
+)
 
 /** What a turn asks the world to do once its writes are on disk. */
 export type WorkerEffect =

@@ -28,7 +28,7 @@ import { isBrief, type LeasedTask } from './attempts.ts'
 import { GatheredLog } from './gathered-log.ts'
 import { type JobBundle, JobBundles } from './job-bundles.ts'
 import { beyondAnnounced, type TaskBounds } from './leases.ts'
-import { type Admission, opened, type Pass } from './owner/admission.ts'
+import { type Admission, type Held, opened, type Pass } from './owner/admission.ts'
 import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, givenBack } from './task-failures.ts'
 
@@ -103,6 +103,7 @@ export class TaskRunner {
     const content = new Awaited(isLate => onLate(key, isLate))
     const pass = admission.prepare()
     const until = AbortSignal.any([signal, pass.givesUp])
+    const times: { held?: Held } = {}
     try {
       const result = await this.#bundles.use(task, until, async bundle => {
         const lie = beyondAnnounced(bundle.spec, task.announced)
@@ -114,15 +115,19 @@ export class TaskRunner {
         pass.leave()
         if ('ok' in image) return givenBack(pass) ?? image
         try {
-          return checkFiles(await this.#runAdmitted({ ...bundle, key, task, input, secrets }, signal), bundle.spec)
+          return checkFiles(
+            await this.#runAdmitted({ ...bundle, key, task, input, secrets }, signal, times),
+            bundle.spec
+          )
         } finally {
           image.letGo()
         }
       })
       log.debug({ task: taskId(task.id), chunk: task.id.chunk, ok: result.ok }, 'the app has run')
-      return await this.#makeDurable(key, task, (await hook.changeResult?.(result, blobs, signal)) ?? result, signal)
+      const changed = (await hook.changeResult?.(result, blobs, signal)) ?? result
+      return { ...(await this.#makeDurable(key, task, changed, signal)), ...times }
     } catch (error) {
-      return givenBack(pass) ?? failureOutsideSandbox(error, signal.aborted)
+      return { ...(givenBack(pass) ?? failureOutsideSandbox(error, signal.aborted)), ...times }
     } finally {
       content.came()
       pass.leave()
@@ -180,7 +185,7 @@ export class TaskRunner {
   }
 
   /** Runs a task only while the machine's owner allows it. Gives the chunk back when it is suspended for too long. */
-  async #runAdmitted(ready: ReadyTask, signal: AbortSignal): Promise<TaskResult> {
+  async #runAdmitted(ready: ReadyTask, signal: AbortSignal, times: { held?: Held }): Promise<TaskResult> {
     const { admission } = this.#services
     const { limits, platform, container, host } = ready.spec
     const { cores } = container ?? host ?? {}
@@ -196,6 +201,7 @@ export class TaskRunner {
       return givenBack(pass) ?? failureOutsideSandbox(error, either.aborted)
     } finally {
       pass.leave()
+      times.held = pass.held()
     }
   }
 

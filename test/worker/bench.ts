@@ -141,7 +141,7 @@ function fresh(): WorkerState {
       isolation: 'namespaces',
       operator: '',
       hardware: HARDWARE,
-      memoryMiB: 1024,
+      memoryMiB: 2048,
       cores: 4,
       creditLimit: UNITS_PER_BYC
     },

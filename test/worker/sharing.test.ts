@@ -1,8 +1,8 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { shareOf } from '../../src/worker/bidding.ts'
 import { WorkerTurn } from '../../src/worker/state.ts'
 import { failure } from '../simulation/simulated-worker.ts'
-import { Bench, JOB } from './bench.ts'
+import { announceOf, Bench, JOB } from './bench.ts'
 
 const HOST = '203.0.113.0/24'
 
@@ -62,7 +62,7 @@ describe('machine time of a worker', () => {
     expect(running('honest').length).toBeLessThan(40)
   })
 
-  describe.each(['are recalled', 'fail', 'hide their time'])(
+  describe.each(['are recalled', 'fail', 'hide their time', 'are recalled and hide their time'])(
     'where a stranger has short tasks, and then long ones that %s,',
     end => {
       const HOUR_MS = 3600_000
@@ -74,11 +74,12 @@ describe('machine time of a worker', () => {
         bench.peer = attempt.coordinator
         if (bench.peer === 'honest') bench.finish(attempt.id.chunk, 1000)
         else {
-          if (end === 'are recalled') bench.say({ recall: { attempt: attempt.id, reason: undefined } })
+          if (end.includes('recalled')) bench.say({ recall: { attempt: attempt.id, reason: undefined } })
           bench.now += HOUR_MS
-          const wallMs = end === 'hide their time' ? 0 : HOUR_MS
+          const wallMs = end.includes('hide') ? 0 : HOUR_MS
           const result = { ...failure('app'), usage: { wallMs, cpuMs: HOUR_MS, peakMemoryBytes: 0 } }
-          bench.turn({ kind: 'task-done', key, result, content: [] })
+          const held = end === 'are recalled and hide their time' ? { held: { slotMs: HOUR_MS, waitedMs: 0 } } : {}
+          bench.turn({ kind: 'task-done', key, result: { ...result, ...held }, content: [] })
         }
         return attempt.coordinator
       }
@@ -95,6 +96,57 @@ describe('machine time of a worker', () => {
       })
     }
   )
+
+  describe.each([
+    ['memory', { minMemoryMiB: 2048 }],
+    ['cores', { platform: 'docker', minCores: 4 }],
+    ['GPUs', { gpuCount: 1 }]
+  ])('where each task of a stranger needs all %s,', (_, needs) => {
+    const HOUR_MS = 3600_000
+
+    function greedyBench(leases: number): Bench {
+      const bench = new Bench()
+      const { machine, offered } = bench.state
+      const gpus = [{ model: 'Tesla T4', vramMiB: 16_000, driver: '550' }]
+      bench.state.machine = { ...machine, hardware: { ...machine.hardware, gpus } }
+      bench.state.offered = { ...offered, platforms: ['wasm', 'docker'] }
+      bench.meet(0, '', HOST)
+      const announce = announceOf(JOB)
+      bench.say({ announce: { ...announce, requirements: { ...announce.requirements!, ...needs } } })
+      bench.bid(1n, 1)
+      for (let chunk = 0; chunk < leases; chunk++) expect(bench.lease(chunk, 1n)?.decline).toBeUndefined()
+      return bench
+    }
+
+    it('has one more of them after a long one, as they run one by one', () => {
+      const bench = greedyBench(20)
+      bench.finish(0, HOUR_MS)
+      expect([...bench.state.attempts.values()].filter(({ state }) => state === 'RUNNING')).toHaveLength(1)
+    })
+
+    it('has two of them in the sandbox where all are long', () => {
+      const bench = greedyBench(2)
+      bench.finish(0, HOUR_MS)
+      for (let chunk = 2; chunk < 20; chunk++) expect(bench.lease(chunk, 1n)?.decline).toBeUndefined()
+      expect([...bench.state.attempts.values()].filter(({ state }) => state === 'RUNNING')).toHaveLength(2)
+    })
+
+    it('is charged to it in full, and not to those that wait meanwhile', () => {
+      const bench = greedyBench(1)
+      const charged = vi.spyOn(bench.state.queue, 'end')
+      bench.peer = 'honest'
+      bench.meet(0, '', '198.51.100.0/24')
+      bench.lease(0, 1n)
+      const end = (peer: string, slotMs: number, waitedMs: number): void => {
+        bench.now += slotMs
+        const result = { ...failure('app'), held: { slotMs, waitedMs } }
+        bench.turn({ kind: 'task-done', key: `${peer}/${JOB}/0/1`, result, content: [] })
+      }
+      end('c', HOUR_MS, 0)
+      end('honest', 1000, HOUR_MS)
+      expect(charged.mock.calls.map(([, , ranMs, besideMs = 0]) => ranMs + besideMs)).toEqual([4 * HOUR_MS, 1000])
+    })
+  })
 
   it('is shared by key where hosts say nothing, as on a private network', () => {
     const bench = busyBench({ a: undefined, b: undefined })

@@ -102,6 +102,31 @@ describe('a worker that runs what a stranger asks', () => {
     expect(stores.tasks[0]?.limits.wallMs).toBe(200)
   })
 
+  it('knows how long a task had its slot, also when its sandbox does not say so', async () => {
+    let now = 0
+    vi.spyOn(performance, 'now').mockImplementation(() => now)
+    const ends: (() => void)[] = []
+    stores.app = async () => await new Promise((_, fail) => ends.push(() => fail(new Error('the engine is confused'))))
+    const spec = await stores.spec()
+    const results = []
+    for (const chunk of [0, 1, 2]) {
+      results.push(stores.run(await stores.attempt(chunk, spec)))
+      await vi.waitFor(() => expect(ends).toHaveLength(chunk + 1))
+    }
+    const held = []
+    for (const [chunk, result] of results.entries()) {
+      now += 1000
+      ends[chunk]?.()
+      held.push((await result).held)
+    }
+    // the third had to wait for one of the two slots
+    expect(held.map(it => [it?.waitedMs, it?.slotMs])).toEqual([
+      [0, 1000],
+      [0, 2000],
+      [1000, 2000]
+    ])
+  })
+
   it('tells a coordinator of a failure no more than fits into a message', async () => {
     stores.outcome = appFailed('ENTRYPOINT_INVALID', `imports ${'x'.repeat(LIMITS.reasonChars)}`)
     const result = await stores.run(await stores.attempt(0, await stores.spec()))

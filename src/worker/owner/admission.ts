@@ -47,10 +47,17 @@ interface Entry extends RunGate {
   /** total time of its earlier suspensions */
   suspendedMs: number
   suspendedSinceMs: number | undefined
+  slotMs: number
   readonly listeners: Set<() => void>
   readonly givesUp: AbortController
   why: Reason | undefined
   timer: NodeJS.Timeout | undefined
+}
+
+/** How long a task kept a slot from others, whatever its sandbox says, and how long it waited for that. */
+export interface Held {
+  readonly slotMs: number
+  readonly waitedMs: number
 }
 
 /** What a task gets when it enters: a gate that suspends it, and a signal that ends it. */
@@ -61,6 +68,8 @@ export interface Pass {
   readonly givesUp: AbortSignal
   /** why it has to end; undefined while it may go on */
   readonly why: () => Reason | undefined
+  /** to be asked right after it has left */
+  readonly held: () => Held
   leave: () => void
 }
 
@@ -74,6 +83,8 @@ export class Admission {
   readonly #entries = new Set<Entry>()
   readonly #partTime = new PartTime()
   #admitted: Admitted
+  #inSlots: readonly Entry[] = []
+  #countedAtMs = 0
 
   /**
    * @param slots tasks that the sandboxes of each platform run at a time; while all of them are admitted, and none of
@@ -93,12 +104,14 @@ export class Admission {
 
   enter(needs: Needs): Pass {
     const entry = this.#add(needs)
+    const cameAtMs = performance.now()
     this.#decide()
     return {
       gate: bothGates(entry, this.#partTime),
       cores: () => this.#coresOf(needs),
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
+      held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - cameAtMs - entry.slotMs }),
       leave: () => {
         clearTimeout(entry.timer)
         if (this.#entries.delete(entry)) this.#decide()
@@ -131,6 +144,7 @@ export class Admission {
       begun: false,
       suspendedMs: 0,
       suspendedSinceMs: undefined,
+      slotMs: 0,
       listeners,
       givesUp: new AbortController(),
       why: undefined,
@@ -151,6 +165,25 @@ export class Admission {
   }
 
   #decide(): void {
+    this.#setGates()
+    this.#countSlotTime()
+  }
+
+  /**
+   * Sandboxes take tasks in the order they came, so the oldest that may run have the slots. A sandbox tells only the
+   * time of the app: not that of its start and end, and none at all with some failures.
+   */
+  #countSlotTime(): void {
+    const now = performance.now()
+    for (const entry of this.#inSlots) entry.slotMs += now - this.#countedAtMs
+    this.#countedAtMs = now
+    const open = [...this.#entries].filter(({ needs, isOpen }) => needs !== undefined && isOpen)
+    // the others may be waiting for its GPU
+    const withGpu = open.find(({ needs }) => needs?.hasGpus === true)
+    this.#inSlots = open.filter(entry => entry.needs?.hasGpus !== true || entry === withGpu).slice(0, this.#slots)
+  }
+
+  #setGates(): void {
     const { suspended, tasks, memoryMiB, gpus = true } = this.#admitted
     if (suspended) {
       for (const entry of this.#entries) this.#setOpen(entry, entry.needs === undefined && this.#takesContent)
