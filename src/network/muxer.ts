@@ -224,8 +224,8 @@ function countSmallGrants(stream: MuxedStream, spend: (cost: number) => void): M
   return stream
 }
 
-/** The state of a stream that both ends have agreed on. */
-const ESTABLISHED = 3
+/** States of a stream in which this node has said its part: a peer need never agree, and can send all the same. */
+const [ASKED, ESTABLISHED] = [1, 3]
 
 /**
  * Tells the peer that there is room again when half of it is used. The library alone answers every frame, which costs a
@@ -236,7 +236,8 @@ function grantSeldom(stream: MuxedStream): MuxedStream {
   if (stream.direction === 'inbound') keepSmall(stream)
   const grant = stream.sendWindowUpdate.bind(stream)
   stream.sendWindowUpdate = () => {
-    if (stream.state !== ESTABLISHED || 2 * stream.recvWindowCapacity < stream.recvWindow) grant()
+    const isOpened = stream.state === ASKED || stream.state === ESTABLISHED
+    if (!isOpened || 2 * stream.recvWindowCapacity < stream.recvWindow) grant()
   }
   return stream
 }

@@ -40,3 +40,19 @@ it('a peer that makes room for a few bytes at a time is charged for sending them
 it('one that makes room as nodes do is not', async () => {
   expect(await costOfGrant(128 * 1024)).toBeLessThan(1000)
 })
+
+it('a node answers no short frame with room, also where the peer never agrees on its stream', async () => {
+  const [a, stranger] = [await rawPeer(), await rawPeer()]
+  await stranger.node.handle('/content', () => undefined)
+  const connection = await a.node.dial(stranger.node.getMultiaddrs())
+  await until(() => stranger.node.getConnections().length === 1)
+  const muxer = carrier(stranger) as unknown as { _newStream: (...about: unknown[]) => object }
+  const make = muxer._newStream.bind(muxer)
+  muxer._newStream = (...about) => Object.assign(make(...about), { getSendFlags: () => 0 })
+  const stream = (await connection.newStream('/content')) as Muxed
+  const sent = vi.spyOn(stream, 'sendFrame')
+  const frame = Buffer.concat([frameHead(stream.streamId, 1), Buffer.of(7)])
+  carrier(stranger).maConn.send(Buffer.alloc(GRANTS * frame.length, frame))
+  await until(() => stream.readBufferLength === GRANTS)
+  expect(sent).not.toHaveBeenCalled()
+})
