@@ -31,7 +31,7 @@ const WORK = { perSecond: 250_000, atOnce: 500_000 } as const
  * is sent for a little room, and each byte that libp2p reads itself, as it looks at thousands of names and addresses
  * one by one. Every thousand bytes take one off, so that large content comes as fast as it can.
  */
-const COST = { packet: 20, frame: 5, stream: 2000, smallGrant: 2000, readByte: 1 / 2, byte: -1 / 1000 } as const
+const COST = { packet: 20, frame: 5, stream: 2000, oddGrant: 2000, readByte: 1 / 2, byte: -1 / 1000 } as const
 /** What may still come of a peer that was told to wait, microseconds as well: the rest of what was read at once. */
 const MOST_LATE = 100_000
 /** The same for a connection that has to wait from its start: a host can open ten a second. Nodes begin with less. */
@@ -104,7 +104,7 @@ export function boundedMuxer(
         internals.decoder.buffer.consume(internals.decoder.buffer.length)
       })
       const make = internals._newStream.bind(muxer)
-      internals._newStream = (...about) => grantSeldom(countSmallGrants(waitForRoom(make(...about), connection), spend))
+      internals._newStream = (...about) => grantSeldom(countOddGrants(waitForRoom(make(...about), connection), spend))
       // streams go on in this order, and the first could take all the room each time
       connection.addEventListener('drain', () => muxer.streams.push(...muxer.streams.splice(0, 1)))
       const decrypted = encrypted.onData.bind(encrypted)
@@ -187,6 +187,8 @@ interface MuxedStream {
   /** bytes that the peer may have on its way in all, and that it may still send */
   readonly recvWindow: number
   readonly recvWindowCapacity: number
+  /** bytes that this node may still send */
+  readonly sendWindowCapacity: number
   maxStreamWindowSize: number
   maxMessageSize: number
   readonly writeBufferLength: number
@@ -212,11 +214,16 @@ function waitForRoom(stream: MuxedStream, connection: MessageStream): MuxedStrea
 /** Nodes make room for eight times as much at a time, see `grantSeldom`. */
 const SMALL_GRANT_BYTES = 16 * 1024
 
-/** What is sent for a few bytes of room takes many times what their frame counts, here and at a relay on the way. */
-function countSmallGrants(stream: MuxedStream, spend: (cost: number) => void): MuxedStream {
+/**
+ * What is sent for a few bytes of room takes many times what their frame counts, here and at a relay on the way. So does
+ * each try to send for room beyond the largest window, which a peer that reads nothing can grant without end.
+ */
+function countOddGrants(stream: MuxedStream, spend: (cost: number) => void): MuxedStream {
   const take = stream.handleWindowUpdate.bind(stream)
   stream.handleWindowUpdate = frame => {
-    if (stream.writeBufferLength > 0 && frame.header.length < SMALL_GRANT_BYTES) spend(COST.smallGrant)
+    const { length } = frame.header
+    const isOdd = length < SMALL_GRANT_BYTES || stream.sendWindowCapacity + length > WINDOW_BYTES
+    if (stream.writeBufferLength > 0 && isOdd) spend(COST.oddGrant)
     take(frame)
     // the library would cut thirteen bytes of room into as many packets; it keeps to the room in any case
     stream.maxMessageSize = Math.max(stream.maxMessageSize, SMALL_GRANT_BYTES)

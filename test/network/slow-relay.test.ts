@@ -3,6 +3,7 @@ import { setImmediate, setTimeout as delay } from 'node:timers/promises'
 import { type CircuitRelayService, RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
+import { Uint8ArrayList } from 'uint8arraylist'
 import { describe, expect, it, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { framed, write } from '../../src/network/stream-io.ts'
@@ -69,6 +70,19 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
     const streams = relay.node.getConnections().flatMap(connection => connection.streams)
     expect(to.status).toBe('open')
     expect(Math.max(...streams.map(({ writeBufferLength }) => writeBufferLength))).toBeLessThan(2 * MIB)
+  })
+
+  it('at a relay, in many pieces that it would go through each time there may be room', async () => {
+    const { relay, far, address } = await behindRelay()
+    await (await rawPeer()).node.dial(multiaddr(address))
+    await until(() => far.node.getConnections().length === 2)
+    const streams = relay.node.getConnections().flatMap(connection => connection.streams)
+    const [from, to] = ['/hop', '/stop'].map(name => streams.find(it => it.protocol.endsWith(name))!)
+    // so that all stays there
+    const { writeBuffer } = Object.assign(to!, { processSendQueue: () => true }) as { writeBuffer?: Uint8ArrayList }
+    from!.push(new Uint8ArrayList(...Array.from({ length: 100 }, () => new Uint8Array(300))))
+    await until(() => to!.writeBufferLength >= 30_000)
+    expect([...writeBuffer!].length).toBeLessThan(20)
   })
 
   it('at a relay, from a peer that sends byte by byte', async () => {

@@ -37,6 +37,10 @@ it('a peer that makes room for a few bytes at a time is charged for sending them
   expect(await costOfGrant(13)).toBeGreaterThan(1000)
 })
 
+it('so is one that makes more room than nodes ever have, which it could do without end', async () => {
+  expect(await costOfGrant(8 * 2 ** 20)).toBeGreaterThan(1000)
+})
+
 it('one that makes room as nodes do is not', async () => {
   expect(await costOfGrant(128 * 1024)).toBeLessThan(1000)
 })

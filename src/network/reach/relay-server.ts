@@ -223,7 +223,8 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
     waiting -= memoryOf(data)
     if (from.readStatus === 'paused') adjust()
     report()
-    return send(data)
+    // in one piece: libp2p goes through all that wait each time there may be room
+    return send(data.subarray())
   }
 }
 
