@@ -86,13 +86,17 @@ export class ControlStreams {
     }
   }
 
-  /** Ends the connection to a peer for a breach of the protocol; repeated ones ban it for a while. */
-  async punish(peer: string, fault: PeerFault): Promise<void> {
+  /**
+   * Ends the connections to a peer for a breach of the protocol; repeated ones ban it for a while.
+   * @param aside that of the breach, where it is not the one in use: a stranger may be passing it on, and holding it up
+   */
+  async punish(peer: string, fault: PeerFault, aside?: Connection): Promise<void> {
     const { bans, log, onFault } = this.#init
     onFault(peer, fault)
     const banned = fault.offence && bans.countOffence(peer)
     log.warn({ peer, code: fault.code, reason: fault.reason, banned }, `peer disconnected: ${fault.message}`)
-    await this.close(peer, fault.message)
+    if (aside === undefined || fault.offence) await this.close(peer, fault.message)
+    else await closeConnection(aside)
   }
 
   /** Ends the control stream and all connections to a peer. */
@@ -159,8 +163,9 @@ export class ControlStreams {
         })
     this.#running.delete(session)
     if (this.#stop.signal.aborted) return
-    if (why instanceof PeerFault) await this.punish(session.peer, why)
-    else if (this.#sessions.get(session.peer) === session) this.#drop(session.peer, why)
+    const isInUse = this.#sessions.get(session.peer) === session
+    if (why instanceof PeerFault) await this.punish(session.peer, why, isInUse ? undefined : session.connection)
+    else if (isInUse) this.#drop(session.peer, why)
   }
 
   #up(session: ControlSession): boolean {

@@ -10,9 +10,12 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { Dice } from '../../src/cluster/chaos/dice.ts'
 import { Link } from '../../src/cluster/chaos/proxy.ts'
+import { CONTROL_PROTOCOL } from '../../src/network/control-streams.ts'
 import { Dialer } from '../../src/network/dialer.ts'
+import { StreamReader } from '../../src/network/stream-io.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { messagesOf, startNode, tempDir, type TestNode, until } from './support/nodes.ts'
+import { greet, rawPeer } from './support/raw-peer.ts'
 
 const portOf = ({ address }: TestNode): number => Number(/\/tcp\/(\d+)/.exec(address)?.[1])
 const addressOf = ({ port }: Pick<Link, 'port'>, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
@@ -121,6 +124,21 @@ it('strangers have no peer dialled at an address of theirs before the one that i
   dialer?.addDiscovered({ id: peerIdFromString(id), multiaddrs: [asRelay] })
   await until(() => dialer?.isWanted(id) === false || worker.ups.length > 0)
   expect(worker.ups).toEqual([])
+})
+
+// they can have one dialled whenever the good one is lost, pass it on, and hold back its Hello
+it('a connection on which no Hello comes does not take the good one to the same peer with it', async () => {
+  const [a, peer] = [await startNode({ role: 'coordinator' }), await rawPeer()]
+  await greet(peer, a)
+  await until(() => a.ups.length === 1)
+  const held = await peer.node.dial(multiaddr(a.address), { force: true })
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  await new StreamReader(await held.newStream(CONTROL_PROTOCOL)).readMessage(1000)
+  vi.advanceTimersByTime(10_000)
+  vi.useRealTimers()
+  await until(() => held.status !== 'open')
+  expect(a.downs).toEqual([])
 })
 
 it.each(['worker', 'coordinator'] as const)('two that name each other keep their connection: %s', async role => {
