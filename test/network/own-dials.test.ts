@@ -94,6 +94,8 @@ it('a node does not dial a peer again that it has through a relay, wherever stra
   // as the DHT does
   expect((await node.dial(far.node.peerId)).id).toBe(connection.id)
   await node.services.ping.ping(far.node.peerId)
+  // nor as the relay of another
+  await node.dial(multiaddr(`${String(far.node.getMultiaddrs()[0])}/p2p-circuit/p2p/${RELAY}`)).catch(() => undefined)
   expect(node.getConnections(far.node.peerId).length).toBe(1)
 })
 

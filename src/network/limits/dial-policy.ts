@@ -153,10 +153,10 @@ export function dialToldApart(
   const apart: unknown = Object.create(dialQueue, { queue: { value: new PriorityQueue() } })
   dialQueue.dial = async (target, options) => {
     if (options?.priority === TOLD) return await dial.call(apart, target, options)
-    // libp2p would dial again where the connection leads through a relay
-    const open = isPeerId(target) ? manager.getConnections(target).find(({ status }) => status === 'open') : undefined
-    if (open !== undefined) return open
     const peers = isPeerId(target) ? [target] : [target].flat().flatMap(address => idAt(address) ?? [])
+    // libp2p would dial again where the connection leads through a relay
+    const open = peers.flatMap(peer => manager.getConnections(peer)).find(({ status }) => status === 'open')
+    if (open !== undefined && options?.force !== true) return open
     if (peers.some(peer => hasNamedWay(peer.toString()))) throw new Error('the peer is dialled where its owner said')
     return await dial.call(dialQueue, target, options)
   }

@@ -238,6 +238,7 @@ export class RelayTransport {
       // a stranger could pass such a dial on to a peer that is connected, and take the place of that connection
       if (!/\/p2p\/\w+$/.test(relay)) throw new Error('the address does not say who the relay is')
       const { remoteAddr, remotePeer } = await components.connectionManager.openConnection(multiaddr(relay), options)
+      if (isRelayed(remoteAddr)) throw new Error('the relay is behind another')
       // libp2p uses any connection to the relay, and would believe what a stranger says of where that is
       const through = multiaddr(`${withId(remoteAddr, remotePeer)}/p2p-circuit${peer}`)
       // libp2p dials a neighbour in the DHT again as soon as it hangs up, and each time costs a handshake
