@@ -8,7 +8,7 @@ import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
-import { type DialPolicy, dialToldApart } from './limits/dial-policy.ts'
+import { type DialPolicy, dialToldApart, TOLD } from './limits/dial-policy.ts'
 import { hostNetwork, isRelayed, plainIp } from './addresses.ts'
 import { hostAt, HostRates } from './limits/host-rates.ts'
 import { identifyPushService, identifyService } from './identify.ts'
@@ -74,7 +74,7 @@ interface NodeInit {
 export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const { bans } = init
   const local = init.profile === 'local'
-  const relays = new RelayTransport(async address => await countDial(init.policy, address))
+  const relays = new RelayTransport(async (address, options) => await countDial(init.policy, address, options))
   const dials = new HostRates(DIALS, { local })
   const mayCome = (host: string, now = performance.now()): boolean => dials.of(host, now).tryTake(now)
   const node: NetworkNode = await createLibp2p<NodeServices>({
@@ -128,7 +128,9 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
 }
 
 /** Dials are counted by the transports: the gater is also asked about addresses that are never dialled. */
-async function countDial(policy: DialPolicy | undefined, address: Multiaddr): Promise<void> {
+async function countDial(policy: DialPolicy | undefined, address: Multiaddr, options: object): Promise<void> {
+  // strangers cannot use up the dials that the owner asked for
+  if ('priority' in options && options.priority === TOLD) return
   if (policy?.takeDial(address, performance.now()) !== false) return
   // libp2p stores each failure and tries the next address: without a wait nothing else would run meanwhile
   await delay(REFUSAL_MS)
@@ -144,7 +146,7 @@ function boundedTcp(
     const transport = tcp({ maxConnections: local ? 4000 : 2000, backlog: local ? 1024 : 128 })(components)
     const dial = transport.dial.bind(transport)
     transport.dial = async (address, options) => {
-      await countDial(policy, address)
+      await countDial(policy, address, options)
       return await dial(address, options)
     }
     const createListener = transport.createListener.bind(transport)

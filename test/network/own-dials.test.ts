@@ -129,6 +129,9 @@ it('no part of a node floods a host with dials, but what its owner named is alwa
   for (let i = 0; i < 70; i++) await expect(node.dial(address)).rejects.toThrow()
   expect(dials).toBe(64)
   policy.allow(address)
-  await expect(node.dial(address)).rejects.toThrow()
+  // strangers can name it too, with any id: its node would soon refuse all dials of this host
+  await expect(node.dial(address.encapsulate(`/p2p/${RELAY}`))).rejects.toThrow()
+  expect(dials).toBe(64)
+  await expect(node.dial(address, { priority: TOLD } as object)).rejects.toThrow()
   expect(dials).toBe(65)
 })

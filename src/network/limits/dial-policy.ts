@@ -74,10 +74,9 @@ export class DialPolicy {
     return this.#owners.has(key) || this.#announced.has(key) || (endpoint === undefined && this.#isListed(address))
   }
 
-  /** Counts a dial; false when its host has had too many. Strangers cannot use up those of what the owner named. */
+  /** Counts a dial; false when its host has had too many. Also at an address of the owner: strangers can name it. */
   takeDial(address: Multiaddr, now: number): boolean {
-    if (this.#local || endpointOf(address) === undefined || this.#owners.has(dialTargetOf(address))) return true
-    return this.#dials.of(hostAt(address), now).tryTake(now)
+    return this.#local || this.#dials.of(hostAt(address), now).tryTake(now)
   }
 
   /** Picks at most eight of a stranger's addresses: IP addresses that may be dialled, directly or through a relay. */

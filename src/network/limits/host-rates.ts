@@ -125,6 +125,7 @@ export class Throttle {
 /** The host at an address. Of those that come through a relay nothing is known: they count as one host. */
 export const hostAt = remembering((address): string => {
   const endpoint = endpointOf(address)
-  const host = endpoint === undefined ? (address.getComponents()[0]?.value ?? '') : hostNetwork(endpoint.ip)
+  const host =
+    endpoint === undefined ? (address.getComponents()[0]?.value ?? '').toLowerCase() : hostNetwork(endpoint.ip)
   return isRelayed(address) ? `relay ${host}` : host
 })

@@ -11,7 +11,6 @@ import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, publicNetwork, relayOf, scopeOf } from '../addresses.ts'
-import { TOLD } from '../limits/dial-policy.ts'
 import { toError } from '../stream-io.ts'
 import type { OwnAddresses } from './own-addresses.ts'
 import { RELAY_LIMITS } from './relay-server.ts'
@@ -210,11 +209,11 @@ const nothing = (): void => undefined
 /** Dials through relays, and knows which listeners are theirs. */
 export class RelayTransport {
   readonly #listeners = new Set<Listener>()
-  readonly #countDial: (address: Multiaddr) => Promise<void>
+  readonly #countDial: (address: Multiaddr, options: object) => Promise<void>
   #transport: (Transport & WithReservations) | undefined
 
   /** @param countDial rejects when there were too many through the host of a relay */
-  constructor(countDial: (address: Multiaddr) => Promise<void>) {
+  constructor(countDial: (address: Multiaddr, options: object) => Promise<void>) {
     this.#countDial = countDial
   }
 
@@ -242,7 +241,7 @@ export class RelayTransport {
       // libp2p uses any connection to the relay, and would believe what a stranger says of where that is
       const through = multiaddr(`${withId(remoteAddr, remotePeer)}/p2p-circuit${peer}`)
       // libp2p dials a neighbour in the DHT again as soon as it hangs up, and each time costs a handshake
-      if (!('priority' in options) || options.priority !== TOLD) await this.#countDial(through)
+      await this.#countDial(through, options)
       return await dial(through, options)
     }
     const createListener = transport.createListener.bind(transport)
