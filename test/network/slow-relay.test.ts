@@ -33,6 +33,22 @@ function stifled({ node }: RawPeer): Muxed {
   return Object.assign(stream as Muxed, { sendWindowUpdate: () => undefined })
 }
 
+it.each(['/hop', '/stop'])('a relay keeps nothing that it has passed on from %s', async name => {
+  const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
+  await answerRelay(far, stream => stream.send(TAKEN))
+  await circuit(near, relay, far)
+  const streams = relay.node.getConnections().flatMap(connection => connection.streams)
+  const from = streams.find(it => it.protocol.endsWith(name))!
+  const passed = new Promise<WeakRef<object>>(resolve => {
+    from.addEventListener('message', ({ data }) => resolve(new WeakRef(data)), { once: true })
+  })
+  for (let i = 0; i < 4; i++) {
+    from.push(new Uint8Array(100))
+    await until(() => from.readBufferLength === 0)
+  }
+  expect(await isKept(await passed)).toBe(false)
+})
+
 describe('a stranger that takes a few bytes at a time piles nothing up', () => {
   it('as the relay of a node that sends content', async () => {
     const { relay, far, address } = await behindRelay()

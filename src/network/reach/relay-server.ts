@@ -105,6 +105,7 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
       const other = await server.stopHop(to, options)
       if (other === undefined) return undefined
       const site = host ?? connection.remotePeer.toString()
+      readOnce(stream)
       joinPieces(stream, pieces.shareAt(connection.remoteAddr))
       joinPieces(other, pieces.shareAt(to.connection.remoteAddr))
       holdBack(stream, other, bytes => memory.set(site, other, bytes))
@@ -172,6 +173,24 @@ class RelayMemory {
     const sum = (of: Map<Stream, number>): number => [...of.values()].reduce((all, one) => all + one, 0)
     const [longest] = [...this.#sites.values()].reduce((a, b) => (sum(b) > sum(a) ? b : a)).keys()
     longest?.abort(new Error('the peer reads too slowly, and others need the memory of this relay'))
+  }
+}
+
+/**
+ * libp2p sets the same reader twice on the stream of the end that asked, and takes from the first only. The second would
+ * keep all that is passed on, until the connection ends.
+ */
+function readOnce(stream: Stream): void {
+  const listen = stream.addEventListener.bind(stream)
+  const readers = new Set<string>()
+  stream.addEventListener = (...args: Parameters<typeof listen>) => {
+    const [type, listener] = args
+    if (type === 'message' && typeof listener === 'function') {
+      // each is made by itself, so only their text shows it
+      if (readers.has(listener.toString())) return
+      readers.add(listener.toString())
+    }
+    listen(...args)
   }
 }
 
