@@ -15,7 +15,7 @@ type FaultReason =
   | 'MISBEHAVED'
 
 /** Faults that happen to honest peers too, and so do not count towards a ban. */
-const FORGIVEN: ReadonlySet<FaultReason> = new Set(['VERSION_MISMATCH', 'DEADLINE_PASSED'])
+const FORGIVEN: ReadonlySet<FaultReason> = new Set(['VERSION_MISMATCH', 'DEADLINE_PASSED', 'FRAME_TRUNCATED'])
 
 /** A breach of the protocol by a peer. It ends the connection to the peer, never the node. */
 export class PeerFault extends NightshiftError {

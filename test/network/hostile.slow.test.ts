@@ -5,6 +5,7 @@ import { create as createDigest } from 'multiformats/hashes/digest'
 import * as varint from 'uint8-varint'
 import { describe, expect, it, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
+import { PeerFault } from '../../src/network/peer-faults.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { Frame, type Message } from '../../src/protocol/control.ts'
@@ -77,6 +78,8 @@ describe('a peer that breaks the protocol', () => {
     await stream.close()
     await until(() => faultsOf(a, peer).includes('FRAME_TRUNCATED'))
     expect(a.downs).toHaveLength(1)
+    // somebody in between can bring that about, and a ban would close all other ways too
+    expect(new PeerFault('FRAME_TRUNCATED', '').offence).toBe(false)
   })
 
   it('HELLO_MISSING: begins with something else', async () => {
