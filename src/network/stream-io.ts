@@ -1,4 +1,4 @@
-import type { Stream, StreamCloseEvent, StreamMessageEvent } from '@libp2p/interface'
+import type { MessageStream, Stream, StreamCloseEvent, StreamMessageEvent } from '@libp2p/interface'
 import * as varint from 'uint8-varint'
 import { Uint8ArrayList } from 'uint8arraylist'
 import { ByteQueue } from '../util/byte-queue.ts'
@@ -259,12 +259,12 @@ export async function drained(stream: Stream, signal?: AbortSignal): Promise<voi
 }
 
 /**
- * For a stream that libp2p writes to itself: it says that it takes data again only when all before has left. Else each
- * few bytes of room that a peer grants would let another large piece pile up.
+ * For a stream or a socket that libp2p writes to itself: it says that it takes data again only when all before has
+ * left. Else each few bytes that a peer grants or reads would let another large piece pile up.
  */
-export function drainTruly(stream: Stream): void {
+export function drainTruly(stream: MessageStream): void {
   // libp2p's class has this method, its type does not
-  const sender = stream as Stream & { readonly processSendQueue: () => boolean }
+  const sender = stream as MessageStream & { readonly processSendQueue: () => boolean }
   const dispatch = stream.dispatchEvent.bind(stream)
   stream.dispatchEvent = event => {
     if (event.type !== 'drain' || stream.writeBufferLength === 0) return dispatch(event)

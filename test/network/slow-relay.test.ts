@@ -1,7 +1,8 @@
 import { getEventListeners } from 'node:events'
+import type { Socket } from 'node:net'
 import { setImmediate, setTimeout as delay } from 'node:timers/promises'
 import { type CircuitRelayService, RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
-import type { Stream } from '@libp2p/interface'
+import type { MessageStream, Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { Uint8ArrayList } from 'uint8arraylist'
 import { describe, expect, it, vi } from 'vitest'
@@ -68,6 +69,21 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
     }
     expect([carrying.status, pieces > 0]).toEqual(['open', true])
     expect(pieces).toBeLessThan(5)
+  })
+
+  it('before a socket that takes one packet at a time', async () => {
+    const [a, stranger] = [await rawPeer(), await rawPeer()]
+    await stranger.node.handle('/content', () => undefined)
+    const stream = await a.node.dialProtocol(stranger.node.getMultiaddrs(), '/content')
+    const { maConn: line } = a.node.getConnections()[0] as unknown as { maConn: MessageStream & { socket: Socket } }
+    vi.spyOn(line.socket, 'write').mockImplementation(bytes => bytes.length < 16 * 1024)
+    Object.assign(stream, { sendWindowCapacity: Infinity, maxMessageSize: MIB / 4 }).send(new Uint8Array(8 * MIB))
+    for (let i = 0; i < 200; i++) {
+      expect(line.writeBufferLength).toBeLessThan(MIB)
+      line.socket.emit('drain')
+      await setImmediate()
+    }
+    expect(stream.writeBufferLength).toBe(0)
   })
 
   it('at a relay', async () => {

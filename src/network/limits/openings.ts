@@ -21,7 +21,10 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
         // it has one of these properties, its type does not: the first when it leads through a relay
         const { stream, socket } = connection as { readonly stream?: Stream; readonly socket?: Socket }
         if (stream !== undefined) carriesConnection(stream)
-        if (socket !== undefined) dropUnsent(socket)
+        if (socket !== undefined) {
+          dropUnsent(socket)
+          drainTruly(connection)
+        }
         // no stranger has the key of a private network
         return protect === undefined ? opened(connection) : await protect.protect(connection, options)
       }
