@@ -215,8 +215,8 @@ function waitForRoom(stream: MuxedStream, connection: MessageStream): MuxedStrea
 const SMALL_GRANT_BYTES = 16 * 1024
 
 /**
- * What is sent for a few bytes of room takes many times what their frame counts, here and at a relay on the way. So does
- * each try to send for room beyond the largest window, which a peer that reads nothing can grant without end.
+ * What is sent for a few bytes of room takes many times what their frame counts, here and at a relay on the way. So
+ * does each try to send for room beyond the largest window, which a peer that reads nothing can grant without end.
  */
 function countOddGrants(stream: MuxedStream, spend: (cost: number) => void): MuxedStream {
   const take = stream.handleWindowUpdate.bind(stream)

@@ -177,8 +177,8 @@ class RelayMemory {
 }
 
 /**
- * libp2p sets the same reader twice on the stream of the end that asked, and takes from the first only. The second would
- * keep all that is passed on, until the connection ends.
+ * libp2p sets the same reader twice on the stream of the end that asked, and takes from the first only. The second
+ * would keep all that is passed on, until the connection ends.
  */
 function readOnce(stream: Stream): void {
   const listen = stream.addEventListener.bind(stream)
