@@ -264,10 +264,19 @@ export function debtReason(exposure: bigint, limit: bigint, forMs: number): Reas
  */
 export function countLoss(turn: WorkerTurn, attempt: WorkerAttempt): void {
   if (attempt.state === 'REVEALED' || attempt.state === 'ACCEPTED') addLoss(turn, attempt, attempt.price)
+  else if (attempt.state === 'COMMITTED') addWaste(turn, attempt, attempt.price)
 }
 
 /** A coordinator that pays less than this part of what the time comes to has its credit lowered by the difference. */
 const FAIR_PART = 4n
+
+/**
+ * A task ran, and its coordinator saw no result. An app can print its answer and then fail, so that lowers the credit
+ * too; by a part only, as honest apps fail and honest jobs are aborted.
+ */
+export function addWaste(turn: WorkerTurn, task: Charged, units: bigint): void {
+  addLoss(turn, task, (units + FAIR_PART - 1n) / FAIR_PART)
+}
 
 /** Notes what a coordinator pays for a result, and what it should have. It cannot pay more than was agreed. */
 export function setPaid(turn: WorkerTurn, attempt: FinishedAttempt, amount: bigint): void {

@@ -26,7 +26,7 @@ import {
   type StartedAttempt
 } from './attempts.ts'
 import { recordOf } from './coordinator-records.ts'
-import { addLoss, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
+import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
 import { EXCUSED, expectDraw, noteDeed, noteFault, noteRecall } from './coordinator-fairness.ts'
 import { giveBackWaiting, hasRoomForList } from './leases.ts'
 import { runShareOf } from './owner/allowance.ts'
@@ -46,9 +46,10 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   cancelled.delete(key)
   turn.effect({ kind: 'release', key })
   if (attempt === undefined || !result.ok) turn.forget(content)
+  if (task?.state !== 'RUNNING') return
+  if (attempt === undefined || (!result.ok && result.givenBack === undefined)) countWastedTime(turn, task, ranMs)
   // a cancelled task gets nothing of its charge back, or recalling work would be a way to get more than a share
-  if (task?.state !== 'RUNNING' || (attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs))
-    return
+  if (attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs) return
   const tookMs = endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
   if (attempt !== undefined) keepResult(turn, key, task, result, content)
   // a task can also fail after a long wait for its content
@@ -77,6 +78,7 @@ function keepResult(
   if (!hasRoomForList(turn, attempt, listBytes)) {
     turn.forget(content)
     removeAttempt(turn, key, attempt)
+    countWastedTime(turn, attempt, usage.wallMs)
     const why = reason('BUSY', 'no memory is left for the list of its result files until others are decided and paid')
     return turn.send(coordinator, { decline: { attempt: id, reason: why } })
   }
@@ -118,6 +120,11 @@ function keepResult(
 function countUnpaidTime(turn: WorkerTurn, task: LeasedTask, { wallMs }: Usage): void {
   const unpaid = unpaidFor(task, wallMs * runShareOf(turn.state))
   if (unpaid > 0n) addLoss(turn, task, unpaid)
+}
+
+function countWastedTime(turn: WorkerTurn, task: LeasedTask, ranMs: number): void {
+  const ms = ranMs * runShareOf(turn.state)
+  if (ms > 0) addWaste(turn, task, payFor(task, ms) + unpaidFor(task, ms))
 }
 
 type FailedTask = TaskResult & { readonly ok: false }

@@ -1,0 +1,59 @@
+import { beforeEach, describe, expect, it } from 'vitest'
+import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
+import { reason } from '../../src/model/reasons.ts'
+import type { TaskResult } from '../../src/worker/state.ts'
+import { Bench, JOB } from './bench.ts'
+
+const HOUR_MS = 3_600_000
+
+describe('work of which a coordinator sees no result, but all that the app printed', () => {
+  let bench: Bench
+  beforeEach(() => {
+    bench = new Bench()
+    bench.meet(0, '', '203.0.113.7')
+  })
+
+  /** One BYC for an hour. */
+  const lease = (chunk: number) => {
+    bench.bid(UNITS_PER_BYC, HOUR_MS)
+    return bench.lease(chunk, UNITS_PER_BYC, 1, { mostMs: HOUR_MS })
+  }
+  const fail = (chunk: number, wallMs: number, more: Pick<TaskResult & { ok: false }, 'givenBack'> = {}): void => {
+    const usage = { wallMs, cpuMs: wallMs, peakMemoryBytes: 1 }
+    const failure = { failureClass: 'app', code: 'EXIT_NONZERO', message: '', exitCode: 1, stderrTail: '42' } as const
+    const result = { ok: false, ...failure, usage, ...more } as const
+    bench.turn({ kind: 'task-done', key: `${bench.peer}/${JOB}/${chunk}/1`, content: [], result })
+  }
+  const recall = (chunk: number): void =>
+    void bench.say({ recall: { attempt: { jobId: JOB, chunk, epoch: 1 }, reason: reason('JOB_ENDED', '') } })
+
+  it.each<[string, (chunk: number) => void]>([
+    ['fail', chunk => fail(chunk, HOUR_MS)],
+    ['are recalled while they run', chunk => [recall(chunk), fail(chunk, HOUR_MS)]],
+    ['are recalled as they end', chunk => [recall(chunk), bench.finish(chunk, HOUR_MS)]],
+    ['have a result that is never asked for', chunk => [bench.finish(chunk, HOUR_MS), recall(chunk)]]
+  ])('ends after four times its credit where tasks %s', (_, end) => {
+    for (let chunk = 0; chunk < 4; chunk++) {
+      expect(lease(chunk)?.decline).toBeUndefined()
+      end(chunk)
+    }
+    expect(lease(4)?.decline?.reason?.code).toBe('CREDIT_LIMIT')
+    bench.now += 25 * HOUR_MS
+    bench.meet(0, '', '203.0.113.7')
+    expect(lease(5)?.decline).toBeUndefined()
+  })
+
+  it('counts for the time beyond its lease too, and for a new key on its host', () => {
+    lease(0)
+    fail(0, 4 * HOUR_MS)
+    bench.peer = 'd'
+    bench.meet(0, '', '203.0.113.7')
+    expect(bench.sent.at(-1)?.noBid?.reason?.code).toBe('CREDIT_LIMIT')
+  })
+
+  it('does not count where the owner took the machine back', () => {
+    lease(0)
+    fail(0, HOUR_MS, { givenBack: reason('OWNER_PAUSED', '') })
+    expect(bench.account).toMatchObject({ limit: '1' })
+  })
+})
