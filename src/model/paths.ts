@@ -61,8 +61,8 @@ export function isObeyed(path: string): boolean {
 /**
  * The name under which a stranger's file is kept. Git takes any folder with a HEAD for a repository, and runs programs
  * that the settings there name: as soon as one enters the folder, where the prompt of the shell asks it. And
- * "git init" adds the HEAD to a .git that it finds.
+ * "git init" adds the HEAD to a .git that it finds. Unzip drops an ending like ";1", and Windows dots and blanks.
  */
 export function keptName(path: string): string {
-  return path.replaceAll(/(?<=^|[/\\])(HEAD$|\.git(?=$|[/\\]))/gi, '$1.off')
+  return path.replaceAll(/(?<=^|[/\\])(HEAD(?![. ]*[/\\])|\.git)(?=[. ]*(;\d*)?($|[/\\]))/gi, '$1.off')
 }

@@ -2,10 +2,12 @@ import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readdir, readFile, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import { expect, it, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { findCoordinator } from '../../src/api/client/connect.ts'
 import { JobHandle } from '../../src/api/client/job.ts'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { folder } from '../support/folder.ts'
+import { localNetwork } from '../support/network.ts'
 
 /** Saves a result with these files as the README does. */
 async function save(dir: string, ...paths: readonly string[]): Promise<void> {
@@ -47,3 +49,17 @@ it.runIf(process.getuid?.() === 0)('goes neither to a folder of another user, no
   await expect(save(theirs, 'parts/authorized_keys')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   expect(existsSync(join(dir, '.ssh/authorized_keys'))).toBe(false)
 })
+
+it('the archive of all results, which the page offers, has no repository', async () => {
+  const network = await localNetwork(1)
+  onTestFinished(network.close)
+  const client = await findCoordinator(join(network.dir, 'coordinator'))
+  const app = await folder({
+    'manifest.json': { name: 'git', version: '0.1', platform: 'python-wasm' },
+    'app/main.py': "import os; os.mkdir('/results/.git'); open('/results/.git/config', 'w').close()"
+  })
+  const job = await client.run({ app, config: { replicas: 1 } })
+  await job.wait()
+  const { archive } = await client.get<{ archive: string }>(`/v1/computing/jobs/${job.id}/results`)
+  expect(await (await fetch(archive)).text()).toContain('.git.off/config')
+}, 120_000)

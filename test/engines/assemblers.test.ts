@@ -289,3 +289,11 @@ it("zip archives open with the system's unzip, when there is one", async context
   expect(await readdir(dir)).toContain('d')
   expect(await readFile(join(dir, 'd/a.txt'), 'utf8')).toBe('hello')
 })
+
+it('no archive of results makes a repository of the folder in which it is unpacked', async () => {
+  const chunks = [{ '.git/config': 'theirs', 'a/HEAD': '', 'b/HEAD;1': '', 'c/.git. /x': '', 'd/HEAD/HEAD.txt': '' }]
+  const names = ['.git.off/config', 'a/HEAD.off', 'b/HEAD.off;1', 'c/.git.off. /x', 'd/HEAD/HEAD.txt']
+  expect(Object.keys(unzip((await assemble('zip', chunks))['results.zip']!))).toEqual(names)
+  const input = (await assemble('tar', chunks))['results.tar']!
+  expect(execFileSync('tar', ['tf', '-'], { input, encoding: 'utf8' }).trim().split('\n')).toEqual(names)
+})

@@ -5,6 +5,7 @@ import { type ArchiveEntry, zipArchive } from '../../engines/archives.ts'
 import { DataLocationSchema } from '../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { type FileRef, Sha256 } from '../../model/files.ts'
+import { keptName } from '../../model/paths.ts'
 import { jobEnded } from '../../model/states.ts'
 import type { RemoteFile } from '../../sources/remote-stores.ts'
 import type { User } from '../../service/people.ts'
@@ -173,7 +174,7 @@ export function dataRoutes(server: Routes, service: Service): void {
 }
 
 function* entriesOf(files: readonly FileRef[], content: Pick<ContentAccess, 'read'>): Generator<ArchiveEntry> {
-  for (const { path, size, sha256 } of files) yield { path, size, open: () => content.read(sha256) }
+  for (const { path, size, sha256 } of files) yield { path: keptName(path), size, open: () => content.read(sha256) }
 }
 
 interface Folder {
