@@ -37,6 +37,18 @@ it('takes the place of an earlier one, but of no file behind a link', async () =
   expect(await readFile(join(dir, 'keys'), 'utf8')).toBe('my own keys')
 })
 
+it("follows no link in a stranger's folder that leads away, or to a hidden place", async () => {
+  const dir = await folder({ 'bin/ls': 'mine', 'theirs/.git/config': 'mine', 'theirs/plain/a': '' })
+  const theirs = join(dir, 'theirs')
+  for (const [name, to] of Object.entries({ away: '../bin', hidden: '.git', near: 'plain' }))
+    await symlink(to, join(theirs, name))
+  for (const path of ['away/ls', 'away/new/a', 'hidden/config'])
+    await expect(save(theirs, path)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  expect(await readdir(join(dir, 'bin'))).toEqual(['ls'])
+  for (const path of ['bin/ls', 'theirs/.git/config']) expect(await readFile(join(dir, path), 'utf8')).toBe('mine')
+  await save(theirs, 'near/a', '.own/new/a')
+})
+
 it.runIf(process.getuid?.() === 0)('goes neither to a folder of another user, nor where their link leads', async () => {
   const dir = await folder({ '.ssh/id': 'key' })
   const [shared, theirs] = [join(dir, 'tmp'), join(dir, 'theirs')]

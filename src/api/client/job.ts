@@ -1,10 +1,11 @@
 import { constants, mkdir, open } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
+import { existingPart, placeBehindLink } from '../../util/files/folder-files.ts'
 import { checkOwner, withHeldFolder } from '../../util/files/other-users.ts'
 import { resultNames } from '../../util/files/result-names.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
@@ -93,9 +94,16 @@ export class ResultFile {
 
   /**
    * Writes it to a file; missing folders are made.
-   * @throws NS_E_PATH_UNSAFE for a link, and where another user was first in a shared folder or leads the way elsewhere
+   * @throws NS_E_PATH_UNSAFE for a link, behind one that leads out of its folder or to a hidden one, and where another
+   * user was first in a shared folder or leads the way elsewhere
    */
-  async save(path: string, signal?: AbortSignal): Promise<void> {
+  async save(named: string, signal?: AbortSignal): Promise<void> {
+    const path = resolve(named)
+    const place = await placeBehindLink(existingPart(dirname(path)))
+    if (place !== undefined)
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by a link`, {
+        remedy: 'name that place itself, if you mean it'
+      })
     await mkdir(dirname(path), { recursive: true })
     const file = await withHeldFolder(path, async held => await open(held, REPLACING)).catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error

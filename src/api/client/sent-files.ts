@@ -3,7 +3,7 @@ import { relative, resolve } from 'node:path'
 import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
-import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
+import { placeBehindLink } from '../../util/files/folder-files.ts'
 import type { ApiClient } from './api-client.ts'
 
 interface SendOptions {
@@ -40,14 +40,6 @@ export async function sentFiles(
   for (const file of files) (!withHidden && (await isHiddenFile(file)) ? leftOut : sent).push(file)
   const isWhole = sent.length === 0 || leftOut.length === 0 || !(await goesToOthers(client, trust))
   return isWhole ? { sent: files, leftOut: [] } : { sent, leftOut }
-}
-
-/** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */
-async function placeBehindLink(input: string): Promise<string | undefined> {
-  const place = await realpath(input)
-  // with ".." behind a link, another place is read than the name says
-  const isPlain = place === (await realpath(resolve(input)).catch(() => undefined))
-  return !isPlain || (await hidesByLink(input, place)) || (await leavesByLink(input)) ? place : undefined
 }
 
 /** Also by a link: that may have come with the folder, before its user put keys there. */

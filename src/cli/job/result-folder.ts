@@ -11,7 +11,7 @@ import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { resultNames } from '../../util/files/result-names.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
+import { existingPart, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
 import { checkOwner, folderContains, isLedAway, ownText, withHeldFolder } from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
 
@@ -118,10 +118,6 @@ export async function checkResultFolder(dir: string): Promise<void> {
   if ((await leavesByLink(dir)) && (await isForOtherThings(place))) throw refusal(`${place}, among other files`)
   const there = existingPart(resolve(dir))
   if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
-}
-
-function existingPart(path: string): string {
-  return existsSync(path) ? path : existingPart(dirname(path))
 }
 
 /** A new folder counts as the one that it is made in: Python would take it for a package there. */

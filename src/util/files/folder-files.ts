@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { dirname, join, relative, resolve, sep } from 'node:path'
@@ -100,6 +101,19 @@ export async function leavesByLink(named: string): Promise<boolean> {
 /** Whether a path that a user names comes to something hidden by a link. It is really at `place`. */
 export async function hidesByLink(named: string, place: string): Promise<boolean> {
   return isHidden(relative(await withRealStart(named), place))
+}
+
+/** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */
+export async function placeBehindLink(named: string): Promise<string | undefined> {
+  const place = await realpath(named)
+  // with ".." behind a link, another place is read than the name says
+  const isPlain = place === (await realpath(resolve(named)).catch(() => undefined))
+  return !isPlain || (await hidesByLink(named, place)) || (await leavesByLink(named)) ? place : undefined
+}
+
+/** The path itself, or the nearest folder above it that exists. */
+export function existingPart(path: string): string {
+  return existsSync(path) ? path : existingPart(dirname(path))
 }
 
 /** The same path without the links of the system: to the home, or at the top, as /tmp and /var are on a Mac. */
