@@ -1,8 +1,9 @@
 import { existsSync, openSync } from 'node:fs'
 import { mkdir, readFile, realpath } from 'node:fs/promises'
-import { delimiter, join } from 'node:path'
+import { basename, delimiter, join, resolve } from 'node:path'
 import { createInterface } from 'node:readline/promises'
 import { ReadStream } from 'node:tty'
+import { isDeepStrictEqual } from 'node:util'
 import type { ApiClient } from '../api/client/api-client.ts'
 import type { Nightshift } from '../api/client/nightshift.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
@@ -177,12 +178,44 @@ export async function requireTrustInTemplate(
  * Asks before a block is pushed under the name of another, which jobs and templates of this user may name.
  * @throws NS_E_ISOLATION without a yes
  */
-export async function requireTrustToReplace({ blocks }: Nightshift, { dir, block }: BlockFolder): Promise<void> {
-  const earlier = await blocks.get(block.manifest.name).catch((error: unknown) => {
+export async function requireTrustToReplace(client: Nightshift, { dir, block, template }: BlockFolder): Promise<void> {
+  const earlier = await client.blocks.get(block.manifest.name).catch((error: unknown) => {
     if (asNightshiftError(error).code !== 'NS_E_BLOCK_UNKNOWN') throw error
   })
-  if (earlier === undefined || earlier.block.hash === block.hash) return
-  await askForTrust(dir, `has the name of ${earlier.tag}: it could run in its place, in other jobs of yours too`)
+  if (earlier === undefined) return
+  if (earlier.block.hash !== block.hash)
+    await askForTrust(dir, `has the name of ${earlier.tag}: it could run in its place, in other jobs of yours too`)
+  // the hash says nothing of the template
+  else if (template !== undefined) await requireTrustToReplaceTemplate(client, dir, template)
+}
+
+/** All of a template that changes its jobs. */
+const OF_JOBS = ['app', 'partitioner', 'assembler', 'params', 'config', 'dataSource', 'dataDestination'] as const
+
+/**
+ * The same for a template, which is in this file or folder.
+ * @throws NS_E_ISOLATION without a yes
+ */
+export async function requireTrustToReplaceTemplate(
+  client: ApiClient,
+  place: string,
+  template: Template
+): Promise<void> {
+  const { id } = template
+  const earlier = await client.get<Template>(`/v1/dev/templates/${encodeURIComponent(id)}`).catch((error: unknown) => {
+    if (asNightshiftError(error).code !== 'NS_E_TEMPLATE_INVALID') throw error
+  })
+  if (earlier === undefined || OF_JOBS.every(key => isDeepStrictEqual(earlier[key] ?? null, template[key] ?? null)))
+    return
+  await askForTrust(place, `changes the template ${id}: it could send the data of its jobs to any machine`)
+}
+
+/**
+ * Whether a path shows its user this name. In a folder that the shell has entered by a link, "." has the name of the
+ * link for them, and another one for this process.
+ */
+export function showsName(path: string, name: string): boolean {
+  return [resolve(path), resolve(process.env['PWD'] ?? '/', path)].every(place => basename(place) === name)
 }
 
 /** Names folders and files that need no question, for scripts. They are separated as in PATH. */

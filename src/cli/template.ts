@@ -4,7 +4,7 @@ import { findCoordinator } from '../api/client/connect.ts'
 import { readTemplate } from '../blocks/template.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../service/templates.ts'
-import { requireTrustInTemplate, trustFolder } from './consent.ts'
+import { requireTrustInTemplate, requireTrustToReplaceTemplate, showsName, trustFolder } from './consent.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
 
@@ -67,8 +67,9 @@ async function push(file: string, command: CommandOptions & { readonly public?: 
   const template = await readTemplate(file)
   await requireTrustInTemplate(file, template)
   const client = await findCoordinator(command.data)
-  await client.post('/v1/dev/templates', { ...template, ...(command.public === true ? { isPublic: true } : {}) })
   const { id } = template
+  if (!showsName(file, `${id}.json`)) await requireTrustToReplaceTemplate(client, file, template)
+  await client.post('/v1/dev/templates', { ...template, ...(command.public === true ? { isPublic: true } : {}) })
   printResult(command.output, { id }, `${id} is stored`, `  nightshift job run --template ${id} --input FILE`)
 }
 

@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process'
+import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { afterAll, afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
+import { afterAll, afterEach, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../src/api/client/connect.ts'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { runCommand } from '../../src/cli/program.ts'
@@ -84,4 +85,43 @@ it('an engine that comes with an app takes the name of another block only from a
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', dir)
   expect(await push(dir)).toBe(0)
   expect(await stored('sums')).toMatchObject({ assembler: 'merge@9.0' })
+})
+
+it('a folder does not have the name of another app by a link that the shell has entered', async () => {
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
+  await push(await folder(block('taxes', '1.0')))
+  const dir = await folder(block('taxes', '9.0', '.x/taxes/'))
+  await symlink('.x/taxes', join(dir, 'hello'))
+  const before = process.cwd()
+  onTestFinished(() => process.chdir(before))
+  process.chdir(join(dir, 'hello'))
+  vi.stubEnv('PWD', join(dir, 'hello'))
+  expect(await push('.')).toBe(1)
+  vi.stubEnv('PWD', join(dir, '.x/taxes'))
+  expect(await push('.')).toBe(0)
+})
+
+it('a copy of a pushed app brings no other template for it unasked', async () => {
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
+  const app = async (trust: string): Promise<string> =>
+    await folder({ ...block('known', '1.0'), 'template.json': { id: 'known', app: 'known', config: { trust } } })
+  expect([await push(await app('private')), await push(await app('open'))]).toEqual([0, 1])
+  expect(await stored('known')).toMatchObject({ config: { trust: 'private' } })
+})
+
+it('a file takes the place of a stored template only by its name, or when it is trusted', async () => {
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
+  const dir = await folder({
+    'first.json': { id: 'weekly', app: 'mine' },
+    'hello.json': { id: 'weekly', app: 'theirs' },
+    'weekly.json': { id: 'weekly', app: 'mended' }
+  })
+  const data = ['--data', join(network.dir, 'coordinator')]
+  const pushFile = async (name: string): Promise<number> =>
+    await runCommand(['node', 'nightshift', 'template', 'push', join(dir, name), ...data])
+  expect([await pushFile('first.json'), await pushFile('first.json'), await pushFile('hello.json')]).toEqual([0, 0, 1])
+  expect(await stored('weekly')).toMatchObject({ app: 'mine' })
+  expect(await pushFile('weekly.json')).toBe(0)
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', dir)
+  expect(await pushFile('first.json')).toBe(0)
 })

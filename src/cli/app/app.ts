@@ -29,6 +29,7 @@ import {
   requireTrustInPackages,
   requireTrustToReplace,
   requireTrustToSend,
+  showsName,
   trustFolder
 } from '../consent.ts'
 import type { TestCommand } from './app-test.ts'
@@ -216,13 +217,14 @@ async function push(noun: Noun, dir: string, command: PushCommand): Promise<void
   const client = await findCoordinator(command.data)
   sayElsewhere(client)
   await requireTrustToSend(client, [folder])
-  // its user has seen the name of the folder, but perhaps not the one in the manifest
-  if (basename(resolve(dir)) !== folder.block.manifest.name) await requireTrustToReplace(client, folder)
   if (noun === 'app' && command.selfTest !== false) await (await import('./app-test.ts')).testExample(folder)
   else if (noun === 'app')
     say('pushed without a test: jobs will show whether its results are as deterministic as it says')
   const mode = command.force === true ? 'replace' : true
-  const { tag, hash, isTemplateStored } = await pushBlock(client, await withPushedEngines(client, folder, mode), mode)
+  const pushed = await withPushedEngines(client, folder, mode)
+  // its user has seen the name of the folder, but perhaps not the one in the manifest
+  if (!showsName(dir, folder.block.manifest.name)) await requireTrustToReplace(client, pushed)
+  const { tag, hash, isTemplateStored } = await pushBlock(client, pushed, mode)
   const id = folder.template?.id
   if (id !== undefined && !isTemplateStored)
     say(
