@@ -17,6 +17,13 @@ const TEMPLATE = {
   params: { partitioner: { count: 1000 }, app: { width: 3 }, assembler: {} }
 }
 
+it('the name of a job, which its receipt shows, has no password or signature of an address', async () => {
+  const nameFor = async (input: string): Promise<unknown> =>
+    (await uploadJob({} as Nightshift, await prepareJob({ app: 'a@1', input }), new AbortController().signal)).name
+  expect(await nameFor('https://example.org/logs/a.txt?sig=one/secret')).toBe('a@1 on a.txt')
+  expect(await nameFor('https://me:secret@example.org')).toBe('a@1 on example.org')
+})
+
 describe('a job whose app has a template', () => {
   const app = async (): Promise<string> =>
     await folder({

@@ -264,7 +264,11 @@ function publicImages({ app, partitioner, assembler, options }: PreparedJob): Re
 
 function nameOf({ app, options }: PreparedJob): string {
   const appName = typeof app === 'string' ? app : app.block.manifest.name
-  return options.input === undefined || options.input === '-' ? appName : `${appName} on ${basename(options.input)}`
+  const { input = '-' } = options
+  if (input === '-') return appName
+  // receipts are shown to others, and an address may have a password or a signature
+  const url = /^https?:\/\//.test(input) && URL.canParse(input) ? new URL(input) : undefined
+  return `${appName} on ${basename(url === undefined ? input : url.host + url.pathname)}`
 }
 
 function pick(from: object, keys: readonly string[]): Record<string, unknown> {
