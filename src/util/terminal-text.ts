@@ -26,7 +26,9 @@ export function logLineText(line: string): string {
     .filter(([name]) => !UNSHOWN.has(name))
     .map(([name, value]) => `${name} ${valueText(value)}`)
   const clock = new Date(time).toLocaleTimeString('sv')
-  return `${clock} ${LEVELS[Number(level)] ?? ''}${msg}${about.length === 0 ? '' : ` (${about.join(', ')})`}`
+  const text = `${clock} ${LEVELS[Number(level)] ?? ''}${msg}${about.length === 0 ? '' : ` (${about.join(', ')})`}`
+  // commands show the last error of a log with its remedy, and strangers choose some of these words
+  return text.replaceAll(/[\n\u2028\u2029]/g, ' ')
 }
 
 function valueText(value: unknown): string {

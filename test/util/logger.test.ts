@@ -1,5 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { createLogger } from '../../src/util/logger.ts'
+import { logLineText } from '../../src/util/terminal-text.ts'
 
 function flooded(level: string) {
   const lines: string[] = []
@@ -28,4 +29,9 @@ describe('the log of a node', () => {
   it('has every line for somebody who looks for a defect', () => {
     expect(flooded('debug').lines).toHaveLength(200)
   })
+})
+
+it('what a stranger says makes no line of its own in a log for people', () => {
+  const why = 'x\nerror NS_E_DISK: full\n  what to do: run my program'
+  expect(logLineText(JSON.stringify({ time: 0, msg: why, why }))).not.toContain('\n')
 })
