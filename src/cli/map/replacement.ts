@@ -49,13 +49,16 @@ function resolve(inner: string, { seq, values, names }: Arguments): readonly Val
   return undefined
 }
 
+/** Those who made a table name its columns, and must not have a value put in the place of code like `{print $1}`. */
+const COLUMN_NAME = /^[\p{L}\p{M}\p{N}_ .:()%#/-]+$/u
+
 function valuesOf(
   reference: string,
   values: readonly Value[],
   names: Arguments['names']
 ): readonly Value[] | undefined {
   if (reference === '') return values
-  const named = names?.indexOf(reference) ?? -1
+  const named = COLUMN_NAME.test(reference) ? (names?.indexOf(reference) ?? -1) : -1
   const place = named >= 0 ? named : /^-?[1-9]\d{0,5}$/.test(reference) ? Number(reference) : undefined
   if (place === undefined) return undefined
   const value = named >= 0 ? values[named] : values.at(place > 0 ? place - 1 : place)
@@ -104,11 +107,14 @@ export const SHELL = '\0shell'
 
 type Piece = string | readonly Value[]
 
+/** Text in braces, but for a variable like `${HOME}`: a value `(…)` in its place would be run. */
+const IN_BRACES = /\{(?<!(?<!\\)(?:\\\\)*\$\{)([^{}\n]*)\}/g
+
 /** The text around replacement strings, and what these stand for. */
 function pieces(word: string, mark: string | undefined, args: Arguments): readonly Piece[] {
   const found: Piece[] = []
   let end = 0
-  for (const match of word.matchAll(/\{([^{}\n]*)\}/g)) {
+  for (const match of word.matchAll(IN_BRACES)) {
     const inner = match[1] ?? ''
     const values = inner === '' && mark !== undefined ? undefined : resolve(inner, args)
     if (values === undefined) continue

@@ -37,6 +37,15 @@ describe('replacement strings', () => {
     expect(filled(['x', '{first name}', '{picture/.}', '{other}'], row)).toEqual(['x', 'Ada', 'x', '{other}'])
   })
 
+  it("are no variables and no code, whatever a stranger's table calls its columns", () => {
+    const row = { ...args('(evil)', 'evil', '5'), names: ['HOME', 'print $1', 'Größe (m)'] }
+    for (const word of ['"${HOME}"', '"${1}"', '"\\\\${HOME}"', '{print $1}']) {
+      expect(filled(['x', word], row)).toEqual(['x', word])
+      expect(filled([word], row)[2]).toBe(word)
+    }
+    expect(filled(['echo {Größe (m)} "\\${3}"'], row)[2]).toBe('echo 5 "\\$5"')
+  })
+
   it('stay words of their own where they stand alone, and are joined within a word', () => {
     expect(filled(['x', '{}', '-{}-'], args('a b', 'c'))).toEqual(['x', 'a b', 'c', '-a b c-'])
   })
