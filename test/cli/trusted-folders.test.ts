@@ -1,19 +1,19 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { chmod, chown, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, mkdtemp, realpath, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { scaffoldBlock } from '../../src/blocks/scaffold.ts'
 import { testBlock } from '../../src/cli/app/app-test.ts'
-import { requireTrustInPackages, trustFolder } from '../../src/cli/consent.ts'
+import { requireTrustInPackages, requireTrustInRecipe, trustFolder } from '../../src/cli/consent.ts'
 import { copyExample, findExample } from '../../src/cli/example/example-folder.ts'
 import { prepareJob } from '../../src/cli/job/job-request.ts'
 import { makeImage } from '../../src/cli/image.ts'
 import { ChunkSample, rerunChunks } from '../../src/cli/receipt/receipt-rerun.ts'
 import { ImageBuilder } from '../../src/images/recipes/image-builder.ts'
-import { completeRecipe } from '../../src/images/recipes/recipe.ts'
+import { completeRecipe, readRecipe } from '../../src/images/recipes/recipe.ts'
 import { builtProgram } from '../../src/util/program-files.ts'
 import type { ChunkLine, JobStatement } from '../../src/verification/job-receipt.ts'
 import { Problems } from '../../src/verification/sealed-file.ts'
@@ -181,6 +181,21 @@ it('an example is trusted, also where its folder is reached by a link', async ()
   })
 })
 
+it.runIf(process.platform === 'linux')(
+  "a stranger's link to a trusted recipe has no file of theirs taken for one of it",
+  async () => {
+    const files = await folder({
+      'mine/app/image.json': { script: { run: '../convert.py' } },
+      'mine/convert.py': 'mine',
+      'theirs/convert.py': 'theirs'
+    })
+    const mine = await realpath(join(files, 'mine/app'))
+    // pip and Python run in other folders, and this leads elsewhere for them
+    await symlink(`/proc/self/cwd/${relative('', mine)}`, join(files, 'theirs/app'))
+    expect(await readRecipe(join(files, 'theirs/app'))).toMatchObject({ dir: mine, texts: { '../convert.py': 'mine' } })
+  }
+)
+
 it('no package is an option of the program that gets it', async () => {
   for (const kind of ['debian', 'npm'])
     await expect(completeRecipe(dir, { [kind]: ['-oDir::Bin::dpkg=/tmp/x'] })).rejects.toMatchObject({
@@ -249,6 +264,10 @@ it.runIf(process.getuid?.() === 0)(
     for (const path of ['by-me', 'theirs/app']) await ask(path)
     for (const path of ['theirs/swapped', 'by-them'])
       await expect(ask(path)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    await writeFile(join(dir, 'mine/requirements.txt'), '')
+    type('n\n')
+    const recipe = (await readRecipe(join(dir, 'by-them'))) ?? expect.unreachable()
+    await expect(requireTrustInRecipe(recipe)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
     await chmod(dir, 0o1777)
     await expect(ask('theirs/app')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   }

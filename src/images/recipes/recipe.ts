@@ -1,9 +1,10 @@
 import { createHash } from 'node:crypto'
-import { readFile, stat } from 'node:fs/promises'
+import { readFile, realpath, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../model/errors.ts'
+import { isLedAway } from '../../util/files/other-users.ts'
 
 const Name = Type.String({ minLength: 1, maxLength: 256 })
 /** apt takes a name with a hyphen at its start for an option, and a path for a package that may have such a name. */
@@ -108,7 +109,13 @@ const REQUIREMENTS = 'requirements.txt'
  * The recipe in a folder: its image.json, or a requirements.txt alone. Undefined when it has neither.
  * @throws NS_E_IMAGE
  */
-export async function readRecipe(dir: string): Promise<Recipe | undefined> {
+export async function readRecipe(named: string): Promise<Recipe | undefined> {
+  const path = resolve(named)
+  // Trust goes by the real folder, so nothing else is read or run: by /proc/self/cwd a stranger's link leads to a
+  // trusted one for this process, and to theirs for pip. The way of another user stays, and makes none trusted.
+  const place = await realpath(path).catch(() => undefined)
+  if (place === undefined) return undefined
+  const dir = (await isLedAway(path, place)) ? path : place
   const file = join(dir, RECIPE)
   const text = await readFile(file, 'utf8').catch(() => undefined)
   if (text !== undefined) return await completeRecipe(dir, parse(text, file))
