@@ -26,6 +26,7 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
   guessed: ['.bashrc', 'notes.txt', 'photos'],
   folders: ['.profile', 'notes.txt', 'notes.txt/x'],
   forged: ['.nightshift-result.json', 'total.txt'],
+  opening: ['new/a', 'link/config'],
   chunks: ['Makefile', 'new.txt']
 }
 /** Where it is more than its path and job. */
@@ -216,6 +217,13 @@ it('nor does it go to a new folder below a hidden one by a link', async () => {
   await symlink(join(home, '.local'), join(dir, 'build'))
   await expect(saveResult(client, 'tuesday', join(dir, 'build/lib'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readdir(join(home, '.local'))).toEqual(['share'])
+})
+
+it('nor by a link that leads nowhere until the result has made a folder', async () => {
+  const clone = await folder({ '.git/config': 'mine' })
+  await symlink('new/../.git', join(clone, 'link'))
+  await expect(saveResult(client, 'opening', clone)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })
 
 it('a link leads a result only to a folder that is empty, or has an earlier one', async () => {

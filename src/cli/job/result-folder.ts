@@ -149,9 +149,18 @@ async function leadsOut(dir: string, folder: string): Promise<boolean> {
   return !folderContains(await realPlace(resolve(dir)), await realPlace(resolve(folder)))
 }
 
-/** Where a path really leads: the part of it that exists tells. */
+/**
+ * Where a path really leads: the part of it that exists tells.
+ * @throws NS_E_PATH_UNSAFE for a link to nothing, which may lead anywhere once a result has made a folder on its way
+ */
 async function realPlace(path: string): Promise<string> {
-  return await realpath(path).catch(async () => join(await realPlace(dirname(path)), basename(path)))
+  return await realpath(path).catch(async () => {
+    const place = join(await realPlace(dirname(path)), basename(path))
+    if ((await lstat(place).catch(() => undefined))?.isSymbolicLink() !== true) return place
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link to nothing`, {
+      remedy: 'remove the link, or choose another folder'
+    })
+  })
 }
 
 /** Where a file of a result goes; its folder is made. */
@@ -168,7 +177,8 @@ const LIBRARIES = /(^|[/\\])(site-packages|__pycache__|node_modules)[/\\]/i
 /** Tells files that other programs would obey in this folder without being asked. */
 export async function obeyedIn(folder: string): Promise<(path: string) => Promise<boolean>> {
   const [home, place] = [await realPlace(homedir()), await realPlace(resolve(folder))]
-  const searched = await Promise.all((process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute).map(realPlace))
+  const named = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute)
+  const searched = await Promise.all(named.map(async path => await realPlace(path).catch(() => path)))
   return async given => {
     // a link may lead to such a place under a plain name
     const parent = await realPlace(join(place, dirname(given)))
