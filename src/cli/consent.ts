@@ -225,10 +225,9 @@ const TRUSTED = 'NIGHTSHIFT_TRUSTED_FOLDERS'
 async function askForTrust(dir: string, what: string, isFetched = false): Promise<void> {
   const place = await realpath(dir)
   const named = (process.env[TRUSTED] ?? '').split(delimiter).filter(path => path !== '')
-  // examples came with the program
-  const own = await Promise.all(
-    [PROGRAM_FOLDER, cacheFolder(), ...named].map(async path => await realpath(path).catch(() => path))
-  )
+  // examples came with the program; elsewhere in the cache apps write, and a checkout may hold a stranger's folder
+  const examples = [PROGRAM_FOLDER, cacheFolder()].map(folder => join(folder, 'examples'))
+  const own = await Promise.all([...examples, ...named].map(async path => await realpath(path).catch(() => path)))
   // in a shared folder another user may have taken a name since it was trusted
   const remembered = await checkOwner(place).then(trustedFolders, () => [])
   const around = isFetched ? own : [...own, ...remembered]

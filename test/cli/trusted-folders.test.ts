@@ -171,6 +171,12 @@ it("a stranger's receipt has no app run here with the internet before its user t
   await expect(rerun()).rejects.toMatchObject({ message: 'the input of the job is missing' })
 })
 
+it('what an app has written into the cache is not trusted', async () => {
+  await mkdir(join(dir, 'cache/host'), { recursive: true })
+  type('n\n')
+  await expect(requireTrustInPackages(join(dir, 'cache/host'))).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
+
 it('an example is trusted, also where its folder is reached by a link', async () => {
   await mkdir(join(dir, 'disk', 'examples'), { recursive: true })
   await symlink(join(dir, 'disk'), join(dir, 'cache'))
