@@ -108,7 +108,7 @@ export const SHELL = '\0shell'
 type Piece = string | readonly Value[]
 
 /** Text in braces, but for a variable like `${HOME}`: a value `(…)` in its place would be run. */
-const IN_BRACES = /\{(?<!(?<!\\)(?:\\\\)*\$\{)([^{}\n]*)\}/g
+const IN_BRACES = /\{(?:(?=\})|(?<!(?<!\\)(?:\\\\)*\$\{))([^{}\n]*)\}/g
 
 /** The text around replacement strings, and what these stand for. */
 function pieces(word: string, mark: string | undefined, args: Arguments): readonly Piece[] {
@@ -154,7 +154,10 @@ function shellLine(parts: readonly Piece[]): string {
       const before = parts[i - 1]
       const start = isQuote(open.at(-1)) ? /(^|[\s<>|&;(])["']$/ : /[\s<>|&;(]$/
       const isStart = before === undefined || (typeof before === 'string' && start.test(before))
-      return piece.map(value => quotedWithin(open, isStart ? safePath(value) : value.text)).join(' ')
+      const text = piece.map(value => quotedWithin(open, isStart ? safePath(value) : value.text)).join(' ')
+      // behind a "$" a value in brackets would be run
+      const isCode = typeof before === 'string' && before.endsWith('$') && /^(?:[({[]|$)/.test(text)
+      return isCode && isQuote(open.at(-1)) ? (open.at(-1) ?? '').repeat(2) + text : text
     })
     .join('')
 }
@@ -191,7 +194,7 @@ function readShell(text: string, open: string[], isStart: boolean): boolean {
  */
 function quotedWithin(open: readonly string[], text: string): string {
   const end = open.at(-1)
-  if (end === '\n') return text.replaceAll('\n', ' ')
+  if (end === '\n') return text.replaceAll('\n', ' ').replaceAll(/[\\$`]/g, '\\$&')
   let safe = text.replaceAll(/['"\\$`]/g, `'\\$&'`).replaceAll('\n', `'"\n"'`)
   if (end === '"') safe = text.replaceAll(/["\\$`]/g, '\\$&').replaceAll('\n', `"'\n'"`)
   else if (end !== "'") safe = PLAIN.test(text) ? text : `'${safe}'`

@@ -46,6 +46,10 @@ describe('replacement strings', () => {
     expect(filled(['echo {Größe (m)} "\\${3}"'], row)[2]).toBe('echo 5 "\\$5"')
   })
 
+  it('are taken behind a "$" where they name no variable', () => {
+    expect(filled(["awk '{print ${}}' a"], args('2'))[2]).toBe("awk '{print $2}' a")
+  })
+
   it('stay words of their own where they stand alone, and are joined within a word', () => {
     expect(filled(['x', '{}', '-{}-'], args('a b', 'c'))).toEqual(['x', 'a b', 'c', '-a b c-'])
   })
@@ -115,11 +119,14 @@ it.each([
   'printf x # {}',
   'printf %s \\{}',
   'printf %s "C:\\{}"',
-  'printf %s ${}'
+  "cat <<E\n# {}\n'${}'\nE",
+  'printf %s ${}',
+  'printf %s "${}"'
 ])('no value runs anything where its quotes mean something else: %s', words => {
   const run = 'printf RU; printf N'
   for (const hard of [
     `$(${run})`,
+    `(${run})`,
     `\`${run}\``,
     `a; ${run} #`,
     `'; ${run}; '`,
