@@ -1,3 +1,4 @@
+import { NightshiftError } from '../../model/errors.ts'
 import type { LocalFile } from './files.ts'
 
 /** One argument of a command: text that the user gave, or the path of a file that travels with the command. */
@@ -59,6 +60,10 @@ function valuesOf(
 ): readonly Value[] | undefined {
   if (reference === '') return values
   const named = COLUMN_NAME.test(reference) ? (names?.indexOf(reference) ?? -1) : -1
+  if (named >= 0 && names?.lastIndexOf(reference) !== named)
+    throw new NightshiftError('NS_E_USAGE', `several values are named ${reference}`, {
+      remedy: 'name the one that you mean by its number, as in {2}'
+    })
   const place = named >= 0 ? named : /^-?[1-9]\d{0,5}$/.test(reference) ? Number(reference) : undefined
   if (place === undefined) return undefined
   const value = named >= 0 ? values[named] : values.at(place > 0 ? place - 1 : place)

@@ -50,6 +50,12 @@ describe('replacement strings', () => {
     expect(filled(["awk '{print ${}}' a"], args('2'))[2]).toBe("awk '{print $2}' a")
   })
 
+  it('take no column in the place of a value of the same name', () => {
+    const row = { ...args('evil', 'gzip'), names: ['tool', 'tool'] }
+    expect(() => filled(['{tool}', 'a'], row)).toThrow('several values are named tool')
+    expect(filled(['{2}', 'a'], row)).toEqual(['gzip', 'a'])
+  })
+
   it('stay words of their own where they stand alone, and are joined within a word', () => {
     expect(filled(['x', '{}', '-{}-'], args('a b', 'c'))).toEqual(['x', 'a b', 'c', '-a b c-'])
   })
