@@ -5,6 +5,7 @@ import { RegistryClient } from '../../src/images/registry.ts'
 import { openHttp } from '../../src/sources/http.ts'
 import { openConnections } from '../../src/sources/network-guard.ts'
 import { deadline } from '../../src/util/deadline.ts'
+import { addressesOfName } from '../../src/util/name-lookup.ts'
 
 /** Has the system wait for name servers until the test ends. Returns what it was asked. */
 function silenceSystem(): readonly string[] {
@@ -44,4 +45,17 @@ it('names whose servers are silent keep no other from being looked up, and check
   // the system would keep each of them in its one line, long after its caller has gone
   expect(asked).toEqual(['silent.example'])
   expect(await isInner).toBe(true)
+}, 20_000)
+
+it('takes a few addresses of a name that has thousands: to check and try all would stop the node', async () => {
+  silenceSystem()
+  const many = Array.from({ length: 4000 }, (_, i) => `203.0.${i >> 8}.${i & 255}`)
+  const found = [...many.map(address => ({ address, family: 4 })), { address: '2001:db8::1', family: 6 }]
+  vi.spyOn(dns.promises, 'lookup').mockResolvedValueOnce(found as never)
+  vi.spyOn(dns.promises.Resolver.prototype, 'resolve4').mockResolvedValue(many)
+  const ofSystem = await addressesOfName('many.example')
+  expect.soft(ofSystem.length).toBe(9)
+  expect(ofSystem.at(-1)?.family).toBe(6)
+  void addressesOfName('silent.example').catch(() => undefined)
+  expect((await addressesOfName('many.example')).length).toBe(8)
 }, 20_000)
