@@ -1,3 +1,4 @@
+import { createPrivateKey } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { type ApiError, type File, type GetFilesResponse, IdempotencyStrategy, Storage } from '@google-cloud/storage'
@@ -22,7 +23,7 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
     })
   const apiEndpoint = ownEndpoint(login.params['endpoint'], connections)
   const storage = new Storage({
-    credentials: accountOf(login.secretKey),
+    credentials: accountOf(login.secretKey, apiEndpoint === undefined),
     // Files need no project. Without one the library would ask this machine's own account, and that of the user it
     // would put in for each "{{projectId}}" of a name, however long that gets.
     projectId: 'none',
@@ -94,17 +95,33 @@ async function loginHeaders(storage: Storage, uri: string): Promise<Readonly<Rec
   })
 }
 
-/**
- * Longest private key, characters: enough for 4096 bits. The library signs with it while nothing else runs, and twice
- * the length takes eight times as long.
- */
-const MOST_KEY_CHARS = 3400
+/** How an RSA key begins, in hex: with its numbers, or with the name of its method. */
+const RSA_HEAD = /^3082.{4}020100(02|300d06092a864886f70d010101)/
+/** Longest numbers in it, bytes: enough for 4096 bits. */
+const MOST_KEY_BYTES = { n: 512, e: 4, d: 512, p: 256, q: 256, dp: 256, dq: 256, qi: 256 }
 
-function accountOf(json: string) {
+/**
+ * A private key of usual numbers, and of nothing else. The library signs with it while nothing else runs: a made-up one
+ * takes seconds each time, though it is no longer than others.
+ */
+function usualKey(pem: string): string | undefined {
+  const der = Buffer.from(pem.split('-----')[2] ?? '', 'base64')
+  // one of another method can take as long to be read
+  const form = RSA_HEAD.exec(der.toString('hex', 0, 20))?.[1]
+  if (form === undefined) return undefined
+  const given = createPrivateKey({ key: der, format: 'der', type: form === '02' ? 'pkcs1' : 'pkcs8' })
+  const key = given.export({ format: 'jwk' })
+  if (Object.entries(MOST_KEY_BYTES).some(([name, most]) => Buffer.byteLength(key[name] as string, 'base64url') > most))
+    return undefined
+  return createPrivateKey({ key, format: 'jwk' }).export({ type: 'pkcs8', format: 'pem' }).toString()
+}
+
+/** @param signs false for an emulator of the owner, which asks for no key */
+function accountOf(json: string, signs: boolean) {
   try {
-    const { client_email, private_key } = JSON.parse(json) as Record<string, unknown>
-    if (typeof client_email === 'string' && typeof private_key === 'string' && private_key.length <= MOST_KEY_CHARS)
-      return { client_email, private_key }
+    const { client_email, private_key: given } = JSON.parse(json) as Record<string, unknown>
+    const private_key = typeof given === 'string' && signs ? usualKey(given) : given
+    if (typeof client_email === 'string' && typeof private_key === 'string') return { client_email, private_key }
   } catch {
     // the error below says what is needed
   }

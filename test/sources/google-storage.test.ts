@@ -1,3 +1,4 @@
+import { createPrivateKey, generateKeyPairSync, type JsonWebKey } from 'node:crypto'
 import type { RequestListener } from 'node:http'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
@@ -37,24 +38,40 @@ it('a refusal that breaks off ends the read, and not the process', async () => {
   expect(failure).toMatchObject({ message: expect.stringContaining('access is denied') as string })
 })
 
-it('takes a key of 4096 bits, and no longer one: to sign with it could take an hour', async () => {
+const { privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 })
+
+async function openWithKey(key: string | Buffer, bucket = 'data'): Promise<string> {
   const { connections } = await startService()
-  const open = async (chars: number): Promise<unknown> => {
-    const secretKey = JSON.stringify({ client_email: 'a@b', private_key: 'c'.repeat(chars) })
-    const login = { accessKey: '', secretKey, params: {} }
-    return await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '', login }, connections)
-  }
-  await open(3280)
-  await expect(open(8000)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+  const login = { accessKey: '', secretKey: JSON.stringify({ client_email: 'a@b', private_key: key }), params: {} }
+  await openRemoteStore({ kind: 'gcs', bucket, path: '', login }, connections)
+  return 'opened'
+}
+
+/** The key with numbers of these lengths in bytes in place of its own. */
+function keyWith(lengths: Readonly<Record<string, number>>): string | Buffer {
+  const numbers = Object.entries(lengths).map(([name, bytes]) => [name, Buffer.alloc(bytes, 255).toString('base64url')])
+  const key = { ...privateKey.export({ format: 'jwk' }), ...Object.fromEntries(numbers) } as JsonWebKey
+  return createPrivateKey({ key, format: 'jwk' }).export({ type: 'pkcs8', format: 'pem' })
+}
+
+it('takes RSA keys up to 4096 bits, in both of their forms', async () => {
+  expect(await openWithKey(privateKey.export({ type: 'pkcs1', format: 'pem' }))).toBe('opened')
+  expect(await openWithKey(keyWith({ n: 512, d: 512, p: 256, q: 256, dp: 256, dq: 256, qi: 256 }))).toBe('opened')
+})
+
+it.each([
+  ['a long modulus', keyWith({ n: 1250 })],
+  ['a long public exponent', keyWith({ e: 1000 })],
+  ['a long factor', keyWith({ p: 700, dp: 700 })],
+  ['another method', generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' })]
+])('takes no short key with %s: one signature could stop the coordinator for seconds', async (_, key) => {
+  await expect(openWithKey(key)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
 })
 
 it.each(['data/o/huge?alt=media&x=', '../../../data/huge#', '..'])(
   'takes no %j for a bucket: a file of any size would be read as its list',
   async bucket => {
-    const { connections } = await startService()
-    const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: {} }
-    const opened = openRemoteStore({ kind: 'gcs', bucket, path: '', login }, connections)
-    await expect(opened.then(() => 'opened')).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+    await expect(openWithKey(keyWith({}), bucket)).rejects.toThrow('is no name of a bucket')
   }
 )
 
