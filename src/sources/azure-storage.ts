@@ -25,9 +25,13 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
     throw new NightshiftError('NS_E_CONFIG', 'the access key of an azure secret is no name of a storage account', {
       remedy: 'store the secret again with the name of the account as its access key'
     })
+  const url = ownEndpoint(login.params['endpoint'], connections) ?? `https://${login.accessKey}.blob.core.windows.net`
+  // the library hands it on, though its types do not say so
+  const options: object = { agent: /^http:/i.test(url) ? connections.httpAgent : connections.httpsAgent }
   const container = new BlobServiceClient(
-    ownEndpoint(login.params['endpoint'], connections) ?? `https://${login.accessKey}.blob.core.windows.net`,
-    new StorageSharedKeyCredential(login.accessKey, login.secretKey)
+    url,
+    new StorageSharedKeyCredential(login.accessKey, login.secretKey),
+    options
   ).getContainerClient(place.container)
 
   return bucketStore(place, {
@@ -53,9 +57,23 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
       const answer = await container.getBlobClient(key).download(start, undefined, { abortSignal, conditions })
       return answer.readableStreamBody as AsyncIterable<Buffer>
     },
-    async write(key, data, size, abortSignal) {
+    async write(key, data, size, signal) {
       const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))
-      await container.getBlockBlobClient(key).uploadStream(data, partSize, PARTS_AT_ONCE, { abortSignal })
+      // not `AbortSignal.any`: Node keeps those for good that still have a listener, as the library leaves one
+      const over = new AbortController()
+      const [abortSignal, stop] = [over.signal, (): void => over.abort()]
+      signal.addEventListener('abort', stop)
+      // The library ends no request for a part itself: each would stay in memory after the upload was stopped, or when
+      // the server refuses it before it has read all.
+      const blob = container.getBlockBlobClient(key)
+      const stage = blob.stageBlock.bind(blob)
+      blob.stageBlock = async (id, body, length, given) => await stage(id, body, length, { ...given, abortSignal })
+      try {
+        await blob.uploadStream(data, partSize, PARTS_AT_ONCE, { abortSignal })
+      } finally {
+        signal.removeEventListener('abort', stop)
+        stop()
+      }
     },
     refusalOf: error => REASONS[(error as RestError).statusCode ?? 0]
   })

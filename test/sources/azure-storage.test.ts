@@ -1,0 +1,39 @@
+import type { Socket } from 'node:net'
+import { Readable } from 'node:stream'
+import { expect, it, vi } from 'vitest'
+import type { Connections } from '../../src/sources/network-guard.ts'
+import { openRemoteStore, type RemoteStore } from '../../src/sources/remote-stores.ts'
+import { deadline } from '../../src/util/deadline.ts'
+import { startService } from './service.ts'
+
+async function storeAt(endpoint: string, connections: Connections): Promise<RemoteStore> {
+  const login = { accessKey: 'account', secretKey: 'YWJj', params: { endpoint: `${endpoint}/account` } }
+  return await openRemoteStore({ kind: 'azure', container: 'data', path: 'a', login }, connections)
+}
+
+it.each(['stopped', 'refused before it is read'])(
+  'an upload that is %s keeps no connection, and with it no part in memory',
+  async end => {
+    const stop = new AbortController()
+    const { server, connections, endpoint } = await startService((request, response) => {
+      request.resume()
+      if (end === 'stopped') stop.abort()
+      else response.writeHead(403).end()
+    })
+    server.keepAliveTimeout = 0
+    const sockets: Socket[] = []
+    server.on('connection', socket => sockets.push(socket))
+    const store = await storeAt(endpoint, connections)
+    const data = Array.from({ length: 128 }, () => Buffer.alloc(65_536))
+    await expect(store.write('a', Readable.from(data), 2 ** 23, stop.signal)).rejects.toThrow(/abort|denied/)
+    await vi.waitFor(() => expect(sockets.map(({ destroyed }) => destroyed)).toEqual([true]), 10_000)
+  },
+  20_000
+)
+
+it('asks by the connections of the coordinator, which check addresses and end when they are idle', async () => {
+  const { connections, endpoint } = await startService((_, response) => response.writeHead(200).end())
+  const dial = vi.spyOn(connections.httpAgent, 'createConnection')
+  await (await storeAt(endpoint, connections)).list(deadline(10_000))
+  expect(dial).toHaveBeenCalledOnce()
+}, 20_000)
