@@ -20,6 +20,7 @@ export class ConnectionLimit {
   readonly #strangers = new Map<string, Socket>()
   readonly #known = new Map<string, Set<Socket>>()
   #open = 0
+  #most = MOST
 
   constructor(server: Server) {
     server.on('connection', socket => this.#add(socket))
@@ -41,6 +42,12 @@ export class ConnectionLimit {
     oldest.destroy()
   }
 
+  /** For a server that closes: it would wait for connections that have not begun with TLS, which it does not know. */
+  endStrangers(): void {
+    this.#most = 0
+    for (const socket of this.#strangers.values()) socket.destroy()
+  }
+
   #add(socket: Socket): void {
     const name = nameOf(socket)
     this.#strangers.set(name, socket)
@@ -49,7 +56,7 @@ export class ConnectionLimit {
       this.#open--
       if (this.#strangers.get(name) === socket) this.#strangers.delete(name)
     })
-    if (this.#open <= MOST) return
+    if (this.#open <= this.#most) return
     const [oldest] = this.#strangers.values()
     oldest?.destroy()
   }

@@ -3,7 +3,7 @@ import { type CoordinatorOptions, startCoordinator } from '../node/coordinator-n
 import { listenOnLastingPort } from '../node/listen-port.ts'
 import type { Service } from '../service/service.ts'
 import { coordinatorMetrics, type MetricsAddress, serveMetrics } from './metrics.ts'
-import { listen, newLocalToken, type RemoteAccess, type RunningServer } from './server.ts'
+import { listen, listenAtHost, newLocalToken, type RemoteAccess, type RunningServer } from './server.ts'
 import { createCoordinatorApi } from './coordinator-api.ts'
 
 export interface ServedCoordinatorOptions extends CoordinatorOptions {
@@ -75,7 +75,7 @@ async function listenRemotely(
   const { host, port, ...remote } = remoteApi
   // the local token is for commands on this machine only: this server gets another, which is written nowhere
   const api = createCoordinatorApi(service, { log, localToken: newLocalToken(), remote })
-  const url = await api.listen({ host, port }).catch((error: unknown) => {
+  const url = await listenAtHost(api, host, port).catch((error: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `the API cannot be served at ${host}:${port}: ${errorMessage(error)}`, {
       remedy: 'choose another port, or an address of this machine, for --api-listen'
     })

@@ -3,7 +3,7 @@ import type { CoordinatorAccess } from '../coordinator/access/coordinator-access
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { WorkerNode } from '../node/worker-node.ts'
 import type { Logger } from '../util/logger.ts'
-import { createServer, requireOwnName } from './server.ts'
+import { createServer, listenAtHost, requireOwnName } from './server.ts'
 
 let ofProcess: Registry | undefined
 
@@ -112,7 +112,7 @@ export async function serveMetrics(
     async (_, reply) => await reply.header('content-type', registry.contentType).send(await registry.metrics())
   )
   try {
-    await server.listen({ host, port })
+    await listenAtHost(server, host, port)
   } catch (error) {
     throw new NightshiftError(
       'NS_E_CONFIG',

@@ -66,6 +66,10 @@ export async function listen(
   }
 }
 
+/** Listens, and returns the URL. For "localhost" the framework would open a second server, without our limits. */
+export const listenAtHost = async (server: FastifyInstance, host: string, port: number): Promise<string> =>
+  await server.listen({ host: host === 'localhost' ? '127.0.0.1' : host, port })
+
 /** A server without routes that does not listen yet. It gives every error the same shape. */
 export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAccess = {}): FastifyInstance {
   const server = fastify({
@@ -85,6 +89,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   }) as unknown as FastifyInstance
   server.setValidatorCompiler(validatorCompiler(role))
   const connections = new ConnectionLimit(server.server)
+  server.addHook('preClose', async () => connections.endStrangers())
   server.addHook('onRequest', answerInOrder)
   server.addHook('onRequest', endSilentBody)
   server.addHook('onSend', endWithHead)

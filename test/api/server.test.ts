@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { tolerantInput } from '../../src/api/tolerant-input.ts'
 import { readEndpoint } from '../../src/api/endpoint.ts'
 import { processMetrics, serveMetrics } from '../../src/api/metrics.ts'
-import { createServer as createApi } from '../../src/api/server.ts'
+import { createServer as createApi, listenAtHost } from '../../src/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { isKept } from '../support/memory.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
@@ -197,4 +197,22 @@ describe('the port of the API', () => {
     const { error } = (await response.json()) as { error: { message: string } }
     expect(error.message.replace(/^.* is not valid: /, '')).toBe(words)
   })
+})
+
+it('listens at one address for "localhost": a second one would have no limit of connections', async () => {
+  const server = createApi('coordinator', createLogger('error', {}))
+  onTestFinished(async () => await server.close())
+  const listen = vi.spyOn(server, 'listen')
+  await listenAtHost(server, 'localhost', 0)
+  expect(listen).toHaveBeenCalledWith(expect.objectContaining({ host: '127.0.0.1' }))
+})
+
+it('a stranger who never begins with TLS keeps no server from closing', async () => {
+  const server = createApi('coordinator', createLogger('error', {}), { tls: { cert: '', key: '' } })
+  const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
+  const socket = connect(Number(port), '127.0.0.1').on('error', () => undefined)
+  onTestFinished(() => void socket.destroy())
+  await once(server.server, 'connection')
+  await server.close()
+  expect(server.server.listening).toBe(false)
 })
