@@ -81,9 +81,8 @@ export class Templates {
    * @returns whether it was stored
    */
   async setOfBlock(userId: string, template: Template, block: string): Promise<boolean> {
-    const named = (await this.list(userId)).filter(({ id }) => id === template.id)
-    const meant = named.find(({ owner }) => owner === userId) ?? named.find(({ owner }) => owner === OWNER)
-    if (meant !== undefined && meant.cameWith !== block) return false
+    const meant = (await this.list(userId)).find(({ id }) => id === template.id)
+    if (meant !== undefined && [userId, OWNER].includes(meant.owner) && meant.cameWith !== block) return false
     await this.set(userId, template, block)
     return true
   }
@@ -94,28 +93,29 @@ export class Templates {
   }
 
   /**
-   * The user's own templates, and public ones. What other members say of where data is, and of money, stays out: it
-   * could send results and secrets of this user elsewhere, and spend more than they mean to. Keys in a template are for
-   * jobs of its own user.
+   * The template that each id means for a user, in this order: their own, a public one of the coordinator's owner, the
+   * oldest public one. So no member can have theirs shown in place of one that a job would get.
+   *
+   * What other members say of where data is, and of money, stays out: it could send results and secrets of this user
+   * elsewhere, and spend more than they mean to. Keys in a template are for jobs of its own user.
    */
   async list(userId: string): Promise<readonly StoredTemplate[]> {
-    const found: StoredTemplate[] = []
-    for (const template of await this.all())
-      if (template.owner === userId) found.push(template)
-      else if (template.isPublic) found.push(template.owner === OWNER ? withoutKeys(template) : harmless(template))
-    return found
+    const all = await this.all()
+    const open = all.filter(({ owner, isPublic }) => isPublic && owner !== userId)
+    const ofMembers = open.filter(({ owner }) => owner !== OWNER).sort((a, b) => a.createdAt - b.createdAt)
+    const meant = new Map<string, StoredTemplate>()
+    for (const template of [
+      ...all.filter(({ owner }) => owner === userId),
+      ...open.filter(({ owner }) => owner === OWNER).map(withoutKeys),
+      ...ofMembers.map(harmless)
+    ])
+      if (!meant.has(template.id)) meant.set(template.id, template)
+    return [...meant.values()]
   }
 
-  /**
-   * A template by its id: the user's own, else a public one of the coordinator's owner, else the oldest public one.
-   * @throws NS_E_TEMPLATE_INVALID when there is none
-   */
+  /** @throws NS_E_TEMPLATE_INVALID when the id means none for this user */
   async get(userId: string, id: string): Promise<StoredTemplate> {
-    const named = (await this.list(userId)).filter(template => template.id === id)
-    const found =
-      named.find(({ owner }) => owner === userId) ??
-      named.find(({ owner }) => owner === OWNER) ??
-      named.sort((a, b) => a.createdAt - b.createdAt)[0]
+    const found = (await this.list(userId)).find(template => template.id === id)
     if (found !== undefined) return found
     throw new NightshiftError('NS_E_TEMPLATE_INVALID', `there is no template ${id}`, {
       remedy: '"nightshift template list" shows all templates; "nightshift app push" adds that of an app'

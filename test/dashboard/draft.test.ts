@@ -3,7 +3,7 @@ import type { ListedJob } from '../../src/dashboard/data.ts'
 
 // the page reads there which node serves it
 vi.stubGlobal('document', { querySelector: () => null })
-const { commandOf, draftOf, EMPTY, oneOfEachId } = await import('../../src/dashboard/pages/new-job/draft.ts')
+const { commandOf, draftOf, EMPTY } = await import('../../src/dashboard/pages/new-job/draft.ts')
 
 const jobOf = (owner: string): ListedJob =>
   ({
@@ -35,8 +35,7 @@ it('what a template or a job of another user says runs nothing where its command
   expect(command).toContain("--name 'it'\\''s\ntouch here'")
 })
 
-it('a template that another member publishes under the same id is not offered beside the one that would run', () => {
-  const of = (id: string, owner: string, year: number) => ({ id, owner, createdAt: `${year}-01-01T00:00:00.000Z` })
-  const meant = [of('a', 'zoe', 2026), of('b', 'local', 2026), of('c', 'ada', 2024)]
-  expect(oneOfEachId([...['a', 'b', 'c'].map(id => of(id, 'eve', 2025)), ...meant], 'zoe')).toEqual(meant)
+it("a job like another user's names no template: its id could mean one's own, and give their app its data", () => {
+  const templateOf = (owner: string): string => draftOf({ ...jobOf(owner), templateId: 'payroll' }, 'local').template
+  expect([templateOf('eve'), templateOf('local')]).toEqual(['', 'payroll'])
 })

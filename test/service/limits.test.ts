@@ -59,6 +59,17 @@ it('keys that have ended make room for new ones', async () => {
   expect(people.keysOf('zoe').map(({ id }) => id)).not.toContain('k7')
 })
 
+it('lists the template that each id means, those of members last: they can push none off a page', async () => {
+  let time = 0
+  const later = { ...clock, now: () => time++ }
+  const templates = new Templates(await openStore(), later, { sealedIn: (_, template) => template })
+  const ids = { ida: ['c'], eve: ['a', 'b', 'c'], local: ['a', 'b'], zoe: ['a'] }
+  for (const [user, own] of Object.entries(ids))
+    for (const id of own) await templates.set(user, { id, app: 'words', isPublic: true })
+  const listed = await templates.list('zoe')
+  expect(listed.map(({ id, owner }) => `${id} of ${owner}`)).toEqual(['a of zoe', 'b of local', 'c of ida'])
+})
+
 it('a public template does not decide what the job of another member costs', async () => {
   const templates = new Templates(await openStore(), clock, { sealedIn: (_, template) => template })
   const config = { budget: '1000', maxPrice: '1000', replicas: 7, taskTimeout: 60 }

@@ -39,7 +39,7 @@ export const EMPTY: Draft = {
   secret: ''
 }
 
-/** @param userId who fills it in: a place that another user named is shown no key of theirs */
+/** @param userId who fills it in: what another user named is given no key of theirs, nor the data of their template */
 export function draftOf(job: ListedJob, userId: string | undefined): Draft {
   const { name, appId, templateId: template, params, config, run, dataSource } = job
   const command = commandOfJob(job)
@@ -54,7 +54,7 @@ export function draftOf(job: ListedJob, userId: string | undefined): Draft {
     params: { partitioner: params.partitioner, app: params.app, assembler: params.assembler },
     config,
     ...whereIs(dataSource),
-    ...(job.templateInfo.owner === userId ? {} : { secret: '' })
+    ...(job.templateInfo.owner === userId ? {} : { secret: '', template: '' })
   }
 }
 
@@ -63,18 +63,6 @@ export function whereIs(dataSource: DataLocation | null | undefined): Pick<Draft
   const address = dataSource ? addressOf(dataSource) : undefined
   const secret = dataSource?.params?.['secretId']
   return { address: address ?? '', secret: typeof secret === 'string' ? secret : '' }
-}
-
-/**
- * The template that the coordinator means by each id: one's own, else the owner's, else the oldest. Any member can
- * publish one more with an id, and a list with the same choice twice cannot be shown.
- */
-export function oneOfEachId<T extends Readonly<Record<'id' | 'owner' | 'createdAt', string>>>(
-  templates: readonly T[],
-  userId: string | undefined
-): readonly T[] {
-  const rank = ({ owner, createdAt }: T): string => (owner === userId ? '0' : owner === 'local' ? '1' : `2${createdAt}`)
-  return templates.filter(one => one === templates.reduce((a, b) => (b.id === a.id && rank(b) <= rank(a) ? b : a), one))
 }
 
 /** Pieces that a text is cut into for a command, when no size is named: enough for some machines to share. */

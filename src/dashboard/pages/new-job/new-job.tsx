@@ -17,7 +17,6 @@ import {
   EMPTY,
   isAddress,
   JOB_LIMITS_FORM,
-  oneOfEachId,
   usualCut,
   whereIs
 } from './draft.ts'
@@ -29,7 +28,6 @@ import { useSentFiles } from './sent-files.ts'
 interface Template {
   readonly id: string
   readonly owner: string
-  readonly createdAt: string
   readonly description: string
   readonly app: string
   readonly partitioner: string
@@ -62,7 +60,7 @@ export function NewJobPage() {
               <Form
                 apps={known}
                 engines={all}
-                templates={oneOfEachId(templates.data?.templates ?? [], user?.id)}
+                templates={templates.data?.templates ?? []}
                 first={
                   earlier.data === undefined
                     ? { ...EMPTY, app: wanted, kind: known.length === 0 && isOwner ? 'command' : 'app' }
@@ -266,7 +264,7 @@ interface ChooseAppProps {
 }
 
 function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
-  const { isOwner } = useMe()
+  const { isOwner, user } = useMe()
   if (apps.length === 0)
     return (
       <Quiet>
@@ -274,7 +272,11 @@ function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
         {isOwner ? ', or type a command.' : '.'}
       </Quiet>
     )
-  const items = templates.map(({ id }) => ({ value: `template ${id}`, label: id }))
+  // a member can publish one whose id looks like that of another
+  const items = templates.map(({ id, owner }) => ({
+    value: `template ${id}`,
+    label: [user?.id, 'local'].includes(owner) ? id : `of ${owner}: ${id}`
+  }))
   return (
     <Select
       label="App or template"
