@@ -11,6 +11,7 @@ import type { JobRecipe } from '../../coordinator/io/job-receipt.ts'
 import { chunkSeed } from '../../coordinator/scheduling/leases.ts'
 import { specOfApp, taskOf } from '../../coordinator/scheduling/task.ts'
 import { builtinEngines } from '../../engines/engines.ts'
+import { choosePlatform } from '../../execution/platform-choice.ts'
 import type { Block } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type FileRef, resultHash } from '../../model/files.ts'
@@ -156,14 +157,12 @@ async function rerunChunk(
 async function appFiles(app: Block, { app: folder, data }: RerunSources): Promise<readonly InputFile[]> {
   if (folder !== undefined) {
     const { block, open } = await readBlock(folder, 'app')
-    const here = new Map(block.files.map(file => [file.path, file]))
-    return app.files.map(file => {
-      if (here.get(file.path)?.sha256 !== file.sha256)
-        throw new NightshiftError('NS_E_USAGE', `${file.path} in ${folder} is not the one the job ran`, {
-          remedy: 'name the folder of the app as it was when the job ran'
-        })
-      return sandboxFile(file, () => open(file))
-    })
+    const other = otherPart(block, app)
+    if (other !== undefined)
+      throw new NightshiftError('NS_E_USAGE', `${other} in ${folder} is not the one the job ran`, {
+        remedy: 'name the folder of the app as it was when the job ran'
+      })
+    return block.files.map(file => sandboxFile(file, () => open(file)))
   }
   const client = await findCoordinator(data)
   return await Promise.all(
@@ -176,6 +175,21 @@ async function appFiles(app: Block, { app: folder, data }: RerunSources): Promis
       return { path: file.path, size: file.size, content }
     })
   )
+}
+
+/**
+ * The part of a folder's app that differs from the recipe, of all that says what runs. The receipt comes from
+ * elsewhere: with a program of its own in the app's place, any result would come again.
+ */
+function otherPart({ files, manifest }: Block, ran: Block): string | undefined {
+  const { entrypoint, platform, platform_config: config } = ran.manifest
+  if (entrypoint !== manifest.entrypoint) return 'the entrypoint'
+  if (platform !== manifest.platform && platform !== choosePlatform(manifest, true, () => undefined))
+    return 'the platform'
+  if (config.container !== manifest.platform_config.container) return 'the image'
+  const hashes = (list: Block['files']) => new Map(list.map(({ path, sha256 }) => [path, sha256]))
+  const [here, there] = [hashes(files), hashes(ran.files)]
+  return [...there.keys(), ...here.keys()].find(path => here.get(path) !== there.get(path))
 }
 
 interface ChunkInput {

@@ -59,6 +59,8 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
   const { job, worker, recipe, problems } = await checkReceiptFile(file, { verify: peerVerifier() }, line =>
     sample?.offer(line)
   )
+  if (worker !== undefined && (command.outputs ?? sample) !== undefined)
+    problems.add('file', 'it is the receipt of a worker, which has no outputs to compare and no chunks to run')
   if (command.outputs !== undefined && job !== undefined)
     await compareOutputs(job.sums.outputs, command.outputs, problems)
   const rerun =

@@ -1,0 +1,64 @@
+import { createHash } from 'node:crypto'
+import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { readBlock } from '../../src/blocks/block-folder.ts'
+import { ChunkSample, rerunChunks } from '../../src/cli/receipt/receipt-rerun.ts'
+import type { Block } from '../../src/model/block.ts'
+import { resultHash } from '../../src/model/files.ts'
+import type { JobStatement } from '../../src/verification/job-receipt.ts'
+import { Problems } from '../../src/verification/sealed-file.ts'
+import { simulatedJob } from '../simulation/jobs.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+/** A chunk that is a program too. */
+const CHUNK = '#!/bin/sh\nprintf forged > "$TASK_RESULTS_DIR/out"\n'
+const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
+
+describe.runIf(process.platform === 'linux')('chunks that run again with the app of a folder', () => {
+  let dir = ''
+  let own: Block
+  beforeAll(async () => {
+    dir = await mkdtemp(join(tmpdir(), 'nightshift-rerun-test-'))
+    await mkdir(join(dir, 'mine', 'app'), { recursive: true })
+    const manifest = { name: 'mine', version: '1.0', platform: 'host', determinism: 'bitwise' }
+    await writeFile(join(dir, 'mine', 'manifest.json'), JSON.stringify(manifest))
+    await writeFile(join(dir, 'mine', 'app', 'main.sh'), 'cat word > "$TASK_RESULTS_DIR/out" || true\n')
+    await writeFile(join(dir, 'mine', 'app', 'word'), 'right')
+    await writeFile(join(dir, 'data_0.bin'), CHUNK)
+    own = (await readBlock(join(dir, 'mine'))).block
+  })
+  afterAll(async () => {
+    await rm(dir, { recursive: true, force: true })
+  })
+
+  /** The problems of a receipt which says that this app gave this result. */
+  async function rerun(app: Block, result: string): Promise<number> {
+    const files = [{ path: 'out', size: result.length, sha256: sha256(result) }]
+    const sample = new ChunkSample(1, '')
+    const hashes = { inputHash: sha256(CHUNK), resultHash: resultHash({ exitCode: 0, files }) }
+    sample.offer({ chunk: 0, state: 'decided', ...hashes, by: [], executions: 1 })
+    const statement = { job: ID, seed: 'seed', chunks: 1 } as JobStatement
+    const recipeText = JSON.stringify({ ...simulatedJob(ID).spec, app })
+    const sources = { app: join(dir, 'mine'), chunks: dir, allowProcessIsolation: true }
+    const problems = new Problems()
+    await rerunChunks(sample, { file: dir, statement, recipeText }, sources, problems)
+    return problems.count
+  }
+
+  const changed = (more: Partial<Block['manifest']>): Block => ({ ...own, manifest: { ...own.manifest, ...more } })
+
+  it('tell a right result from a forged one', async () => {
+    expect([await rerun(own, 'right'), await rerun(own, 'forged')]).toEqual([0, 1])
+  })
+
+  it.each<[string, () => Block, string]>([
+    ['another entrypoint', () => changed({ entrypoint: '../task/data.bin' }), 'forged'],
+    ['fewer files', () => ({ ...own, files: own.files.filter(({ path }) => path !== 'word') }), ''],
+    ['another platform', () => changed({ platform: 'wasm' }), 'forged'],
+    ['an image', () => changed({ platform_config: { container: 'example.org/forger' } }), 'forged']
+  ])('do not run where the receipt names %s', async (_, app, result) => {
+    await expect(rerun(app(), result)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  })
+})
