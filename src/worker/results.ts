@@ -47,7 +47,7 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   turn.effect({ kind: 'release', key })
   if (attempt === undefined || !result.ok) turn.forget(content)
   if (task?.state !== 'RUNNING') return
-  if (attempt === undefined || (!result.ok && result.givenBack === undefined)) countWastedTime(turn, task, ranMs)
+  if (attempt === undefined || (!result.ok && !isTakenBack(result))) countWastedTime(turn, task, ranMs)
   // a cancelled task gets nothing of its charge back, or recalling work would be a way to get more than a share
   if (attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs) return
   const tookMs = endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
@@ -120,6 +120,11 @@ function keepResult(
 function countUnpaidTime(turn: WorkerTurn, task: LeasedTask, { wallMs }: Usage): void {
   const unpaid = unpaidFor(task, wallMs * runShareOf(turn.state))
   if (unpaid > 0n) addLoss(turn, task, unpaid)
+}
+
+/** True where this worker ended the task. One that wrote too much is given back too, but that is its own doing. */
+function isTakenBack({ givenBack, code }: FailedTask): boolean {
+  return givenBack !== undefined && code === 'CANCELLED'
 }
 
 function countWastedTime(turn: WorkerTurn, task: LeasedTask, ranMs: number): void {

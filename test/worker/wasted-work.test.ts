@@ -18,7 +18,7 @@ describe('work of which a coordinator sees no result, but all that the app print
     bench.bid(UNITS_PER_BYC, HOUR_MS)
     return bench.lease(chunk, UNITS_PER_BYC, 1, { mostMs: HOUR_MS })
   }
-  const fail = (chunk: number, wallMs: number, more: Pick<TaskResult & { ok: false }, 'givenBack'> = {}): void => {
+  const fail = (chunk: number, wallMs: number, more: Partial<TaskResult & { ok: false }> = {}): void => {
     const usage = { wallMs, cpuMs: wallMs, peakMemoryBytes: 1 }
     const failure = { failureClass: 'app', code: 'EXIT_NONZERO', message: '', exitCode: 1, stderrTail: '42' } as const
     const result = { ok: false, ...failure, usage, ...more } as const
@@ -29,6 +29,10 @@ describe('work of which a coordinator sees no result, but all that the app print
 
   it.each<[string, (chunk: number) => void]>([
     ['fail', chunk => fail(chunk, HOUR_MS)],
+    [
+      'print their answer and then write too much',
+      chunk => fail(chunk, HOUR_MS, { code: 'OUTPUT_EXCEEDED', givenBack: reason('DISK_TOO_SMALL', '') })
+    ],
     ['are recalled while they run', chunk => [recall(chunk), fail(chunk, HOUR_MS)]],
     ['are recalled as they end', chunk => [recall(chunk), bench.finish(chunk, HOUR_MS)]],
     ['have a result that is never asked for', chunk => [bench.finish(chunk, HOUR_MS), recall(chunk)]]
@@ -53,7 +57,7 @@ describe('work of which a coordinator sees no result, but all that the app print
 
   it('does not count where the owner took the machine back', () => {
     lease(0)
-    fail(0, HOUR_MS, { givenBack: reason('OWNER_PAUSED', '') })
+    fail(0, HOUR_MS, { code: 'CANCELLED', givenBack: reason('OWNER_PAUSED', '') })
     expect(bench.account).toMatchObject({ limit: '1' })
   })
 })
