@@ -106,7 +106,8 @@ export function addLoss(turn: WorkerTurn, { coordinator, charged, member }: Char
   const largest = [...losses].sort(([, a], [, b]) => Number(b - a)).slice(0, MOST_MEMBERS)
   const lostBy = largest.map(([who, lost]) => [who, String(lost)] as const)
   saveRecord(turn, coordinator, { unpaidLoss: ownLoss(state, coordinator, now) + units, lostAt: now, lostBy })
-  if (charged !== coordinator) addForADay(turn, state.hostLosses, charged, units)
+  // some tasks of a large one fail each day, and would keep all new ones at its host or relay out for good
+  if (charged !== coordinator && isNew(state, coordinator)) addForADay(turn, state.hostLosses, charged, units)
 }
 
 type Charged = Pick<WorkerAttempt, 'coordinator' | 'charged' | 'member'>

@@ -1,6 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { reason } from '../../src/model/reasons.ts'
+import { recordOf } from '../../src/worker/coordinator-records.ts'
 import type { TaskResult } from '../../src/worker/state.ts'
 import { Bench, JOB } from './bench.ts'
 
@@ -53,6 +54,21 @@ describe('work of which a coordinator sees no result, but all that the app print
     bench.peer = 'd'
     bench.meet(0, '', '203.0.113.7')
     expect(bench.sent.at(-1)?.noBid?.reason?.code).toBe('CREDIT_LIMIT')
+  })
+
+  it('does not count for new coordinators of its host while it has paid for more', () => {
+    const { records, earnings } = bench.state
+    const record = recordOf(bench.state, bench.peer)
+    const amount = 100n * UNITS_PER_BYC
+    records.set(bench.peer, { ...record, channel: { ...record.channel, cumulative: amount } })
+    earnings.set(bench.peer, { amount, accepted: 100, rejected: 0 })
+    for (let chunk = 0; chunk < 4; chunk++) {
+      lease(chunk)
+      fail(chunk, HOUR_MS)
+    }
+    bench.peer = 'd'
+    bench.meet(0, '', '203.0.113.7')
+    expect(lease(0)?.decline).toBeUndefined()
   })
 
   it('does not count where the owner took the machine back', () => {
