@@ -149,6 +149,13 @@ export function revealedAttempts(chunk: Attempted): RevealedAttempt[] {
   return attemptsIn(chunk, 'REVEALED', 'VERIFIED')
 }
 
+/** Attempts whose result was shown, and whose files did not come. */
+export function undelivered(chunk: Attempted): EndedAttempt[] {
+  return attemptsIn(chunk, 'EXPIRED').filter(
+    ({ result, reason }) => result !== undefined && reason.code === 'RESULT_UNAVAILABLE'
+  )
+}
+
 /** The value a result counts as: its own, or that of the result it is held equal to. */
 export function countedValue({ result }: Attempt): string {
   return result?.sameAs ?? result?.value ?? ''

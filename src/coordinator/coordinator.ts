@@ -125,6 +125,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       state.tools = event.tools
       break
     case 'disk':
+      if (state.isFull === true) state.fullUntil = turn.now
       state.isFull = event.isFull
       break
     case 'own-machine':

@@ -147,6 +147,7 @@ export function freshState(
     delayed: new DelayedMessages(),
     batchId: 0,
     longLists: new WeakMap(),
+    awaitedFiles: new WeakMap(),
     referenceRuns: new Set(),
     resultChecks: new Set(),
     jobQueue: new JobQueue(),

@@ -378,12 +378,16 @@ export interface CoordinatorState {
   batchId: number
   /** by result of an attempt: its list of files as it is in `LONG_LISTS` */
   readonly longLists: WeakMap<object, readonly FileRef[]>
+  /** by result of an attempt */
+  readonly awaitedFiles: WeakMap<object, AwaitedFiles>
 
   readonly workers: Map<string, WorkerView>
   /** programs of this machine; unset until they are known */
   tools?: MachineTools
   /** the disk of this coordinator has no room for results */
   isFull?: boolean
+  /** when that was so last, milliseconds */
+  fullUntil?: number
   /** machines of this coordinator's owner: they are trusted, and their work costs nothing */
   readonly ownMachines: Set<string>
   /** machines that the operator gives no more work */
@@ -414,3 +418,11 @@ export interface CoordinatorState {
  * ended before, a finished chunk would run twice.
  */
 export const RETURN_MS = 35_000
+
+/** How far the coordinator is with the files of a result. */
+export interface AwaitedFiles {
+  /** from when on they were needed, and when that was seen last; milliseconds */
+  readonly since: number
+  seenAt: number
+  state: 'wanted' | 'asked' | 'here'
+}

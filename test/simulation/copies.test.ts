@@ -107,7 +107,7 @@ it('a result whose batch passed while the checker waited for the files of a copy
   const handle = net.onCoordinator.bind(net)
   const held: CoordinatorEvent[] = []
   net.onCoordinator = event => {
-    if (event.kind === 'results-checked') held.push(event)
+    if (event.kind === 'results-stored' && event.unavailableAt.includes('x') && !event.stored) held.push(event)
     else handle(event)
   }
   const job = net.coordinator.jobs.get(ID)

@@ -47,6 +47,8 @@ export class SimulatedNetwork {
   readonly notes: string[] = []
   now = 1_000_000
   readonly #agenda = new Agenda()
+  /** values of results whose files are at the coordinator */
+  readonly #fetched = new Set<string>()
   readonly #fetchMs: number
   readonly #unchecked: boolean
   /** chunks for which the app gives something else each time it runs */
@@ -297,6 +299,12 @@ export class SimulatedNetwork {
     })
   }
 
+  /** From the quickest of those that have them. */
+  #timeToFetch({ value, from }: { readonly value: string; readonly from: readonly string[] }): number {
+    const times = from.map(peer => this.workers.get(peer)?.behaviour.sendsMs ?? 0)
+    return this.#fetchMs + (this.#fetched.has(value) ? 0 : Math.min(...times))
+  }
+
   #coordinatorEffect(effect: CoordinatorEffect): void {
     if (effect.kind === 'note') this.notes.push(effect.text)
     if (effect.kind === 'run-reference') {
@@ -318,7 +326,8 @@ export class SimulatedNetwork {
       })
       const { jobId, chunk, value } = effect
       const stored = unavailableAt.length < effect.from.length
-      this.#later(this.#fetchMs, () => {
+      this.#later(this.#timeToFetch(effect), () => {
+        if (stored) this.#fetched.add(value)
         this.onCoordinator({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt })
       })
     } else if (effect.kind === 'check-results') {
@@ -329,15 +338,9 @@ export class SimulatedNetwork {
         .filter(peer => this.workers.get(peer)?.alive === false || this.workers.get(peer)?.behaviour.withholds === true)
       const verdict = this.#verdictOn(values)
       this.resultChecks.push(verdict)
-      this.#later(this.#fetchMs, () => {
-        this.onCoordinator({
-          kind: 'results-checked',
-          jobId,
-          chunk,
-          values,
-          unavailableAt,
-          ...(unavailableAt.length > 0 ? {} : { verdict })
-        })
+      this.#later(Math.max(...results.map(result => this.#timeToFetch(result))), () => {
+        const found = unavailableAt.length > 0 ? {} : { verdict }
+        this.onCoordinator({ kind: 'results-checked', jobId, chunk, values, unavailableAt, ...found })
       })
     } else if (effect.kind === 'read-paid') {
       const read = paidRead(effect, key => this.#disk.get(key))

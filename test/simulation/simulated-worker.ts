@@ -47,6 +47,8 @@ export interface WorkerBehaviour {
   readonly isSilent?: () => boolean
   /** never gives away the files of its results */
   readonly withholds?: boolean
+  /** how long the files of a result take to get to the coordinator, milliseconds */
+  readonly sendsMs?: number
   /** its results, right ones too, differ in their last bits from those of workers that say something else here */
   readonly bits?: string
   /** the numeric class it advertises */

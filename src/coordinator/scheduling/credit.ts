@@ -2,7 +2,7 @@ import { peerAccount } from '../../ledger/accounts.ts'
 import { BASE_CREDIT, creditLimit } from '../../ledger/payment-channel.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
-import { attemptsIn, openAttempts } from '../attempt.ts'
+import { attemptsIn, openAttempts, undelivered } from '../attempt.ts'
 import { type Chunk, chunksAt, type CoordinatorState, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
@@ -147,8 +147,9 @@ export function fairDrawsOf(
 /** Leases of a chunk that come to nothing before it counts as handed around. */
 const MOST_IN_VAIN = 4
 
+/** Once is enough for files that did not come: the next worker has more time for them. */
 export function wasHandedAround(chunk: Chunk): boolean {
-  return chunk.epoch - openAttempts(chunk).length >= MOST_IN_VAIN
+  return chunk.epoch - openAttempts(chunk).length >= MOST_IN_VAIN || undelivered(chunk).length > 0
 }
 
 /**

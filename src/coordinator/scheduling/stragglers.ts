@@ -3,8 +3,10 @@ import { attemptIsLive } from '../../model/states.ts'
 import { type Attempt, isOfHost, openAttempts } from '../attempt.ts'
 import type { Award } from '../awards.ts'
 import { canAfford } from '../payment/agreements.ts'
-import { type Chunk, idOf, type Job, type WorkerView } from '../state.ts'
+import { type Chunk, chunksAt, idOf, type Job, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { onResultsStored } from '../verification/apply.ts'
+import { overdueFiles } from '../verification/awaited-files.ts'
 import { startReferenceRun } from '../verification/reference-runs.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
@@ -35,6 +37,9 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const checkMs = usualMs ?? longestPatienceOf(job)
   // and have the credit of the others used up by copies
   const runMs = runsOnCredit(turn, job) === Infinity || usualMs === undefined ? job.durations.value : usualMs
+  const idlePeers = idle.map(({ worker }) => worker)
+  for (const chunk of chunksAt(job, job.active))
+    for (const event of overdueFiles(turn, job, chunk, idlePeers)) onResultsStored(turn, job, event)
   for (const index of job.active) {
     const chunk = job.chunks[index]
     if (chunk === undefined || chunk.state !== 'ACTIVE') continue

@@ -2,7 +2,7 @@ import { reason, type Reason } from '../../model/reasons.ts'
 import { attemptIsLive, jobEnded } from '../../model/states.ts'
 import { hostName, wasCaughtIn, withPass, withSuccess } from '../../verification/worker-reputation.ts'
 import { attemptsIn, become, agreedFiles, type RevealedAttempt } from '../attempt.ts'
-import type { ResultsStored } from '../events.ts'
+import type { ResultsChecked, ResultsStored } from '../events.ts'
 import { owePay, oweWorker, setPay } from '../payment/settlement.ts'
 import {
   endAttempt,
@@ -19,10 +19,11 @@ import { type Chunk, chunksAt, type CoordinatorState, type Found, idOf, type Job
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
-import { checksEachResult } from './checker-verdicts.ts'
+import { askForFiles, noteFilesHere } from './awaited-files.ts'
+import { checksEachResult, hasResultChecker } from './checker-verdicts.ts'
 import { decideAuditedResult, decideChunk, decideLateResults, isSuspect, type Plan } from './decide.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
-import { rejectAndStrike, rejectWrongResult, revokeResult } from './strikes.ts'
+import { doubtWorker, rejectAndStrike, rejectWrongResult, revokeResult } from './strikes.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -125,24 +126,22 @@ function verify(found: Found<RevealedAttempt>, isAudited: boolean): void {
 export function fetchResult(turn: Turn, job: Job, chunk: Chunk): void {
   const winners = attemptsIn(chunk, 'VERIFIED').filter(({ result }) => result.value === chunk.value)
   const files = agreedFiles(winners) ?? []
-  const from = winners.map(({ worker }) => worker)
-  if (files.length === 0 || from.includes(turn.state.self)) finalizeChunk(turn, job, chunk)
-  else
-    turn.effect({
-      kind: 'fetch-results',
-      jobId: job.record.id,
-      chunk: chunk.index,
-      value: chunk.value ?? '',
-      from,
-      files
-    })
+  if (files.length === 0 || winners.some(({ worker }) => worker === turn.state.self)) finalizeChunk(turn, job, chunk)
+  else askForFiles(turn, job, chunk, winners)
 }
 
-/** The files of the agreed value are here, or could not be had from these workers. */
+/** The files of a value are here, or could not be had from these workers. */
 export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): void {
   const { chunk: index, value, stored, unavailableAt } = event
   const chunk = job.chunks[index]
-  if (chunk?.state !== 'VERIFIED' || chunk.storedAt !== undefined || jobEnded(job.record.state)) return
+  if (chunk === undefined || jobEnded(job.record.state)) return
+  if (stored) noteFilesHere(turn, chunk, value)
+  else if (chunk.state === 'ACTIVE' && hasResultChecker(job)) {
+    dropUnchecked(turn, job, chunk, { values: [value], unavailableAt })
+    reviewChunk(turn, job, chunk)
+    return
+  }
+  if (chunk.state !== 'VERIFIED' || chunk.storedAt !== undefined) return
   // a worker that is caught can still send the files of its revoked result
   if (chunk.value !== value) return
   if (stored) {
@@ -159,6 +158,22 @@ export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): voi
   requeue(turn, job, chunk)
   // a result shown meanwhile may be enough by itself: nothing else would look at it again
   reviewChunk(turn, job, chunk)
+}
+
+/** Results whose files cannot be had cannot be checked. Their workers are not to blame. */
+export function dropUnchecked(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  { values, unavailableAt }: Pick<ResultsChecked, 'values' | 'unavailableAt'>
+): void {
+  for (const attempt of attemptsIn(chunk, 'REVEALED')) {
+    if (!values.includes(attempt.result.value) || !unavailableAt.includes(attempt.worker)) continue
+    const why = reason('RESULT_UNAVAILABLE', 'the files of its result could not be fetched to be checked')
+    retryLater(turn, { job, chunk, attempt }, 'EXPIRED', why)
+    doubtWorker(turn, { job, chunk, attempt })
+  }
+  requeue(turn, job, chunk)
 }
 
 /**

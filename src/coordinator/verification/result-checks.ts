@@ -1,24 +1,24 @@
 import { reason } from '../../model/reasons.ts'
 import { jobEnded } from '../../model/states.ts'
-import { attemptsIn, agreedFiles, revealedAttempts } from '../attempt.ts'
+import { agreedFiles } from '../attempt.ts'
 import type { ResultsChecked, ResultToCheck } from '../events.ts'
-import { failChunk, requeue, retryLater, runHereInstead } from '../scheduling/attempts.ts'
+import { failChunk, runHereInstead } from '../scheduling/attempts.ts'
 import { mayCheckResult } from '../scheduling/trust.ts'
 import type { Chunk, Job } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { reviewChunk } from './apply.ts'
+import { dropUnchecked, reviewChunk } from './apply.ts'
+import { bringFiles, holdersOf } from './awaited-files.ts'
 import { nextResultCheck, verdictKey } from './checker-verdicts.ts'
-import { doubtWorker } from './strikes.ts'
 
 /** A check that could not be made is tried again after this long. */
 const TRY_AGAIN_MS = 5_000
 /** Most checks for one chunk. */
 const MOST_VERDICTS = 64
 
-/** Starts the result checks that decisions wait for, as many as run at a time. */
+/** Starts the result checks that decisions wait for, as many as run at a time, once their files are here. */
 export function startResultChecks(turn: Turn, job: Job): void {
+  const awaited = new Map<string, number>()
   for (const [index, notBefore] of job.resultChecksDue) {
-    if (!mayCheckResult(turn.state, job)) return
     const key = `${job.record.id}/${index}`
     const chunk = job.chunks[index]
     if (notBefore > turn.now || turn.state.resultChecks.has(key)) continue
@@ -29,6 +29,8 @@ export function startResultChecks(turn: Turn, job: Job): void {
       if (chunk !== undefined) reviewChunk(turn, job, chunk)
       continue
     }
+    const missing = values.filter(value => !bringFiles(turn, job, chunk, value, awaited))
+    if (missing.length > 0 || !mayCheckResult(turn.state, job)) continue
     turn.state.resultChecks.add(key)
     const results = values.map(value => resultToCheck(chunk, value))
     turn.effect({ kind: 'check-results', jobId: job.record.id, chunk: index, results })
@@ -36,7 +38,7 @@ export function startResultChecks(turn: Turn, job: Job): void {
 }
 
 function resultToCheck(chunk: Chunk, value: string): ResultToCheck {
-  const holders = revealedAttempts(chunk).filter(({ result }) => result.value === value)
+  const holders = holdersOf(chunk, value)
   return { value, files: agreedFiles(holders) ?? [], from: holders.map(({ worker }) => worker) }
 }
 
@@ -50,7 +52,7 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
   delete job.resultCheckTrouble
   const about = { job: job.record.id, chunk: index }
   if (unavailableAt.length > 0) {
-    dropUnavailable(turn, job, chunk, checked)
+    dropUnchecked(turn, job, chunk, checked)
   } else if (verdict === undefined) {
     job.resultChecksDue.set(index, turn.now + TRY_AGAIN_MS)
     job.resultCheckTrouble = reason(
@@ -72,15 +74,4 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
     }
   }
   reviewChunk(turn, job, chunk)
-}
-
-/** Results whose files cannot be had cannot be checked. Their workers are not to blame. */
-function dropUnavailable(turn: Turn, job: Job, chunk: Chunk, { values, unavailableAt }: ResultsChecked): void {
-  for (const attempt of attemptsIn(chunk, 'REVEALED')) {
-    if (!values.includes(attempt.result.value) || !unavailableAt.includes(attempt.worker)) continue
-    const why = reason('RESULT_UNAVAILABLE', 'the files of its result could not be fetched to be checked')
-    retryLater(turn, { job, chunk, attempt }, 'EXPIRED', why)
-    doubtWorker(turn, { job, chunk, attempt })
-  }
-  requeue(turn, job, chunk)
 }

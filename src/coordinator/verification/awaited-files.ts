@@ -1,0 +1,98 @@
+import { agreedFiles, type Attempt, type RevealedAttempt, revealedAttempts, undelivered } from '../attempt.ts'
+import type { ResultsStored } from '../events.ts'
+import type { AwaitedFiles, Chunk, CoordinatorState, Job } from '../state.ts'
+import type { Turn } from '../turn.ts'
+
+// A worker says itself how large its files are, and has time for all that: more than a day. So they are fetched apart
+// from what others wait for, and do not keep a job from its end.
+
+/** Results whose files are fetched from one worker at a time for a result checker. They share its line. */
+const AT_A_TIME = 2
+
+export function holdersOf(chunk: Chunk, value: string): readonly RevealedAttempt[] {
+  return revealedAttempts(chunk).filter(({ result }) => result.value === value)
+}
+
+/** Fetches the files of a result from workers that gave it. */
+export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonly RevealedAttempt[]): void {
+  const value = holders[0]?.result.value ?? ''
+  for (const holder of holders) if (!hasFilesHere(turn.state, holder)) awaitedOf(turn, holder).state = 'asked'
+  turn.effect({
+    kind: 'fetch-results',
+    jobId: job.record.id,
+    chunk: chunk.index,
+    value,
+    from: holders.map(({ worker }) => worker),
+    files: agreedFiles(holdersOf(chunk, value)) ?? []
+  })
+}
+
+/** Files that were neither asked for nor needed for so long are not late by that, milliseconds. */
+const UNNEEDED_MS = 10_000
+
+function awaitedOf({ state, now }: Turn, { result }: RevealedAttempt): AwaitedFiles {
+  const known = state.awaitedFiles.get(result)
+  const goesOn = known !== undefined && (known.state !== 'wanted' || now - known.seenAt < UNNEEDED_MS)
+  const awaited: AwaitedFiles = goesOn ? known : { since: now, seenAt: now, state: 'wanted' }
+  awaited.seenAt = now
+  state.awaitedFiles.set(result, awaited)
+  return awaited
+}
+
+/**
+ * True when a result checker can have the files of a value. Else they are asked for.
+ * @param before by worker: its results that are waited for before this one
+ */
+export function bringFiles(turn: Turn, job: Job, chunk: Chunk, value: string, before: Map<string, number>): boolean {
+  const holders = holdersOf(chunk, value)
+  if (holders.some(holder => hasFilesHere(turn.state, holder))) return true
+  for (const holder of holders) {
+    const count = before.get(holder.worker) ?? 0
+    before.set(holder.worker, count + 1)
+    if (awaitedOf(turn, holder).state === 'wanted' && count < AT_A_TIME) askForFiles(turn, job, chunk, [holder])
+  }
+  return false
+}
+
+function hasFilesHere({ self, awaitedFiles }: CoordinatorState, { worker, result }: RevealedAttempt): boolean {
+  return worker === self || result.files?.length === 0 || awaitedFiles.get(result)?.state === 'here'
+}
+
+export function noteFilesHere(turn: Turn, chunk: Chunk, value: string): void {
+  for (const holder of holdersOf(chunk, value)) awaitedOf(turn, holder).state = 'here'
+}
+
+/** Files may take as long as a task may run, and so much more, milliseconds. */
+const EXTRA_MS = 60_000
+/** They may take so many times longer for each further host that has had such files: they may really be large. */
+const PATIENCE = 4
+
+/**
+ * The results of a chunk whose files have not come in that time, while another worker is idle.
+ * @param idle workers that have nothing else to do
+ */
+export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle: readonly string[]): ResultsStored[] {
+  const leastMs = job.record.spec.config.taskTimeout * 1000 + EXTRA_MS
+  // files wait while the coordinator is away, or its disk is full
+  const readySince = state.isFull === true ? now : Math.max(state.heardSince, state.fullUntil ?? 0)
+  const isOver = ({ result }: RevealedAttempt, ms: number): boolean => {
+    const awaited = state.awaitedFiles.get(result)
+    return awaited?.state === 'asked' && now - Math.max(awaited.since, readySince) > ms
+  }
+  const late = revealedAttempts(chunk).filter(attempt => isOver(attempt, leastMs))
+  return [...new Set(late.map(({ result }) => result.value))].flatMap(value => {
+    const holders = holdersOf(chunk, value)
+    const unavailableAt = holders.map(({ worker }) => worker)
+    const mostMs = leastMs * PATIENCE ** (hostsOf(holders) - 1 + hostsOf(undelivered(chunk)))
+    const isOverdue =
+      !holders.some(holder => holder.trusted || hasFilesHere(state, holder)) &&
+      holders.some(holder => isOver(holder, mostMs)) &&
+      idle.some(worker => !unavailableAt.includes(worker))
+    const about = { jobId: job.record.id, chunk: chunk.index, value }
+    return isOverdue ? [{ kind: 'results-stored', ...about, stored: false, unavailableAt }] : []
+  })
+}
+
+function hostsOf(attempts: readonly Attempt[]): number {
+  return new Set(attempts.map(({ worker, network = worker }) => network)).size
+}

@@ -1,0 +1,100 @@
+import { describe, expect, it } from 'vitest'
+import type { JobRecord } from '../../src/coordinator/state.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const [ID, OTHER] = ['j-aaaaaaaaaaaaaaaa', 'j-bbbbbbbbbbbbbbbb']
+const BUDGET = 90_000_000_000n
+const MINUTE_MS = 60_000
+/** what a worker has for the largest files that it can name */
+const DAY_MS = 24 * 60 * MINUTE_MS
+const CHECKED = { determinism: 'self-checked', checker: 'check.wasm' } as const
+const COMPARED = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
+
+const jobOf = (manifest = {}, id = ID): JobRecord =>
+  simulatedJob(id, { replicas: undefined, taskTimeout: 5 }, BUDGET, manifest)
+
+function prove(net: SimulatedNetwork, record: JobRecord, name: string): void {
+  const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
+  net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 100, apps })
+}
+
+describe('a worker that names large files and sends a byte now and then', () => {
+  it.each([
+    ['of a batch', {}],
+    ['for a checker', CHECKED],
+    ['for a comparator', COMPARED]
+  ])('keeps no job from its end with results %s', (_, manifest) => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    const record = jobOf(manifest)
+    prove(net, record, 'drips')
+    net.addWorker('drips', { taskMs: 100, slots: 4, sendsMs: DAY_MS })
+    for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1 })
+    net.quiet(500)
+    net.submit(record, 12)
+    net.run(12 * MINUTE_MS)
+    expect(record.state).toBe('COMPLETED')
+  })
+
+  it('cannot hand the chunk to another key of its host, which would have more time', () => {
+    const states = [1, 2, 3, 4, 5].map(seed => {
+      const net = new SimulatedNetwork(seed, { unchecked: true })
+      const record = jobOf(CHECKED)
+      for (let i = 0; i < 12; i++)
+        net.addWorker(`drips${i}`, { taskMs: 100, priceLevel: 1, sendsMs: DAY_MS, network: 'one' })
+      for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 1000, network: `host${i}` })
+      net.quiet(500)
+      net.submit(record, 1)
+      net.run(1.5 * MINUTE_MS)
+      return record.state
+    })
+    expect(states.filter(state => state === 'COMPLETED').length).toBeGreaterThanOrEqual(3)
+  })
+
+  it('keeps no results of other jobs from their checker', () => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    net.addWorker('drips', { taskMs: 100, slots: 4, sendsMs: DAY_MS })
+    net.submit(jobOf(CHECKED), 4)
+    net.run(5000)
+    net.onCoordinator({ kind: 'dismiss', peer: 'drips', isDismissed: true })
+    net.addWorker('w1', { taskMs: 100 })
+    const other = jobOf(CHECKED, OTHER)
+    net.submit(other, 4)
+    net.run(30_000)
+    expect(other.state).toBe('COMPLETED')
+  })
+})
+
+describe('honest workers on slow lines', () => {
+  it('are waited for where no other is idle', () => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    const record = jobOf(CHECKED)
+    net.addWorker('w1', { taskMs: 100, sendsMs: 3 * MINUTE_MS })
+    net.submit(record, 1)
+    net.run(4 * MINUTE_MS)
+    expect(record).toMatchObject({ state: 'COMPLETED', executions: 1 })
+  })
+
+  it('lose nothing while the disk of the coordinator is full', () => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    const record = jobOf(CHECKED)
+    for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 100, sendsMs: 2.5 * MINUTE_MS })
+    net.submit(record, 1)
+    net.run(5000)
+    for (const isFull of [true, false]) {
+      net.onCoordinator({ kind: 'disk', isFull })
+      net.run(2 * MINUTE_MS)
+    }
+    expect(record).toMatchObject({ state: 'COMPLETED', executions: 1 })
+  })
+
+  it('get more time after one of them has run out of it', () => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    const record = jobOf(CHECKED)
+    for (let i = 0; i < 3; i++) net.addWorker(`w${i}`, { taskMs: 100, sendsMs: 3 * MINUTE_MS })
+    net.submit(record, 1)
+    net.run(5 * MINUTE_MS)
+    expect(record).toMatchObject({ state: 'COMPLETED', executions: 2, strikes: 0 })
+  })
+})
