@@ -37,18 +37,28 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
   const done = jobs.filter(({ record }) => jobFinal(record.state))
   if (done.length === 0) return
   for (const { record } of done) io.locks.releaseJob(record.id)
+  await passOver(io, done, async ({ id, spec, createdAt }, used) => {
+    await deleteContent(io, contentOf(io, id, spec.source), used, signal, createdAt)
+    for (const records of [RESULTS, REJECTED, LONG_LISTS]) await deleteRecords(io, records, id, signal)
+    await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
+    io.log.debug({ job: id, name: spec.name }, 'cleaned up after a job')
+  })
+}
+
+/** Runs a pass that deletes, for one job after the other. */
+async function passOver(
+  io: CoordinatorIo,
+  jobs: readonly Job[],
+  pass: (record: JobRecord, used: HashSet) => Promise<void>
+): Promise<void> {
   await withContentInUse(io, async used => {
     let knownAt = io.clock.now()
-    for (const { record } of done) {
-      const { id, spec, createdAt } = record
+    for (const { record } of jobs) {
       if (io.clock.now() - knownAt > KNOWN_MS) {
         await addContentInUse(io, used)
         knownAt = io.clock.now()
       }
-      await deleteContent(io, contentOf(io, id, spec.source), used, signal, createdAt)
-      for (const records of [RESULTS, REJECTED, LONG_LISTS]) await deleteRecords(io, records, id, signal)
-      await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
-      io.log.debug({ job: id, name: spec.name }, 'cleaned up after a job')
+      await pass(record, used)
     }
   })
 }
@@ -62,8 +72,28 @@ export async function tidyContent(io: CoordinatorIo, signal: AbortSignal): Promi
     if (job !== undefined) uncleaned.push(job)
   }
   await removeJobContent(io, uncleaned, signal)
+  await deleteRefusedFiles(io, signal)
   await forgetLooseBlocks(io)
   await deleteLooseContent(io)
+}
+
+/**
+ * Deletes the files of results that came to nothing in jobs that go on. A result checker needs them here, also those of
+ * liars: a stranger could fill the disk, and then no job would get to its end.
+ */
+async function deleteRefusedFiles(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
+  const jobs: Job[] = []
+  for (const job of [...io.state.jobs.values()]) {
+    if (jobFinal(job.record.state)) continue
+    for await (const _ of listedApart(io, job.record.id)) {
+      jobs.push(job)
+      break
+    }
+  }
+  if (jobs.length === 0) return
+  await passOver(io, jobs, async ({ id, createdAt }, used) => {
+    await deleteContent(io, listedApart(io, id), used, signal, createdAt)
+  })
 }
 
 /**
@@ -218,16 +248,27 @@ export function jobsWithInput({ openJobs }: CoordinatorState, sha256: string): r
 }
 
 /** All that a job was cut into and made, but for its output. */
-async function* contentOf({ store }: CoordinatorIo, id: string, source: readonly BlobRef[]): AsyncGenerator<BlobRef> {
+async function* contentOf(io: CoordinatorIo, id: string, source: readonly BlobRef[]): AsyncGenerator<BlobRef> {
+  yield* piecesOf(io, id, source)
+  yield* listedApart(io, id)
+}
+
+/** The same without results that came to nothing. */
+async function* piecesOf({ store }: CoordinatorIo, id: string, source: readonly BlobRef[]): AsyncGenerator<BlobRef> {
   yield* source
   const task = await TASK_SPECS.get(store, id)
   if (task !== undefined) yield task
-  for await (const { input, attempts } of CHUNKS.values(store, id)) {
+  for await (const { index, input, attempts } of CHUNKS.values(store, id)) {
     yield input
-    for (const { result } of attempts) yield* result?.files ?? []
+    for (const { epoch, result } of attempts)
+      yield* (result?.isLong === true ? await LONG_LISTS.get(store, [id, index, epoch]) : result?.files) ?? []
   }
-  // they may have brought their files too
-  for (const lists of [REJECTED, LONG_LISTS, RESULTS]) for await (const files of lists.values(store, id)) yield* files
+  for await (const files of RESULTS.values(store, id)) yield* files
+}
+
+/** Files of results that came to nothing, and of all with long lists. */
+async function* listedApart({ store }: CoordinatorIo, id: string): AsyncGenerator<BlobRef> {
+  for (const lists of [REJECTED, LONG_LISTS]) for await (const files of lists.values(store, id)) yield* files
 }
 
 async function* outputsOf({ store }: CoordinatorIo, id: string): AsyncGenerator<BlobRef> {
@@ -247,7 +288,7 @@ async function* inputsOfLostChunks({ store }: CoordinatorIo, record: JobRecord):
 
 /** What a job needs as it stands. Pieces that are the same are there twice. */
 async function* neededBy(io: CoordinatorIo, record: JobRecord): AsyncGenerator<BlobRef> {
-  yield* jobFinal(record.state) ? inputsOfLostChunks(io, record) : contentOf(io, record.id, record.spec.source)
+  yield* jobFinal(record.state) ? inputsOfLostChunks(io, record) : piecesOf(io, record.id, record.spec.source)
 }
 
 /** Bytes that a job takes on this disk. */
