@@ -122,7 +122,7 @@ export class TarNames {
       this.#last = isInName ? '' : kind
       const dropsOthers = kind === GLOBAL ? this.#awaitsEntry && this.#reading !== GLOBAL : this.#headers.has(kind)
       if (dropsOthers) this.#areClear = false
-      // engines take it for an entry
+      // engines take it for an entry, and make the folders in its name
       if (kind === GLOBAL) this.#tell(block)
       this.#reading = kind
       this.#headers.set(kind, '')
@@ -136,20 +136,22 @@ export class TarNames {
       throw new NightshiftError('NS_E_IMAGE', `a layer of the image has more than ${MOST_ENTRIES} files`)
     if (Number.isNaN(size) || (kind !== FILE && size > 0)) this.#isPlain = false
     if (this.#isPlain) this.#content = size
-    const [name, prefix] = [textAt(block, 0, 100), textAt(block, 345, 500)]
     this.count++
-    this.#tell(block)
-    const path = prefix === '' ? name : `${prefix}/${name}`
-    this.#enter(path)
+    const path = this.#tell(block)
     const [start, sbin] = SBIN.exec(path) ?? []
     if (sbin !== undefined) this.sbinLinks.set(sbin, kind === SYMBOLIC_LINK && start === path ? link : '')
     if (LINKS.includes(kind)) this.#before = this.#before.slice(0, KNOWN_AFTER_LINK)
   }
 
-  #tell(header: Buffer): void {
+  /** Counts the folders in the name of an entry, and passes it on. Returns the name that its header has. */
+  #tell(header: Buffer): string {
     const isRenamed = this.#headers.get(GLOBAL)?.includes(' path=') === true
     this.#onEntry?.(this.#isPlain && this.#areClear && !isRenamed ? entryOf(header, this.#headers) : undefined)
     this.#headers.clear()
+    const [name, prefix] = [textAt(header, 0, 100), textAt(header, 345, 500)]
+    const path = prefix === '' ? name : `${prefix}/${name}`
+    this.#enter(path)
+    return path
   }
 
   #countExtra(bytes: number): void {

@@ -48,6 +48,14 @@ describe('what an engine makes of a layer', () => {
     await expect(read(layer)).rejects.toThrow(/more than is allowed/)
   })
 
+  it('counts with the folders in the name of a global header, which Podman makes', async () => {
+    const layer = await tar([file(`${'a/'.repeat(100)}global`, ''), file('end')])
+    layer.fill(' ', 148, 156).write('g', 156)
+    const sum = layer.subarray(0, BLOCK).reduce((sum, byte) => sum + byte, 0)
+    layer.write(`${sum.toString(8).padStart(6, '0')}\0`, 148)
+    expect(count(layer)).toBeGreaterThan(100)
+  })
+
   it('counts with headers that only some programs find', async () => {
     const hidden = await tar(Array.from({ length: 300 }, (_, i) => file(String(i), '')))
     // engines take a link for empty, whatever size it names
