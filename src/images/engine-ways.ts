@@ -1,17 +1,16 @@
 import { posix } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import type { EngineEntry, OnEntry } from './tar-entries.ts'
+import { type OnEntry, TAR_KIND } from './tar-entries.ts'
 
-const HARD_LINK = '1'
-const SYMBOLIC_LINK = '2'
-const FOLDER = '5'
 /** For each of these an engine without overlays looks at all that is in the folder. */
 const EMPTIES_FOLDER = '/.wh..wh..opq'
 
 /** Each can take an engine seconds. Programs that pack a folder make none; a layer made by hand may have a few. */
 const MOST_DETOURS = 32
-/** A deeper one counts as several. */
+/** A deeper one counts as several, and so does one with many attributes. */
 const DETOUR_NAMES = 8
+/** Where an engine follows links after all, that is short. Honest ones have a few dozen at most. */
+const MOST_LINK_NAMES = 100
 /** The depths of all files, each times itself: an engine may go from the root to each folder on the way. */
 const MOST_STEPS = 1_000_000_000
 
@@ -33,43 +32,49 @@ export class EngineWays {
     const seen = new PathSet()
     return entry => {
       if (entry === undefined) throw refused('has headers that programs read in different ways')
-      const { kind, path } = entry
-      const folder = `${path.slice(0, path.lastIndexOf('/'))}/`
+      const { kind, path, link, attributes } = entry
+      if (link.split('/').length > MOST_LINK_NAMES) throw refused('has a link with too many folders in it')
+      const folder = folderOf(path)
       const isBehindLink = !made.startsWith(folder) && this.#links.hasOneOf(folder)
-      const isLink = kind === SYMBOLIC_LINK || (kind === HARD_LINK && this.#mayLeadToLink(entry))
+      const isLink = kind === TAR_KIND.symbolicLink || (kind === TAR_KIND.hardLink && this.#mayLeadToLink(link))
       const empties = path.endsWith(EMPTIES_FOLDER)
       // it would be known under a name that is not its own
       if (isBehindLink && (isLink || empties)) throw refused('has files behind links')
       // an engine goes to all folders again at the end
       if (isLink && seen.has(`${path}/`)) throw refused('has folders behind links')
-      if (isBehindLink || (empties && seen.has(path))) this.#detour(path)
+      if (isBehindLink || (empties && seen.has(path))) this.#detour(path, attributes)
       if (isLink) this.#links.add(`${path}/`)
       if (empties) seen.add(path)
-      if (kind === FOLDER) seen.addAllOf(`${path}/`)
+      if (kind === TAR_KIND.folder) seen.addAllOf(`${path}/`)
       // an engine may skip such a name
-      const isMade = kind === FOLDER && !path.includes('/.wh.')
+      const isMade = kind === TAR_KIND.folder && !path.includes('/.wh.')
       made = isBehindLink ? '/' : isMade ? `${path}/` : folder
-      this.#walk(path)
+      this.#walk(path, attributes)
     }
   }
 
-  #mayLeadToLink({ link }: EngineEntry): boolean {
+  #mayLeadToLink(link: string): boolean {
     this.#walk(link)
-    const to = `${posix.resolve('/', link)}/`
-    const hasDetour = link.split('/').includes('..') || this.#links.hasOneOf(`${posix.dirname(to)}/`)
+    // engines also look at it as it is written, where a slash at the end has a link followed
+    const hasDetour = link.split('/').includes('..') || this.#links.hasOneOf(posix.normalize(`/${folderOf(link)}`))
     if (hasDetour) this.#detour(link)
-    return hasDetour || this.#links.has(to)
+    return hasDetour || this.#links.has(`${posix.resolve('/', link)}/`)
   }
 
-  #detour(path: string): void {
-    this.#detours += Math.ceil(path.split('/').length / DETOUR_NAMES)
+  #detour(path: string, attributes = 0): void {
+    this.#detours += Math.ceil((path.split('/').length + attributes) / DETOUR_NAMES)
     if (this.#detours > MOST_DETOURS) throw refused('has files behind links, or empties a folder again and again')
   }
 
-  #walk(path: string): void {
-    this.#steps += path.split('/').length ** 2
+  #walk(path: string, attributes = 0): void {
+    const depth = path.split('/').length
+    this.#steps += depth * (depth + attributes)
     if (this.#steps > MOST_STEPS) throw refused('has too many files in deep folders')
   }
+}
+
+function folderOf(path: string): string {
+  return path.slice(0, path.lastIndexOf('/') + 1)
 }
 
 function refused(why: string): NightshiftError {

@@ -1,13 +1,17 @@
 import { posix } from 'node:path'
 
+export const TAR_KIND = { file: '0', hardLink: '1', symbolicLink: '2', folder: '5' } as const
+
 /** An entry of a tar, as the engines read it. */
 export interface EngineEntry {
-  /** the letter in its header */
+  /** the letter in its header, or the one that a blank stands for */
   readonly kind: string
   /** from the root, which is "/", without "." and ".." */
   readonly path: string
   /** as it is written */
   readonly link: string
+  /** how many it has: an engine goes to it again for each */
+  readonly attributes: number
 }
 
 /** Told of each entry; of undefined where programs may not agree on it. */
@@ -24,7 +28,8 @@ export function entryOf(header: Buffer, before: ReadonlyMap<string, string>): En
   const name = long('L', 'path') || shortName(header)
   if (attributes === undefined || name === undefined) return undefined
   const link = long('K', 'linkpath') || textAt(header, 157, 257)
-  return { kind: textAt(header, 156, 157), path: posix.resolve('/', name), link }
+  const kind = textAt(header, 156, 157) || (name.endsWith('/') ? TAR_KIND.folder : TAR_KIND.file)
+  return { kind, path: posix.resolve('/', name), link, attributes: attributes.size }
 }
 
 /** Only one format has the first folders of a name in a field of their own. That of GNU may have times there. */

@@ -1,5 +1,5 @@
 import { NightshiftError } from '../model/errors.ts'
-import { attributesOf, entryOf, type OnEntry, textAt } from './tar-entries.ts'
+import { attributesOf, entryOf, type OnEntry, TAR_KIND, textAt } from './tar-entries.ts'
 
 const BLOCK_BYTES = 512
 /** Engines unpack what begins so, also where it is no tar: with bzip2, a hundred bytes become as many megabytes. */
@@ -8,9 +8,7 @@ const PACKED = /^(\x1f\x8b|BZh|\xfd7zXZ|\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18
 const PAX = 'x'
 const GLOBAL = 'g'
 const BEFORE_OTHERS = [PAX, 'L', 'K', GLOBAL]
-const FILE = '0'
-const SYMBOLIC_LINK = '2'
-const LINKS = ['1', SYMBOLIC_LINK]
+const LINKS: readonly string[] = [TAR_KIND.hardLink, TAR_KIND.symbolicLink]
 /** Both kinds of devices, and pipes. */
 const DEVICES = ['3', '4', '6']
 /** An engine fills the holes of a sparse file, so one header can take a whole disk. */
@@ -134,12 +132,12 @@ export class TarNames {
     this.#awaitsEntry = false
     if (++this.#entries > MOST_ENTRIES)
       throw new NightshiftError('NS_E_IMAGE', `a layer of the image has more than ${MOST_ENTRIES} files`)
-    if (Number.isNaN(size) || (kind !== FILE && size > 0)) this.#isPlain = false
+    if (Number.isNaN(size) || (kind !== TAR_KIND.file && size > 0)) this.#isPlain = false
     if (this.#isPlain) this.#content = size
     this.count++
     const path = this.#tell(block)
     const [start, sbin] = SBIN.exec(path) ?? []
-    if (sbin !== undefined) this.sbinLinks.set(sbin, kind === SYMBOLIC_LINK && start === path ? link : '')
+    if (sbin !== undefined) this.sbinLinks.set(sbin, kind === TAR_KIND.symbolicLink && start === path ? link : '')
     if (LINKS.includes(kind)) this.#before = this.#before.slice(0, KNOWN_AFTER_LINK)
   }
 
@@ -235,7 +233,7 @@ function sizeAmong(text: string): number | undefined {
 }
 
 function makeFile(header: Buffer): void {
-  header.write(FILE, 156)
+  header.write(TAR_KIND.file, 156)
   const sum = header.fill(' ', 148, 156).reduce((all, byte) => all + byte, 0)
   header.write(`${sum.toString(8).padStart(6, '0')}\0`, 148)
 }

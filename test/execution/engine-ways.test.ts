@@ -18,6 +18,8 @@ const folder = (name: string): Entry => ({ name: `${name}/`, type: 'directory' }
 const file = (name: string, content = ''): Entry => ({ name, content })
 const many = (entry: (i: number) => Entry, length = 40): Entry[] => Array.from({ length }, (_, i) => entry(i))
 const below = (path: string): Entry[] => many(i => file(`${path}/${i}/file`))
+const attributes = (length: number): Record<string, string> =>
+  Object.fromEntries(Array.from({ length }, (_, i) => [`SCHILY.xattr.user.${i}`, 'x']))
 
 /** A header of this kind, with its text. */
 async function header(kind: string, text: string, name = 'header'): Promise<Buffer> {
@@ -65,9 +67,21 @@ describe('an engine gets no image', () => {
     ['with a second name', [link('l'), hardLink('h', 'l'), ...below('h')]],
     ['with a second name by a detour', [link('l'), hardLink('h', 'l/other'), ...below('h')]],
     ['that was made behind another', [link('l', '.'), link('l/m'), ...below('m')]],
+    ['whose folder was there, and is gone', [link('a/l')], [folder('a/l'), file('a'), ...many(i => file(`a/l/${i}`))]],
+    ['that hard links name as a folder', [link('l'), ...many(i => hardLink(`${i}`, i % 2 === 0 ? 'l/' : 'l/.'))]],
+    ['and many attributes', [link('l'), { ...file('l/file'), pax: attributes(300) }]],
     ['as the aim of hard links', [link('l'), ...many(i => hardLink(`${i}`, 'l/../file'))]]
   ])('with files behind a link %s', async (_, ...layers) => {
     await expect(give(...layers)).rejects.toThrow(/behind links/)
+  })
+
+  it('with a link in the place of folders that only the end of their names makes such', async () => {
+    const layer = Buffer.concat([await header('\0', '', 'l/a/'), await tar([link('l')])])
+    await expect(give(layer)).rejects.toThrow(/behind links/)
+  })
+
+  it('with a link that is long to follow', async () => {
+    await expect(give([link('l', 'x/../'.repeat(60))])).rejects.toThrow(/link with too many/)
   })
 
   it('whose links have their names in other headers', async () => {
@@ -79,7 +93,8 @@ describe('an engine gets no image', () => {
       [header('L', 'l'), header('L', '')],
       [header('x', '+11 path=l\n')],
       [header('L', 'a'), header('g', '', 'l/a')],
-      [header('5', 'odd')]
+      [header('5', 'odd')],
+      [header('L', 'folder/'), header('\0', 'odd')]
     ])
       await expect(give(Buffer.concat([...(await Promise.all(headers)), rest]))).rejects.toThrow(/links|headers/)
   })
