@@ -11,6 +11,8 @@ const MOST_DETOURS = 32
 const DETOUR_NAMES = 8
 /** Where an engine follows links after all, that is short. Honest ones have a few dozen at most. */
 const MOST_LINK_NAMES = 100
+/** Their names are in memory. */
+const MOST_MADE = 100_000
 /** The depths of all files, each times itself: an engine may go from the root to each folder on the way. */
 const MOST_STEPS = 1_000_000_000
 
@@ -26,17 +28,18 @@ export class EngineWays {
 
   /** What looks at the entries of a layer, and throws NS_E_IMAGE. */
   layer(): OnEntry {
-    /** a folder that this layer has made, with no link on the way */
-    let made = '/'
+    /** folders that this layer has made in the place of a link, and below those */
+    const made = new Set<string>()
+    const isBehind = (folder: string): boolean => !made.has(folder) && this.#links.hasOneOf(folder)
     /** its folders, and the marks that empty some */
     const seen = new PathSet()
     return entry => {
       if (entry === undefined) throw refused('has headers that programs read in different ways')
       const { kind, path, link, attributes } = entry
       if (link.split('/').length > MOST_LINK_NAMES) throw refused('has a link with too many folders in it')
-      const folder = folderOf(path)
-      const isBehindLink = !made.startsWith(folder) && this.#links.hasOneOf(folder)
-      const isLink = kind === TAR_KIND.symbolicLink || (kind === TAR_KIND.hardLink && this.#mayLeadToLink(link))
+      const isBehindLink = isBehind(folderOf(path))
+      const isLink =
+        kind === TAR_KIND.symbolicLink || (kind === TAR_KIND.hardLink && this.#mayLeadToLink(link, isBehind))
       const empties = path.endsWith(EMPTIES_FOLDER)
       // it would be known under a name that is not its own
       if (isBehindLink && (isLink || empties)) throw refused('has files behind links')
@@ -48,15 +51,17 @@ export class EngineWays {
       if (kind === TAR_KIND.folder) seen.addAllOf(`${path}/`)
       // an engine may skip such a name
       const isMade = kind === TAR_KIND.folder && !path.includes('/.wh.')
-      made = isBehindLink ? '/' : isMade ? `${path}/` : folder
+      const mayRemoveFolder = made.size > 0 && !isMade && seen.has(`${path}/`)
+      if (isBehindLink || mayRemoveFolder) made.clear()
+      else if (isMade && made.size < MOST_MADE && isBehind(`${path}/`)) made.add(`${path}/`)
       this.#walk(path, attributes)
     }
   }
 
-  #mayLeadToLink(link: string): boolean {
+  #mayLeadToLink(link: string, isBehind: (folder: string) => boolean): boolean {
     this.#walk(link)
     // engines also look at it as it is written, where a slash at the end has a link followed
-    const hasDetour = link.split('/').includes('..') || this.#links.hasOneOf(posix.normalize(`/${folderOf(link)}`))
+    const hasDetour = link.split('/').includes('..') || isBehind(posix.normalize(`/${folderOf(link)}`))
     if (hasDetour) this.#detour(link)
     return hasDetour || this.#links.has(`${posix.resolve('/', link)}/`)
   }

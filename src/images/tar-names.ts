@@ -132,7 +132,8 @@ export class TarNames {
     this.#awaitsEntry = false
     if (++this.#entries > MOST_ENTRIES)
       throw new NightshiftError('NS_E_IMAGE', `a layer of the image has more than ${MOST_ENTRIES} files`)
-    if (Number.isNaN(size) || (kind !== TAR_KIND.file && size > 0)) this.#isPlain = false
+    const isFile = (kind || entryOf(block, this.#headers)?.kind) === TAR_KIND.file
+    if (Number.isNaN(size) || (!isFile && size > 0)) this.#isPlain = false
     if (this.#isPlain) this.#content = size
     this.count++
     const path = this.#tell(block)

@@ -127,6 +127,15 @@ describe('an engine gets an image', () => {
     )
   })
 
+  it('with a whole tree in the place of a link, in any order and with hard links', async () => {
+    const tree = [folder('l'), folder('l.old'), folder('l/a'), file('l/a.txt'), ...many(i => file(`l/a/${i}`))]
+    await give([link('l')], [...tree, link('l/a/so'), ...many(i => hardLink(`same${i}`, `l/a/${i}`))])
+  })
+
+  it('whose files have no letter for their kind', async () => {
+    await give(Buffer.concat([await header('\0', 'text', 'file'), await tar([file('end')])]))
+  })
+
   it.skipIf(process.platform !== 'linux').each(['gnu', 'oldgnu', 'posix'])(
     'that tar has packed as %s',
     async format => {
