@@ -61,6 +61,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
       {},
       { code: 'EXIT_NONZERO', exitCode: 3, message: 'exited with code 3' }
     ],
+    ['an exit code below zero', () => command('(call $exit (i32.const -1))'), {}, { code: 'EXIT_NONZERO' }],
     [
       'a trap',
       () => command('unreachable'),

@@ -54,6 +54,12 @@ export function startReport(): (end: Pick<DoneReport, 'exit' | 'stop' | 'message
   const started = process.cpuUsage()
   return end => {
     const { user, system } = process.cpuUsage(started)
-    return { ...end, cpuMs: (user + system) / 1000, peakBytes: process.resourceUsage().maxRSS * 1024 }
+    // the node takes a code below zero for a broken sandbox, and its worker gets the blame
+    return {
+      ...end,
+      exit: end.exit >>> 0,
+      cpuMs: (user + system) / 1000,
+      peakBytes: process.resourceUsage().maxRSS * 1024
+    }
   }
 }
