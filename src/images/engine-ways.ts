@@ -4,6 +4,8 @@ import { type OnEntry, TAR_KIND } from './tar-entries.ts'
 
 /** For each of these an engine without overlays looks at all that is in the folder. */
 const EMPTIES_FOLDER = '/.wh..wh..opq'
+/** A name with this start removes the file that has the rest of it. */
+const WHITEOUT = /\/\.wh\.(?=[^/]*$)/
 
 /** Each can take an engine seconds. Programs that pack a folder make none; a layer made by hand may have a few. */
 const MOST_DETOURS = 32
@@ -15,6 +17,10 @@ const MOST_LINK_NAMES = 100
 const MOST_MADE = 100_000
 /** The depths of all files, each times itself: an engine may go from the root to each folder on the way. */
 const MOST_STEPS = 1_000_000_000
+/** For a folder that comes with no header containerd looks into all layers below: so many steps for each name. */
+const LOOK_STEPS = 100
+/** No engine can make a longer one. */
+const PATH_CHARS = 4096
 
 /**
  * Refuses an image whose files an engine would take long to find a place for. Nothing stops one that unpacks, and
@@ -25,10 +31,12 @@ export class EngineWays {
   readonly #links = new PathSet()
   #detours = 0
   #steps = 0
+  #layers = 0
 
   /** What looks at the entries of a layer, and throws NS_E_IMAGE. */
   layer(): OnEntry {
-    /** folders that this layer has made in the place of a link, and below those */
+    const below = this.#layers++
+    /** folders that this layer has made, with all above them: no link is on their way */
     const made = new Set<string>()
     const isBehind = (folder: string): boolean => !made.has(folder) && this.#links.hasOneOf(folder)
     /** its folders, and the marks that empty some */
@@ -37,6 +45,7 @@ export class EngineWays {
       if (entry === undefined) throw refused('has headers that programs read in different ways')
       const { kind, path, link, attributes } = entry
       if (link.split('/').length > MOST_LINK_NAMES) throw refused('has a link with too many folders in it')
+      if (path.length > PATH_CHARS) throw refused('has a name that no file can have')
       const isBehindLink = isBehind(folderOf(path))
       const isLink =
         kind === TAR_KIND.symbolicLink || (kind === TAR_KIND.hardLink && this.#mayLeadToLink(link, isBehind))
@@ -51,10 +60,14 @@ export class EngineWays {
       if (kind === TAR_KIND.folder) seen.addAllOf(`${path}/`)
       // an engine may skip such a name
       const isMade = kind === TAR_KIND.folder && !path.includes('/.wh.')
-      const mayRemoveFolder = made.size > 0 && !isMade && seen.has(`${path}/`)
-      if (isBehindLink || mayRemoveFolder) made.clear()
-      else if (isMade && made.size < MOST_MADE && isBehind(`${path}/`)) made.add(`${path}/`)
       this.#walk(path, attributes)
+      for (let above = folderOf(path); above !== '/' && !made.has(above); above = folderOf(above.slice(0, -1))) {
+        if (below > 0) this.#step(LOOK_STEPS * below * (above.split('/').length - 2))
+        made.add(above)
+      }
+      if (isMade) made.add(`${path}/`)
+      const removesFolder = !isMade && made.has(`${path.replace(WHITEOUT, '/')}/`)
+      if (isBehindLink || removesFolder || made.size > MOST_MADE) made.clear()
     }
   }
 
@@ -73,7 +86,11 @@ export class EngineWays {
 
   #walk(path: string, attributes = 0): void {
     const depth = path.split('/').length
-    this.#steps += depth * (depth + attributes)
+    this.#step(depth * (depth + attributes))
+  }
+
+  #step(count: number): void {
+    this.#steps += count
     if (this.#steps > MOST_STEPS) throw refused('has too many files in deep folders')
   }
 }

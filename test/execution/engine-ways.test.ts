@@ -113,6 +113,14 @@ describe('an engine gets no image', () => {
     await expect(give([link('l')], [file('l/.wh..wh..opq')])).rejects.toThrow(/behind links/)
   })
 
+  it('with many folders that come with no header, for which it looks into each layer below', async () => {
+    const lower = many(i => file(`${i}`)).map(entry => [entry])
+    await expect(give(...lower, [file(`${'a/'.repeat(800)}file`)])).rejects.toThrow(/deep folders/)
+    const path = 'a/'.repeat(40)
+    const again = many(() => file('a'), 400).flatMap(gone => [gone, folder('a'), file(`${path}file`)])
+    await expect(give(...lower, again)).rejects.toThrow(/deep folders/)
+  })
+
   it('with many files in deep folders', async () => {
     await expect(give(many(i => file(`${'a/'.repeat(2000)}${i}/file`), 300))).rejects.toThrow(/deep folders/)
   })
@@ -130,6 +138,14 @@ describe('an engine gets an image', () => {
   it('with a whole tree in the place of a link, in any order and with hard links', async () => {
     const tree = [folder('l'), folder('l.old'), folder('l/a'), file('l/a.txt'), ...many(i => file(`l/a/${i}`))]
     await give([link('l')], [...tree, link('l/a/so'), ...many(i => hardLink(`same${i}`, `l/a/${i}`))])
+  })
+
+  it('with many layers, and thousands of files in any order whose folders come with no header', async () => {
+    const lower = many(i => file(`${i}`)).map(entry => [entry])
+    await give(
+      ...lower,
+      many(i => file(`${i % 500}/${'a/'.repeat(10)}${i}`), 10_000)
+    )
   })
 
   it('whose files have no letter for their kind', async () => {
