@@ -11,10 +11,13 @@ const WHITEOUT = /\/\.wh\.(?=[^/]*$)/
 const MOST_DETOURS = 32
 /** A deeper one counts as several, and so does one with many attributes. */
 const DETOUR_NAMES = 8
+/** One look through hundreds of links takes containerd a minute, and it looks in each layer. */
+const DETOUR_LINKS = 3
 /** Where an engine follows links after all, that is short. Honest ones have a few dozen at most. */
 const MOST_LINK_NAMES = 100
-/** Their names are in memory. */
-const MOST_MADE = 100_000
+/** Folders and links whose names are in memory, and how long those of a link may be for that. */
+const MOST_KNOWN = 100_000
+const KNOWN_CHARS = 256
 /** The depths of all files, each times itself: an engine may go from the root to each folder on the way. */
 const MOST_STEPS = 1_000_000_000
 /** For a folder that comes with no header containerd looks into all layers below: so many steps for each name. */
@@ -29,6 +32,8 @@ const PATH_CHARS = 4096
 export class EngineWays {
   /** all that ever were links, as an engine may look into the layers below */
   readonly #links = new PathSet()
+  /** where those lead that are short, and have always led there */
+  readonly #aims = new Map<string, string>()
   #detours = 0
   #steps = 0
   #layers = 0
@@ -55,9 +60,10 @@ export class EngineWays {
       // an engine goes to all folders again at the end
       if (isLink && seen.has(`${path}/`)) throw refused('has folders behind links')
       if (isBehindLink || (empties && seen.has(path))) this.#detour(path, attributes)
-      if (isLink) this.#links.add(`${path}/`)
+      if (isLink) this.#addLink(path, kind === TAR_KIND.symbolicLink ? link : undefined)
       if (empties) seen.add(path)
-      if (kind === TAR_KIND.folder) seen.addAllOf(`${path}/`)
+      if (kind === TAR_KIND.folder)
+        for (const name of isBehindLink ? this.#namesOf(`${path}/`) : [`${path}/`]) seen.addAllOf(name)
       // an engine may skip such a name
       const isMade = kind === TAR_KIND.folder && !path.includes('/.wh.')
       this.#walk(path, attributes)
@@ -67,21 +73,46 @@ export class EngineWays {
       }
       if (isMade) made.add(`${path}/`)
       const removesFolder = !isMade && made.has(`${path.replace(WHITEOUT, '/')}/`)
-      if (isBehindLink || removesFolder || made.size > MOST_MADE) made.clear()
+      if (isBehindLink || removesFolder || made.size > MOST_KNOWN) made.clear()
     }
+  }
+
+  #addLink(path: string, link: string | undefined): void {
+    const name = `${path}/`
+    // where ".." leads depends on whether the name before it is a link
+    const isClear = link !== undefined && !link.replace(/^(\.\.\/)*/, '').includes('..')
+    const aim = isClear ? posix.join(posix.resolve(folderOf(path), link), '/') : ''
+    const isShort = aim !== '' && aim.split('/').length <= DETOUR_NAMES && name.length + aim.length <= KNOWN_CHARS
+    const isKnown = this.#links.has(name) ? this.#aims.get(name) === aim : this.#aims.size < MOST_KNOWN
+    if (isShort && isKnown) this.#aims.set(name, aim)
+    else this.#aims.delete(name)
+    this.#links.add(name)
+  }
+
+  /** A folder under its own name, and under that which it has after each link on its way. Those must be few. */
+  #namesOf(folder: string, left = DETOUR_LINKS): readonly string[] {
+    const starts = [...folder.matchAll(/\//g)].map(({ index }) => folder.slice(0, index + 1))
+    const [link, ...more] = starts.filter(start => this.#links.has(start))
+    if (link === undefined) return [folder]
+    const aim = this.#aims.get(link)
+    if (aim === undefined || more.length > 0 || left === 0) throw refused('has files behind links')
+    return [folder, ...this.#namesOf(aim + folder.slice(link.length), left - 1)]
   }
 
   #mayLeadToLink(link: string, isBehind: (folder: string) => boolean): boolean {
     this.#walk(link)
+    if (link.split('/').includes('..')) throw refused('has files behind links')
     // engines also look at it as it is written, where a slash at the end has a link followed
-    const hasDetour = link.split('/').includes('..') || isBehind(posix.normalize(`/${folderOf(link)}`))
-    if (hasDetour) this.#detour(link)
+    const written = posix.normalize(`/${link}${link.endsWith('/.') ? '/' : ''}`)
+    const hasDetour = isBehind(folderOf(written))
+    if (hasDetour) this.#detour(written)
     return hasDetour || this.#links.has(`${posix.resolve('/', link)}/`)
   }
 
   #detour(path: string, attributes = 0): void {
     this.#detours += Math.ceil((path.split('/').length + attributes) / DETOUR_NAMES)
     if (this.#detours > MOST_DETOURS) throw refused('has files behind links, or empties a folder again and again')
+    this.#namesOf(folderOf(path))
   }
 
   #walk(path: string, attributes = 0): void {

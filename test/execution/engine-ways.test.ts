@@ -70,6 +70,11 @@ describe('an engine gets no image', () => {
     ['whose folder was there, and is gone', [link('a/l')], [folder('a/l'), file('a'), ...many(i => file(`a/l/${i}`))]],
     ['that hard links name as a folder', [link('l'), ...many(i => hardLink(`${i}`, i % 2 === 0 ? 'l/' : 'l/.'))]],
     ['and many attributes', [link('l'), { ...file('l/file'), pax: attributes(300) }]],
+    ['at the start of many', many(i => link(`${i}`, `${i + 1}`)), [file('0/file')]],
+    ['that is long', [link('l', 'a/'.repeat(20))], [file('l/file')]],
+    ['that has led elsewhere', [link('l', 'l')], [link('l')], [file('l/file')]],
+    ['that leads on through another', [link('l', 'm/../x'), link('m', 'm')], [file('l/file')]],
+    ['that later leads on', [link('l'), folder('l/a'), link('x/a')]],
     ['as the aim of hard links', [link('l'), ...many(i => hardLink(`${i}`, 'l/../file'))]]
   ])('with files behind a link %s', async (_, ...layers) => {
     await expect(give(...layers)).rejects.toThrow(/behind links/)
@@ -133,6 +138,11 @@ describe('an engine gets an image', () => {
       [link('lib', 'usr/lib'), link('cuda'), ...below('usr/lib'), ...emptied],
       [file('lib/one'), file('lib/two'), folder('cuda'), ...many(i => file(`cuda/${i}`)), ...emptied]
     )
+  })
+
+  it('with a few files behind the links of usual systems', async () => {
+    const links = [link('var/run', '../run/'), link('sbin', 'usr/sbin'), link('usr/sbin', './bin')]
+    await give(links, links, [folder('/var/run/ko'), file('/var/run/ko/page'), file('sbin/tool')])
   })
 
   it('with a whole tree in the place of a link, in any order and with hard links', async () => {
