@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { revealedAttempts } from '../../src/coordinator/attempt.ts'
 import type { JobRecord } from '../../src/coordinator/state.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
@@ -50,6 +51,18 @@ describe('a worker that names large files and sends a byte now and then', () => 
       return record.state
     })
     expect(states.filter(state => state === 'COMPLETED').length).toBeGreaterThanOrEqual(3)
+  })
+
+  it('has few results on their way to the disk, with however many keys', () => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    for (let i = 0; i < 12; i++) net.addWorker(`drips${i}`, { taskMs: 100, sendsMs: DAY_MS, network: 'one' })
+    net.quiet(500)
+    net.submit(jobOf(CHECKED), 40)
+    net.run(30_000)
+    const { jobs, awaitedFiles } = net.coordinator
+    const results = jobs.get(ID)?.chunks.flatMap(chunk => revealedAttempts(chunk)) ?? []
+    expect(results.length).toBeGreaterThan(4)
+    expect(results.filter(({ result }) => awaitedFiles.get(result)?.state === 'asked')).toHaveLength(4)
   })
 
   it('keeps no results of other jobs from their checker', () => {

@@ -6,8 +6,8 @@ import type { Turn } from '../turn.ts'
 // A worker says itself how large its files are, and has time for all that: more than a day. So they are fetched apart
 // from what others wait for, and do not keep a job from its end.
 
-/** Results whose files are fetched from one worker at a time for a result checker. They share its line. */
-const AT_A_TIME = 2
+/** Results whose files are fetched from one host at a time for a result checker. Each may take gigabytes here. */
+const AT_A_TIME = 4
 
 export function holdersOf(chunk: Chunk, value: string): readonly RevealedAttempt[] {
   return revealedAttempts(chunk).filter(({ result }) => result.value === value)
@@ -41,14 +41,14 @@ function awaitedOf({ state, now }: Turn, { result }: RevealedAttempt): AwaitedFi
 
 /**
  * True when a result checker can have the files of a value. Else they are asked for.
- * @param before by worker: its results that are waited for before this one
+ * @param before by host: its results that are waited for before this one
  */
 export function bringFiles(turn: Turn, job: Job, chunk: Chunk, value: string, before: Map<string, number>): boolean {
   const holders = holdersOf(chunk, value)
   if (holders.some(holder => hasFilesHere(turn.state, holder))) return true
   for (const holder of holders) {
-    const count = before.get(holder.worker) ?? 0
-    before.set(holder.worker, count + 1)
+    const count = before.get(hostOf(holder)) ?? 0
+    before.set(hostOf(holder), count + 1)
     if (awaitedOf(turn, holder).state === 'wanted' && count < AT_A_TIME) askForFiles(turn, job, chunk, [holder])
   }
   return false
@@ -94,5 +94,9 @@ export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle:
 }
 
 function hostsOf(attempts: readonly Attempt[]): number {
-  return new Set(attempts.map(({ worker, network = worker }) => network)).size
+  return new Set(attempts.map(hostOf)).size
+}
+
+function hostOf({ worker, network }: Attempt): string {
+  return network ?? worker
 }
