@@ -76,6 +76,8 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     bodyLimit: STRANGERS_BODY_BYTES,
     forceCloseConnections: true,
     http: LIMITS,
+    // the schemas of the routes bound their ids, which have up to 256 characters of two code units each
+    routerOptions: { maxParamLength: 512 },
     ...(tls === undefined ? {} : { https: { ...tls, ...LIMITS } }),
     ...(proxy === undefined ? {} : { trustProxy: proxy }),
     schemaErrorFormatter: (errors, part) =>

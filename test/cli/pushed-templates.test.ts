@@ -109,6 +109,14 @@ it('a copy of a pushed app brings no other template for it unasked', async () =>
   expect(await stored('known')).toMatchObject({ config: { trust: 'private' } })
 })
 
+it('a template with the longest id can be pushed from any file, and fetched', async () => {
+  const id = 'a'.repeat(160)
+  const file = join(await folder({ 'long.json': { id, app: 'mine' } }), 'long.json')
+  const data = ['--data', join(network.dir, 'coordinator')]
+  expect(await runCommand(['node', 'nightshift', 'template', 'push', file, ...data])).toBe(0)
+  expect(await stored(id)).toMatchObject({ app: 'mine' })
+})
+
 it('a file takes the place of a stored template only by its name, or when it is trusted', async () => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   const dir = await folder({
