@@ -2,6 +2,7 @@ import { posix } from 'node:path'
 import { layoutResults } from '../blocks/task-files.ts'
 import type { Assembler, ProgramEngine } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
+import { keptName } from '../model/paths.ts'
 import { type ZipEntry, zipArchive } from './archives.ts'
 import { describe, FORMAT_SELECTION, OUTPUT } from './parameters.ts'
 
@@ -34,7 +35,7 @@ with their names. Other files are left out.`,
     if (!hasPictures) throw noPictures(others)
     const pictures = async function* (): AsyncIterable<ZipEntry> {
       for await (const { file, placedPath } of layout)
-        if (isPicture(placedPath)) yield { path: placedPath, open: () => results.open(file) }
+        if (isPicture(placedPath)) yield { path: keptName(placedPath), open: () => results.open(file) }
     }
     const entries = async function* (): AsyncIterable<ZipEntry> {
       yield { path: page, open: () => pageOf(pictures(), String(title)) }

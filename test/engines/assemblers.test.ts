@@ -84,6 +84,12 @@ describe('tar', () => {
 })
 
 describe('images', () => {
+  it('packs no folder of git, and its page finds the pictures in one', async () => {
+    const zip = unzip((await assemble('images', [{ '.git/a.png': 'x' }], { output: 'p.zip' }))['p.zip']!)
+    expect(Object.keys(zip).sort()).toEqual(['.git.off/a.png', 'index.html'])
+    expect(String(zip['index.html'])).toContain('.git.off/a.png')
+  })
+
   const chunks: Files[] = [
     { 'a.png': '1', 'log.txt': 'x' },
     { 'a.png': '2', '"><script>.jpg': '3' }
