@@ -233,8 +233,10 @@ async function askForTrust(dir: string, what: string, isFetched = false): Promis
   const around = isFetched ? own : [...own, ...remembered]
   const isTrusted =
     remembered.some(trusted => trusted === place) || around.some(trusted => folderContains(trusted, place))
-  // they can also swap their folder for a link to a trusted one, just for this moment
-  if (isTrusted && !(await isLedAway(dir, place))) return
+  // they can also swap their folder for a link to a trusted one, just for this moment, and a stranger's link by /proc
+  // leads to a trusted one only for this process
+  const isPlain = !(await isLedAway(dir, place))
+  if (isTrusted && isPlain) return
   say(`${dir} ${what}`)
   const input = keyboard()
   if (input === undefined)
@@ -245,5 +247,5 @@ async function askForTrust(dir: string, what: string, isFetched = false): Promis
     throw new NightshiftError('NS_E_ISOLATION', `you do not trust who made ${dir}`, {
       remedy: 'read what is in it; then run the command again and say yes'
     })
-  await trustFolder(dir)
+  if (isPlain) await trustFolder(place)
 }

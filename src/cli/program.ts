@@ -1,6 +1,6 @@
 import { Command, CommanderError } from 'commander'
 import { errorView, NightshiftError } from '../model/errors.ts'
-import { claimOwnFolders } from '../util/files/private-folder.ts'
+import { claimOwnFolders, enterCurrentFolder } from '../util/files/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { EXIT, printError, printJson } from './output.ts'
@@ -65,6 +65,7 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
   const run: Run =
     action =>
     async (...args) => {
+      enterCurrentFolder()
       await claimOwnFolders()
       // the last argument is commander's own object
       exitCode = (await action(...(args.slice(0, -1) as never[]))) ?? EXIT.done

@@ -1,16 +1,18 @@
-import { spawnSync } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, mkdtemp, realpath, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
 import { PassThrough } from 'node:stream'
-import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { scaffoldBlock } from '../../src/blocks/scaffold.ts'
 import { testBlock } from '../../src/cli/app/app-test.ts'
 import { requireTrustInPackages, requireTrustInRecipe, trustFolder } from '../../src/cli/consent.ts'
 import { copyExample, findExample } from '../../src/cli/example/example-folder.ts'
 import { prepareJob } from '../../src/cli/job/job-request.ts'
 import { makeImage } from '../../src/cli/image.ts'
+import { runCommand } from '../../src/cli/program.ts'
 import { ChunkSample, rerunChunks } from '../../src/cli/receipt/receipt-rerun.ts'
 import { ImageBuilder } from '../../src/images/recipes/image-builder.ts'
 import { completeRecipe, readRecipe } from '../../src/images/recipes/recipe.ts'
@@ -196,9 +198,56 @@ it.runIf(process.platform === 'linux')(
       'theirs/convert.py': 'theirs'
     })
     const mine = await realpath(join(files, 'mine/app'))
-    // pip and Python run in other folders, and this leads elsewhere for them
-    await symlink(`/proc/self/cwd/${relative('', mine)}`, join(files, 'theirs/app'))
+    await symlink(mine, join(files, 'theirs/app'))
     expect(await readRecipe(join(files, 'theirs/app'))).toMatchObject({ dir: mine, texts: { '../convert.py': 'mine' } })
+  }
+)
+
+it.runIf(process.platform === 'linux')(
+  'no name whose way passes /proc is trusted, nor is a yes to it kept',
+  async () => {
+    const files = await folder({ 'mine/image.json': {}, 'other/image.json': {} })
+    const link = join(dir, 'theirs')
+    await trustFolder(join(files, 'mine'))
+    // pip and Python run in other folders, and this leads elsewhere for them
+    await symlink(`/proc/self/cwd/${relative('', files)}`, link)
+    for (const name of [`${link}/mine`, `/proc/${process.pid}/root${files}/mine`, `/dev/fd/../root${files}/mine`]) {
+      type('n\n')
+      await expect(requireTrustInPackages(name), name).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    }
+    type('n\n')
+    const recipe = (await readRecipe(`${link}/mine`)) ?? expect.unreachable()
+    await expect(requireTrustInRecipe(recipe)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    type('y\n')
+    await requireTrustInPackages(`${link}/other`)
+    type('n\n')
+    await expect(requireTrustInPackages(`${files}/other`)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  }
+)
+
+it.runIf(spawnSync('unshare', ['-Urm', 'true']).status === 0)(
+  'a folder among the mounts of another process, which the shell has entered, does not pass for a trusted one',
+  async () => {
+    const app = (name: string) => ({
+      'manifest.json': { name, version: '1.0', platform: 'python-wasm' },
+      'app/main.py': ''
+    })
+    const [mine, theirs] = [await folder(app('mine')), await folder(app('theirs'))]
+    const script = 'mount -t tmpfs x "$0" && cp -r "$1"/. "$0" && mkdir "$0/ghost" && echo && exec cat'
+    const child = spawn('unshare', ['-Urm', 'sh', '-c', script, mine, theirs])
+    const before = process.cwd()
+    onTestFinished(() => {
+      process.chdir(before)
+      child.kill()
+    })
+    await once(child.stdout, 'data')
+    hear('stdout', text => (told += text))
+    for (const [below, name] of Object.entries({ '': '.', ghost: '..' })) {
+      process.chdir(`/proc/${child.pid}/root${mine}/${below}`)
+      await runCommand(['node', 'nightshift', 'app', 'validate', name])
+    }
+    expect(told).not.toContain('theirs@')
+    expect(told).toContain('mine@')
   }
 )
 

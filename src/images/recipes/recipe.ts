@@ -111,8 +111,8 @@ const REQUIREMENTS = 'requirements.txt'
  */
 export async function readRecipe(named: string): Promise<Recipe | undefined> {
   const path = resolve(named)
-  // Trust goes by the real folder, so nothing else is read or run: by /proc/self/cwd a stranger's link leads to a
-  // trusted one for this process, and to theirs for pip. The way of another user stays, and makes none trusted.
+  // Trust goes by the real folder, so nothing else is read or run: ".." would begin at a stranger's link to a trusted
+  // one. A way by another user or by /proc stays, and makes none trusted.
   const place = await realpath(path).catch(() => undefined)
   if (place === undefined) return undefined
   const dir = (await isLedAway(path, place)) ? path : place

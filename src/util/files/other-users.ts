@@ -1,5 +1,5 @@
 import { constants, existsSync, fstatSync, readFileSync, type Stats } from 'node:fs'
-import { type FileHandle, lstat, open, readFile, readlink, realpath, stat } from 'node:fs/promises'
+import { type FileHandle, lstat, open, readFile, readlink, realpath, stat, statfs } from 'node:fs/promises'
 import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
@@ -13,6 +13,9 @@ const [READ, ENTER] = [4, 1]
 const [STICKY, GROUP_WRITES, ALL_WRITE] = [0o1000, 0o20, 0o2]
 /** The id of a user or group that is not known. */
 const UNKNOWN = -1
+const ANYBODY: Rights = { uid: UNKNOWN, gid: UNKNOWN, mode: 0 }
+/** The type of the file system at /proc. */
+const PROC = 0x9fa0
 /** How a shell names its pipes, to which no way leads that could be checked. */
 export const OF_SHELL = /^\/(dev|proc\/self)\/(stdin|fd\/\d+)$/
 
@@ -149,7 +152,8 @@ function isMountedHere({ fd }: FileHandle): boolean {
 }
 
 function ledAway(named: string, place: string): NightshiftError {
-  return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by way of another user's folder or link`, {
+  const way = "another user's folder or link, or of /proc"
+  return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by way of ${way}`, {
     remedy: 'name that place itself, if you mean it'
   })
 }
@@ -160,7 +164,7 @@ function allows({ uid, gid, mode }: Rights, owner: Rights, right: number): boole
 }
 
 /**
- * Whether the way along a name passes something of another user, and then leaves it.
+ * Whether the way along a name passes something of another user, and then leaves it. A link of /proc counts as that.
  * @param place the real path at which the name was found; it may lead elsewhere by now
  */
 export async function isLedAway(named: string, place: string): Promise<boolean> {
@@ -179,7 +183,7 @@ async function leadingAway(named: string, place: string): Promise<readonly Passe
   const { passed, end } = await wayAlong(path)
   // they have put something else in the place of their link by now; some disks know no case
   if (process.platform === 'linux' && end.toLowerCase() !== place.toLowerCase())
-    return [{ theirs: end, owner: { uid: UNKNOWN, gid: UNKNOWN, mode: 0 } }]
+    return [{ theirs: end, owner: ANYBODY }]
   return passed.filter(({ theirs }) => !folderContains(theirs, place))
 }
 
@@ -198,6 +202,8 @@ async function wayAlong(path: string): Promise<{ readonly passed: readonly Passe
     if (owner !== undefined) passed.push({ theirs: next, owner })
     if (info.isSymbolicLink()) {
       if (++links > MOST_LINKS) throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} has links without end`)
+      // such a link leads elsewhere for each process, and from one moment to the next, whatever its text says
+      if ((await statfs(at)).type === PROC) passed.push({ theirs: next, owner: ANYBODY })
       const target = await readlink(next)
       names.unshift(...target.split(sep))
       if (isAbsolute(target)) at = sep

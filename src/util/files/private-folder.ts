@@ -41,3 +41,23 @@ export async function claimOwnFolders(): Promise<void> {
     if (existsSync(folder)) await checkOwner(folder)
   }
 }
+
+/**
+ * Has "." mean the folder that its path names. By a link of /proc the shell may have entered one among the mounts of
+ * another user, who gives it any path, such as that of a trusted folder.
+ * @throws NS_E_PATH_UNSAFE where that path leads to none, or on to another
+ */
+export function enterCurrentFolder(): void {
+  let path: string | undefined
+  try {
+    path = process.cwd()
+    process.chdir(path)
+    if (process.platform !== 'linux' || process.cwd() === path) return
+  } catch (error) {
+    // it was removed, or is below one that this user may not enter, as after "sudo -u"
+    if (path === undefined || (error as NodeJS.ErrnoException).code === 'EACCES') return
+  }
+  throw new NightshiftError('NS_E_PATH_UNSAFE', `the current folder is not at ${path}, as it says`, {
+    remedy: 'call the command in another folder'
+  })
+}
