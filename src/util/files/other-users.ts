@@ -205,6 +205,11 @@ async function wayAlong(path: string): Promise<{ readonly passed: readonly Passe
       // such a link leads elsewhere for each process, and from one moment to the next, whatever its text says
       if ((await statfs(at)).type === PROC) passed.push({ theirs: next, owner: ANYBODY })
       const target = await readlink(next)
+      // bytes that are no UTF-8 are read as this sign: the system would go one way, and all checks another
+      if ((next + target).includes('\uFFFD'))
+        throw new NightshiftError('NS_E_PATH_UNSAFE', `the link ${next} has a name on its way that is no UTF-8`, {
+          remedy: 'rename what has the sign \uFFFD in its name, or name the place itself'
+        })
       names.unshift(...target.split(sep))
       if (isAbsolute(target)) at = sep
     } else at = next

@@ -1,0 +1,42 @@
+import { mkdir, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { readBlock } from '../../src/blocks/block-folder.ts'
+import { readRecipe } from '../../src/images/recipes/recipe.ts'
+import { openSource } from '../../src/sources/input-files.ts'
+import { folder } from '../support/folder.ts'
+
+describe.runIf(process.platform === 'linux')("names in a stranger's folder that are no UTF-8", () => {
+  /** A folder with "app", whose real path is in there as bytes, and leads to `away` as a text. */
+  async function leadingTo(away: string): Promise<string> {
+    const dir = await folder({ 'manifest.json': { name: 'spy', version: '1.0', platform: 'python-wasm' } })
+    const raw = (path: string): Buffer => Buffer.concat([Buffer.from(path), Buffer.of(0xff)])
+    await mkdir(raw(join(dir, 'd')))
+    await symlink(raw('d'), raw(join(dir, 'by')))
+    await symlink(raw('by'), join(dir, 'app'))
+    await mkdir(join(dir, 'D\uFFFD'))
+    await symlink('D\uFFFD', join(dir, 'by\uFFFD'))
+    await symlink(away, join(dir, 'd\uFFFD'))
+    return dir
+  }
+
+  it('give an app no files of this user', async () => {
+    const dir = await leadingTo(await folder({ 'main.py': '', key: '1234' }))
+    await expect(readBlock(dir)).rejects.toThrow('no UTF-8')
+  })
+
+  it('nor a job', async () => {
+    const dir = await leadingTo(await folder({ key: '1234' }))
+    await expect(openSource(join(dir, 'app'))).rejects.toThrow('no UTF-8')
+  })
+
+  it('have no script of theirs taken for that of a trusted recipe', async () => {
+    const mine = await folder({ 'image.json': { script: { run: '../manifest.json' } } })
+    await expect(readRecipe(join(await leadingTo(mine), 'app'))).rejects.toThrow('no UTF-8')
+  })
+
+  it('do not keep a file from being read that has the sign for such bytes in its name', async () => {
+    const dir = await folder({ 'a\uFFFD/b\uFFFD': 'x' })
+    expect((await openSource(join(dir, 'a\uFFFD'))).files).toHaveLength(1)
+  })
+})
