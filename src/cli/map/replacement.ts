@@ -162,6 +162,7 @@ function shellLine(parts: readonly Piece[]): string {
       const text = piece.map(value => quotedWithin(open, isStart ? safePath(value) : value.text)).join(' ')
       // behind a "$" a value in brackets would be run
       const isCode = typeof before === 'string' && before.endsWith('$') && /^(?:[({[]|$)/.test(text)
+      if (isCode && open.at(-1) === '\n') return ` ${text}`
       return isCode && isQuote(open.at(-1)) ? (open.at(-1) ?? '').repeat(2) + text : text
     })
     .join('')

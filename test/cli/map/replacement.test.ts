@@ -126,6 +126,7 @@ it.each([
   'printf %s \\{}',
   'printf %s "C:\\{}"',
   "cat <<E\n# {}\n'${}'\nE",
+  'cat <<E\n# ${}\nE',
   'printf %s ${}',
   'printf %s "${}"'
 ])('no value runs anything where its quotes mean something else: %s', words => {
