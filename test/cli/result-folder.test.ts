@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { Nightshift } from '../../src/api/client/nightshift.ts'
 import { getJob } from '../../src/cli/job/job-get.ts'
-import { moveResult, saveResult } from '../../src/cli/job/result-folder.ts'
+import { folderBelow, moveResult, saveFiles, saveResult } from '../../src/cli/job/result-folder.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
 
@@ -225,6 +225,31 @@ it('nor by a link that leads nowhere until the result has made a folder', async 
   await expect(saveResult(client, 'opening', clone)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })
+
+it('nor by a link whose name the result of a chunk spells in another way', async () => {
+  const clone = await folder({ '.git/config': 'mine' })
+  await symlink('.git', join(clone, '\u00e9'))
+  const files = (await client.jobs.outputs('opening')).slice(1).map(file => ({ ...file, path: 'e\u0301/config' }))
+  await expect(saveFiles(client, 'opening', files, clone)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
+})
+
+it.runIf(process.platform === 'linux')(
+  'no folder is made by a link whose real path is too long to look at',
+  async () => {
+    const [clone, home] = [await folder(), await folder()]
+    const name = 'n'.repeat(250)
+    const deep = `${name}/`.repeat(Math.floor((4090 - clone.length) / 251))
+    await mkdir(join(clone, deep), { recursive: true })
+    await symlink(deep, join(clone, 'deep'))
+    const link = join('deep', 'l'.repeat(255))
+    await symlink(home, join(clone, link))
+    const made = await folderBelow(clone, join(link, 'made')).catch((error: unknown) => error)
+    await rm(join(clone, link))
+    expect(await readdir(home)).toEqual([])
+    expect(made).toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  }
+)
 
 it('a link leads a result only to a folder that is empty, or has an earlier one', async () => {
   const home = await folder({ 'python/lib/os.py': 'mine' })

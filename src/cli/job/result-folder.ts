@@ -88,7 +88,8 @@ async function replaceResult(
   // a result with a file of this name could have other files of the folder removed
   const files = made
     .filter(({ path }) => posix.basename(path).toLowerCase() !== RECORD)
-    .map(file => ({ ...file, path: nameOf(file.path) }))
+    // checks go by the spelling that is written
+    .map(file => ({ ...file, path: nameOf(checkRelativePath(file.path)) }))
   await checkResultFolder(dir)
   await folderBelow(dir, '.')
   await checkObeyed(dir, files)
@@ -156,8 +157,13 @@ async function leadsOut(dir: string, folder: string): Promise<boolean> {
 async function realPlace(path: string): Promise<string> {
   return await realpath(path).catch(async () => {
     const place = join(await realPlace(dirname(path)), basename(path))
-    if ((await lstat(place).catch(() => undefined))?.isSymbolicLink() !== true) return place
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link to nothing`, {
+    const mayBeLink = await lstat(place).then(
+      info => info.isSymbolicLink(),
+      // by links the system gets to places that no path is short enough to name
+      (error: NodeJS.ErrnoException) => error.code === 'ENAMETOOLONG'
+    )
+    if (!mayBeLink) return place
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link to nothing, or too long`, {
       remedy: 'remove the link, or choose another folder'
     })
   })
