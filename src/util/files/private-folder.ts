@@ -48,11 +48,12 @@ export async function claimOwnFolders(): Promise<void> {
  * @throws NS_E_PATH_UNSAFE where that path leads to none, or on to another
  */
 export function enterCurrentFolder(): void {
+  if (process.platform !== 'linux') return
   let path: string | undefined
   try {
     path = process.cwd()
     process.chdir(path)
-    if (process.platform !== 'linux' || process.cwd() === path) return
+    if (process.cwd() === path) return
   } catch (error) {
     // it was removed, or is below one that this user may not enter, as after "sudo -u"
     if (path === undefined || (error as NodeJS.ErrnoException).code === 'EACCES') return
