@@ -103,6 +103,8 @@ export async function folderSize(folder: string, leftOut: string, signal: AbortS
     signal.throwIfAborted()
     try {
       for await (const entry of await opendir(next)) {
+        // this sign stands for bytes that are no text, and an app may have a link of that name beside them
+        if (entry.name.includes('\uFFFD')) continue
         const path = join(next, entry.name)
         if (entry.isDirectory() && path !== leftOut) left.push(path)
         if (!entry.isFile()) continue

@@ -2,6 +2,7 @@ import { mkdir, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
+import { folderSize } from '../../src/hardware/usage.ts'
 import { readRecipe } from '../../src/images/recipes/recipe.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
@@ -33,6 +34,11 @@ describe.runIf(process.platform === 'linux')("names in a stranger's folder that 
   it('have no script of theirs taken for that of a trusted recipe', async () => {
     const mine = await folder({ 'image.json': { script: { run: '../manifest.json' } } })
     await expect(readRecipe(join(await leadingTo(mine), 'app'))).rejects.toThrow('no UTF-8')
+  })
+
+  it('have nothing else counted as the room that a worker takes', async () => {
+    const dir = await leadingTo(await folder({ large: 'x'.repeat(10_000) }))
+    expect(await folderSize(dir, '', new AbortController().signal)).toBeLessThan(10_000)
   })
 
   it('do not keep a file from being read that has the sign for such bytes in its name', async () => {

@@ -23,7 +23,8 @@ async function hasFew(root: string): Promise<boolean> {
   const folders = [root]
   for (let folder = folders.pop(); folder !== undefined; folder = folders.pop()) {
     for await (const entry of await opendir(folder)) {
-      if (++count > FEW) return false
+      // what is below a name that is not text cannot be counted
+      if (++count > FEW || entry.name.includes('\uFFFD')) return false
       if (entry.isDirectory()) folders.push(join(folder, entry.name))
     }
   }
