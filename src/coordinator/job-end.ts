@@ -72,6 +72,8 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.extraAwards.clear()
   job.secondWorkers.clear()
   job.hostMs.clear()
+  job.earnedLeases.clear()
+  job.unearnedLeases.clear()
   job.openBatches.clear()
   for (const batch of job.batches.values()) tellDraw(turn, job, batch)
   job.batches.clear()

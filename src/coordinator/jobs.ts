@@ -163,7 +163,7 @@ export function findJob(state: CoordinatorState, id: string): Job {
   return job
 }
 
-/** Workers whose expired leases a job remembers, the latest ones: strangers come with new keys all the time. */
+/** Workers whose leases a job keeps count of, the latest ones: strangers come with new keys all the time. */
 const MOST_EXPIRIES = 1000
 /** Hosts of which a job remembers how long a chunk took: more than can be connected. */
 const MOST_HOSTS = 1000
@@ -193,6 +193,8 @@ export function newJob(record: JobRecord): Job {
     awards: new Awards(),
     secondWorkers: new Map(),
     expiries: new BoundedMap(MOST_EXPIRIES),
+    earnedLeases: new BoundedMap(MOST_EXPIRIES),
+    unearnedLeases: new BoundedMap(MOST_HOSTS),
     extraAwards: new Map(),
     explanations: new Map(),
     outcomes: new Map(),

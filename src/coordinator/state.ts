@@ -16,6 +16,7 @@ import type { ChunkState, JobState } from '../model/states.ts'
 import type { AttemptId, Ran } from '../model/task.ts'
 import type { Draw } from '../verification/audit-draw.ts'
 import type { Median } from '../util/median.ts'
+import type { TokenBucket } from '../util/token-bucket.ts'
 import type { Evidence } from '../verification/evidence.ts'
 import type { Policy, WorkerReputation } from '../verification/worker-reputation.ts'
 import type { Attempt } from './attempt.ts'
@@ -233,6 +234,9 @@ export interface Job {
   /** of workers that wait for their pay, for one run each: see scheduling/extra-runs.ts */
   readonly extraAwards: Map<string, Award>
   readonly expiries: Map<string, Expiries>
+  /** by worker, and by host: see scheduling/leases-in-vain.ts */
+  readonly earnedLeases: Map<string, number>
+  readonly unearnedLeases: Map<string, TokenBucket>
   /** latest reasons to leave a worker out */
   readonly explanations: Map<string, readonly Reason[]>
   /** what came of the last bid */

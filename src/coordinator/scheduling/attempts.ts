@@ -12,6 +12,7 @@ import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass } from './comparability.ts'
 import { attemptsWanted } from './eligibility.ts'
+import { earnLeases } from './leases-in-vain.ts'
 import { canRunReference, fixedReplicas, reputationOf } from './trust.ts'
 
 /** The attempt a message speaks of, if it is this worker's and still open: anything else is stale. */
@@ -58,6 +59,8 @@ export function endAttempt(
     })
   }
   freePlace(turn, found)
+  // the app or other workers may be the cause, and that happens only a few times to a chunk
+  if (to === 'FAILED' || (to === 'RECALLED' && why.code === 'SUPERSEDED')) earnLeases(job, attempt.worker, 1)
   const batch = job.batches.get(attempt.commitment?.batch?.id ?? '')
   if (batch !== undefined) batch.dirty = true
   if (to === 'EXPIRED' || to === 'RECALLED') turn.send(attempt.worker, { recall: { attempt: id, reason: why } })

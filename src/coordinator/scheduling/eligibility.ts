@@ -11,6 +11,7 @@ import type { Chunk, CoordinatorState, Expiries, Job, WorkerView } from '../stat
 import type { Turn } from '../turn.ts'
 import { comparesByClass, isComparable, workerClass } from './comparability.ts'
 import { p90Ms, paceOf } from './estimates.ts'
+import { noLeaseLeft } from './leases-in-vain.ts'
 import { accuserIn, isProven, passesFor, reputationLevelOf, reputationOf } from './trust.ts'
 
 export const DISMISSAL = reason(
@@ -64,7 +65,7 @@ export function obstacles(state: CoordinatorState, job: Job, worker: WorkerView,
           '"nightshift up" puts this one to work, "nightshift join CODE" another'
       )
     ]
-  const paused = pausedBecause(job, worker.peer, now)
+  const paused = pausedBecause(job, worker.peer, now) ?? noLeaseLeft(state, job, worker, now)
   if (paused !== undefined) return [paused]
   const untrusted = trustObstacle(state, job, worker.peer, now)
   if (untrusted !== undefined) return [untrusted]

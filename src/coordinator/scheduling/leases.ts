@@ -33,6 +33,7 @@ import {
   reputationOf,
   worksForFree
 } from './trust.ts'
+import { noLeaseLeft, spendLease } from './leases-in-vain.ts'
 import { countRun, isFull, nextChunk, provenAwards } from './next-chunk.ts'
 import { isFreeWithin, lineOf } from './work-left.ts'
 
@@ -175,6 +176,7 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
   const { inFlight } = worker
   // a chunk that was begun may need the results of others, and takes no further place
   if (isFull(job) && job.wanting.size === 0) return 0
+  if (noLeaseLeft(turn.state, job, worker, turn.now) !== undefined) return 0
   if (circuitOf(reputationOf(turn.state, worker.peer), turn.now) === 'half-open') return 1 - inFlight.size
   if (isOnTrial(job.expiries.get(worker.peer))) return 1 - inFlight.ofJob(job.record.id)
   const slots = Math.min(award.slots, worker.offer?.slotsTotal ?? 0)
@@ -232,6 +234,7 @@ export function lease(
   expectReplicas(turn, job, chunk, worker.peer)
   job.secondWorkers.delete(chunk.index)
   countRun(turn, job, worker)
+  spendLease(turn, job, worker)
   chunk.epoch++
   const id = { jobId: job.record.id, chunk: chunk.index, epoch: chunk.epoch }
   const trusted = decidesAlone(turn.state, job, worker.peer, turn.now)

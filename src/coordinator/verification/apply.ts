@@ -14,6 +14,7 @@ import {
   tellAccepted
 } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
+import { earnLeases, LEASES_FOR_RESULT } from '../scheduling/leases-in-vain.ts'
 import { accuserIn, isAdaptive, reputationOf } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type CoordinatorState, type Found, idOf, type Job, RETURN_MS } from '../state.ts'
 import { RESULTS } from '../tables.ts'
@@ -212,6 +213,7 @@ function creditWorker(turn: Turn, found: Found): void {
   const counts = isPass && job.record.user === turn.state.config.user
   if (counts && host !== undefined && wasCaughtIn(host, job.appClass, turn.now, accuserIn(turn.state, job)))
     turn.saveReputation(withPass(host, job.appClass, turn.now))
+  earnLeases(job, attempt.worker, LEASES_FOR_RESULT)
   tellAccepted(turn, found)
 }
 
