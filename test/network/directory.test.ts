@@ -100,6 +100,12 @@ describe('what may be dialled', () => {
     expect([...may, ...mayNot].filter(address => policy.mayDial(multiaddr(address)))).toEqual(may)
   })
 
+  it.each(['/ip4/0.0.0.0', '/ip6/::', '/ip6/::ffff:0:0'])('is no port of this machine, announced as %s', host => {
+    const [policy, address] = [new DialPolicy(false), multiaddr(`${host}/tcp/80`)]
+    policy.allowAnnounced(address)
+    expect(policy.mayDial(address)).toBe(false)
+  })
+
   it('stays what its owner named, however much the local network announces', () => {
     const policy = new DialPolicy(false)
     policy.allow(multiaddr('/ip4/10.0.0.1/tcp/4001'))

@@ -62,7 +62,9 @@ export class DialPolicy {
   /** Allows an IP address that the local network announced. It has no say about ports of this machine. */
   allowAnnounced(address: Multiaddr): void {
     const endpoint = endpointOf(address)
-    if (endpoint !== undefined && scopeOf(endpoint.ip) !== 'loopback') this.#announced.set(keyOf(address) ?? '', true)
+    // an address of zeros leads to this machine too
+    if (endpoint === undefined || scopeOf(endpoint.ip) === 'loopback' || /^[0.:]+$/.test(endpoint.ip)) return
+    this.#announced.set(keyOf(address) ?? '', true)
   }
 
   mayDial(address: Multiaddr): boolean {
