@@ -153,6 +153,41 @@ function resultContent(attempt: WorkerAttempt): readonly BlobRef[] {
   return fileList === undefined ? files : [...files, fileList]
 }
 
+/** Finished results that are neither paid nor rejected, of one coordinator as far as they are charged alike. */
+export interface KeptResults {
+  readonly coordinator: string
+  /** see `chargedFor` */
+  readonly charged: string
+  readonly member: string | undefined
+  results: number
+  resultBytes: number
+  /** what the lists of their files take in memory */
+  listBytes: number
+  /** their price, units */
+  exposure: bigint
+  /** those beyond the credit */
+  extraRuns: number
+  /** the part of the exposure that is for these, units */
+  extraExposure: bigint
+}
+
+export function noResultsOf({ coordinator, charged, member }: KeptResults | WorkerAttempt): KeptResults {
+  const none = { results: 0, resultBytes: 0, listBytes: 0, exposure: 0n, extraRuns: 0, extraExposure: 0n }
+  return { coordinator, charged, member, ...none }
+}
+
+/** @param by 1 for a result that comes, -1 for one that goes */
+export function countResult(kept: KeptResults, attempt: FinishedAttempt, by: 1 | -1): void {
+  const price = BigInt(by) * attempt.price
+  kept.results += by
+  kept.resultBytes += by * (attempt.outcome.usage.outputBytes ?? 0)
+  kept.listBytes += by * attempt.listBytes
+  kept.exposure += price
+  if (attempt.isExtra !== true) return
+  kept.extraRuns += by
+  kept.extraExposure += price
+}
+
 /**
  * Attempts by `localKey`, in the order of their leases. Their content is counted as they come and go: coordinators ask
  * for one file at a time, of thousands of results or of one with a hundred thousand files.
@@ -160,6 +195,9 @@ function resultContent(attempt: WorkerAttempt): readonly BlobRef[] {
 export class Attempts extends Map<string, WorkerAttempt> {
   /** told of each attempt that comes or goes, for the sums of a turn */
   onCount: ((attempt: WorkerAttempt, by: 1 | -1) => void) | undefined
+  /** what each turn needs, apart: a stranger can leave thousands of results here */
+  readonly unfinished = new Map<string, QueuedAttempt | StartedAttempt>()
+  readonly kept = new Map<string, KeptResults>()
   /** attempts by the hash of what they were given or have made */
   readonly #needed = new Map<string, number>()
   /** those whose result was shown by the hash of what they made, by coordinator */
@@ -168,18 +206,21 @@ export class Attempts extends Map<string, WorkerAttempt> {
   override set(key: string, attempt: WorkerAttempt): this {
     this.#count(attempt, 1)
     this.#count(this.get(key), -1)
+    if (isFinished(attempt)) this.unfinished.delete(key)
+    else this.unfinished.set(key, attempt)
     return super.set(key, attempt)
   }
 
   override delete(key: string): boolean {
     this.#count(this.get(key), -1)
+    this.unfinished.delete(key)
     return super.delete(key)
   }
 
   setPrice(attempt: FinishedAttempt, price: bigint): void {
-    this.onCount?.(attempt, -1)
+    this.#sum(attempt, -1)
     attempt.price = price
-    this.onCount?.(attempt, 1)
+    this.#sum(attempt, 1)
   }
 
   /** Notes that a result is shown to its coordinator, which can fetch the content from then on. */
@@ -204,9 +245,19 @@ export class Attempts extends Map<string, WorkerAttempt> {
 
   #count(attempt: WorkerAttempt | undefined, by: 1 | -1): void {
     if (attempt === undefined) return
-    this.onCount?.(attempt, by)
+    this.#sum(attempt, by)
     add(this.#needed, [attempt.spec, attempt.input, ...resultContent(attempt)], by)
     if (isFinished(attempt) && attempt.shown !== undefined) this.#countShown(attempt, by)
+  }
+
+  #sum(attempt: WorkerAttempt, by: 1 | -1): void {
+    this.onCount?.(attempt, by)
+    if (!isFinished(attempt)) return
+    const key = JSON.stringify([attempt.coordinator, attempt.charged, attempt.member])
+    const kept = this.kept.get(key) ?? noResultsOf(attempt)
+    countResult(kept, attempt, by)
+    if (kept.results > 0) this.kept.set(key, kept)
+    else this.kept.delete(key)
   }
 
   #countShown(attempt: FinishedAttempt, by: 1 | -1): void {

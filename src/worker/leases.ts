@@ -10,7 +10,6 @@ import { hex } from '../util/hex.ts'
 import {
   type Announced,
   cancelTask,
-  isFinished,
   type LeasedTask,
   localKey,
   removeAttempt,
@@ -18,7 +17,7 @@ import {
 } from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
-import { creditProblem, expectedPay, isOwn, lendsExtraRun } from './credit.ts'
+import { creditProblem, expectedPay, isNew, isOwn, lendsExtraRun } from './credit.ts'
 import { unfairTo } from './coordinator-fairness.ts'
 import { lentDiskMiB, partsOfMachine } from './eligibility.ts'
 import { whyNoNewWork } from './owner/allowance.ts'
@@ -87,8 +86,8 @@ export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: n
   if (why === undefined) return
   // the sandbox has more than it runs, and runs the oldest that fit the machine together
   let taken: readonly number[] = []
-  for (const [key, attempt] of attempts) {
-    if (attempt.charged !== done.charged || isFinished(attempt) || attempt.isExtra === true) continue
+  for (const [key, attempt] of attempts.unfinished) {
+    if (attempt.charged !== done.charged || attempt.isExtra === true) continue
     const withIt = partsOfMachine(turn.state, attempt.announced).map((part, i) => part + (taken[i] ?? 0))
     if (attempt.state === 'RUNNING' && attempt.awaitsContent !== true && Math.max(...withIt) <= WHOLE_MACHINE) {
       taken = withIt
@@ -143,6 +142,8 @@ function roomFor(state: WorkerState, coordinator: string): number {
 const MOST_KEPT = 8192
 /** The same for all: there is no telling apart the hosts of those that come through a relay. */
 const MOST_KEPT_IN_ALL = 4 * MOST_KEPT
+/** Keys and members of one host that have work here. They cost it nothing, and each is looked at for every message. */
+const MOST_USERS = 32
 
 /**
  * Memory for the lists of files of all kept results: a task can write a hundred thousand files without a byte. All of
@@ -175,6 +176,7 @@ export function crowds({ state, tally }: WorkerTurn, coordinator: string): boole
   const share = (most: number, of: (part: (typeof parts)[number]) => number): number =>
     parts.reduce((sum, part) => sum + of(part), 0) / most
   return (
+    (!isOwn(state, coordinator) && share(MOST_USERS, part => Number(part.results > 0)) > 1 / 2) ||
     share(LIST_BYTES, part => part.listBytes) > CROWDED ||
     share(boundsOf(state).diskMiB * MIB, part => part.resultBytes) > CROWDED
   )
@@ -195,7 +197,9 @@ function newLeaseProblem(
   const charged = chargedFor(state, peer)
   const reserved = new Shares()
   const results = new Shares()
-  let [queued, ofJob, kept, keptBytes] = [0, 0, 0, 0]
+  const member = state.coordinators.get(peer)?.bids.get(lease.attempt?.jobId ?? '')?.announce.member
+  const isNewcomer = isNew(state, peer)
+  let [queued, ofJob, kept, keptBytes, others] = [0, 0, 0, 0, 0]
   for (const part of turn.tally.parts) {
     reserved.add(part.charged, part.inputBytes)
     results.add(part.charged, part.results)
@@ -204,6 +208,9 @@ function newLeaseProblem(
     queued += part.queued
     kept += part.results
     keptBytes += part.resultBytes
+    // keys that never pay must not keep out one that has paid, and comes through the same relay
+    const isOther = part.coordinator === peer ? part.member !== member : isNewcomer
+    if (isOther && part.live + part.results > 0) others++
   }
   const problem = unfairTo(state, peer, now) ?? bidProblem(state, peer, lease, ofJob, now) ?? owed
   if (problem !== undefined) return problem
@@ -215,6 +222,8 @@ function newLeaseProblem(
     return reason('BUSY', `its other leases reserve ${ownBytes} bytes of the disk, and half of it is for others`)
   if (kept >= MOST_KEPT || !results.hasRoom(charged, 1, MOST_KEPT_IN_ALL))
     return reason('BUSY', `${kept} results wait here until it has decided on them and paid: no more are kept`)
+  if (others >= MOST_USERS && !isOwn(state, peer))
+    return reason('BUSY', `${others} other users or coordinators of its host have work here that is not paid yet`)
   // what runs already needs the other half
   if (!hasRoomForList(turn, { coordinator: peer, charged }, 0, LIST_BYTES / 2))
     return reason('BUSY', 'the lists of its result files take the memory here until it has decided on them and paid')

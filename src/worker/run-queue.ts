@@ -26,8 +26,7 @@ export function startQueued(turn: WorkerTurn): void {
   const reservedMiB = new Shares()
   const handedOver = new Map<string, number>()
   let running = 0
-  for (const [key, attempt] of attempts) {
-    if (attempt.state !== 'QUEUED' && attempt.state !== 'RUNNING') continue
+  for (const [key, attempt] of attempts.unfinished) {
     active.add(attempt.charged)
     if (attempt.state === 'RUNNING') {
       if (attempt.awaitsContent !== true) running++

@@ -1,15 +1,11 @@
 import { payFor } from '../market/pricing.ts'
-import { isFinished, type WorkerAttempt } from './attempts.ts'
+import { countResult, isFinished, type KeptResults, noResultsOf, type WorkerAttempt } from './attempts.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
 import { isNew } from './credit.ts'
 import type { WorkerState } from './state.ts'
 
-/** What a coordinator has here, as far as it is charged alike and for the same user. */
-interface Part {
-  readonly coordinator: string
-  /** see `chargedFor` */
-  readonly charged: string
-  readonly member: string | undefined
+/** What a coordinator has here, as far as it is charged alike and for the same user. Leases count as extra runs too. */
+interface Part extends KeptResults {
   readonly isNew: boolean
   /** expected length of its next task, milliseconds */
   readonly runMs: number
@@ -22,17 +18,6 @@ interface Part {
   inputBytes: number
   /** expected pay, units */
   promised: bigint
-  /** finished results that are neither paid nor rejected */
-  results: number
-  resultBytes: number
-  /** what the lists of their files take in memory */
-  listBytes: number
-  /** their price, units */
-  exposure: bigint
-  /** leases and results beyond the credit */
-  extraRuns: number
-  /** the part of the exposure that is for these, units */
-  extraExposure: bigint
 }
 
 export interface Outstanding {
@@ -57,52 +42,38 @@ export class Tally {
 
   constructor(state: WorkerState) {
     this.#state = state
-    for (const attempt of state.attempts.values()) this.count(attempt, 1)
+    for (const kept of state.attempts.kept.values()) Object.assign(this.#partOf(kept), kept)
+    for (const attempt of state.attempts.unfinished.values()) this.count(attempt, 1)
   }
 
   /** @param by 1 for an attempt that comes, -1 for one that goes */
   count(attempt: WorkerAttempt, by: 1 | -1): void {
     const part = this.#partOf(attempt)
-    const sign = by === 1 ? 1n : -1n
+    if (isFinished(attempt)) return countResult(part, attempt, by)
     if (attempt.isExtra === true) part.extraRuns += by
-    if (isFinished(attempt)) {
-      if (attempt.isExtra === true) part.extraExposure += sign * attempt.price
-      part.results += by
-      part.resultBytes += by * (attempt.outcome.usage.outputBytes ?? 0)
-      part.listBytes += by * attempt.listBytes
-      part.exposure += sign * attempt.price
-      return
-    }
     const { jobId } = attempt.id
     part.leases.set(jobId, (part.leases.get(jobId) ?? 0) + by)
     part.live += by
     if (attempt.state === 'QUEUED') part.queued += by
     part.inputBytes += by * attempt.input.size
-    part.promised += sign * payFor(attempt, part.runMs)
+    part.promised += BigInt(by) * payFor(attempt, part.runMs)
   }
 
-  #partOf({ coordinator, charged, member }: WorkerAttempt): Part {
+  #partOf(whose: KeptResults | WorkerAttempt): Part {
+    const { coordinator, charged, member } = whose
     const parts = this.#byCoordinator.get(coordinator) ?? new Map<string, Part>()
     const key = member === undefined ? charged : `${charged}\n${member}`
     const known = parts.get(key)
     if (known !== undefined) return known
     const part: Part = {
-      coordinator,
-      charged,
-      member,
+      ...noResultsOf(whose),
       isNew: isNew(this.#state, coordinator),
       runMs: this.#state.queue.runMs(chargedFor(this.#state, coordinator)),
       leases: new Map(),
       live: 0,
       queued: 0,
       inputBytes: 0,
-      promised: 0n,
-      results: 0,
-      resultBytes: 0,
-      listBytes: 0,
-      exposure: 0n,
-      extraRuns: 0,
-      extraExposure: 0n
+      promised: 0n
     }
     this.#byCoordinator.set(coordinator, parts.set(key, part))
     this.parts.push(part)

@@ -44,7 +44,7 @@ describe('a coordinator that leaves thousands of results undecided', () => {
     const bids = bench.turn(
       ...messages.map(announce => ({ kind: 'message', peer: bench.peer, message: { announce } }) as const)
     )
-    expect([bids.filter(({ bid }) => bid !== undefined).length, looks.mock.calls.length]).toEqual([100, 1])
+    expect([bids.filter(({ bid }) => bid !== undefined).length, looks.mock.calls.length]).toEqual([100, 0])
   })
 
   it('is not told of all of them each time that it comes again or has not acknowledged them', () => {

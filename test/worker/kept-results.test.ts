@@ -1,7 +1,9 @@
-import { expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { isFinished, type WorkerAttempt } from '../../src/worker/attempts.ts'
+import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
-import { Bench } from './bench.ts'
+import { announceOf, Bench, JOB } from './bench.ts'
 
 it('a stranger cannot use up the disk space that the owner gives with leases that it sends at once', () => {
   const GIB = 1024 ** 3
@@ -29,4 +31,51 @@ it('a stranger cannot use up the disk space that the owner gives with leases tha
   measure()
   expect(bench.state.owner.allowance.takesWork).toBe(true)
   expect(results().map(({ coordinator }) => coordinator)).toContain('honest')
+})
+
+// each is looked at for every message: with thousands, one host kept a worker from all other coordinators
+describe('a host has work here for only so many', () => {
+  const hasDone = (bench: Bench, chunk: number, member?: string): boolean => {
+    bench.say({ announce: { ...announceOf(JOB), ...(member === undefined ? {} : { member }) } })
+    if (bench.lease(chunk, 1n)?.decline !== undefined) return false
+    bench.finish(chunk)
+    return true
+  }
+  const hundred = Array.from({ length: 100 }, (_, i) => i)
+
+  it('members, and is asked to pay for them', () => {
+    const bench = new Bench()
+    bench.meet(0, '', '192.0.2.1')
+    expect(hundred.filter(i => hasDone(bench, i, `m${i}`))).toHaveLength(32)
+    expect(hasDone(bench, 100, 'm0')).toBe(true)
+    expect(bench.turn({ kind: 'tick' })).toContainEqual({ settleRequest: {} })
+    bench.say({ recall: { attempt: { jobId: JOB, chunk: 1, epoch: 1 } } })
+    expect(hasDone(bench, 101, 'another')).toBe(true)
+  })
+
+  it('keys, beside those that have paid', () => {
+    const bench = new Bench()
+    const isServed = (key: number, host = '192.0.2.1'): boolean => {
+      bench.peer = `c${key}`
+      bench.meet(0, '', host)
+      return hasDone(bench, 0)
+    }
+    expect(hundred.filter(key => isServed(key))).toHaveLength(32)
+    expect(isServed(100, '192.0.2.2')).toBe(true)
+    const record = recordOf(bench.state, 'c99')
+    bench.state.earnings.set('c99', { amount: UNITS_PER_BYC, accepted: 1, rejected: 0 })
+    bench.state.records.set('c99', { ...record, channel: { ...record.channel, cumulative: UNITS_PER_BYC } })
+    expect(isServed(99)).toBe(true)
+  })
+})
+
+it('results that wait are not looked at in each turn', () => {
+  const bench = new Bench()
+  bench.meet(0, '', '192.0.2.1')
+  bench.lease(0, 1n)
+  bench.finish(0)
+  const [result] = [...bench.state.attempts.values()].filter(isFinished)
+  const looks = vi.spyOn(result ?? expect.fail(), 'state', 'get')
+  expect(bench.say({ announce: announceOf(JOB) }).at(-1)).toHaveProperty('bid')
+  expect(looks).not.toHaveBeenCalled()
 })

@@ -26,16 +26,16 @@ function workOff(bench: Bench, ranMs: number): number {
 
 it.each([
   ['one key', 1, 1],
-  ['many keys that have left', 60, 1],
-  ['many members', 1, 60]
+  ['many keys that have left', 30, 1],
+  ['many members', 1, 30]
 ])('a host with %s has no long tasks run beyond its credit by leasing them all at once', (_, keys, members) => {
   const bench = new Bench()
   for (let chunk = 0; chunk < 60; chunk++) {
     bench.peer = `c${chunk % keys}`
     if (chunk < keys) bench.meet(0, '', HOST)
-    if (members > 1) bench.say({ announce: { ...announceOf(JOB), member: `m${chunk}` } })
+    if (members > 1) bench.say({ announce: { ...announceOf(JOB), member: `m${chunk % members}` } })
     leaseLong(bench, chunk)
-    if (keys > 1) bench.turn({ kind: 'peer-down', peer: bench.peer })
+    if (keys > 1 && chunk >= 60 - keys) bench.turn({ kind: 'peer-down', peer: bench.peer })
   }
   // three use up the credit of two users; four more run by then
   expect(workOff(bench, 0.9 * HOUR_MS)).toBeLessThanOrEqual(7)
