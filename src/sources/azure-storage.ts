@@ -12,6 +12,8 @@ const PART_BYTES = 8 * 1024 * 1024
 const MAX_PARTS = 50_000
 /** Parts on their way at a time. */
 const PARTS_AT_ONCE = 4
+/** Names in a page of a list. The library takes seconds for the usual 5000 if they are long, and nothing else runs. */
+const PAGE = { maxPageSize: 500 }
 
 /** Azure Blob Storage. The access key of the secret is the name of the storage account. */
 export function openAzureStorage(place: AzurePlace, connections: Connections): RemoteStore {
@@ -45,7 +47,7 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
       }
     },
     async *list(prefix, abortSignal) {
-      for await (const { segment } of container.listBlobsFlat({ prefix, abortSignal }).byPage())
+      for await (const { segment } of container.listBlobsFlat({ prefix, abortSignal }).byPage(PAGE))
         yield segment.blobItems.map(({ name, properties }) => ({
           key: name,
           size: properties.contentLength ?? 0,

@@ -33,7 +33,7 @@ const MAX_FILES = 100_000
 const MAX_CHARS = 32 * 1024 * 1024
 /** A list with more than this part of either is long. */
 const LONG_SHARE = 0.05
-/** Most pages of a list that bring no file of it: a service could send them without end. Full ones have 1000 names. */
+/** Most pages of a list that bring no file of it: a service could send them without end. Full ones have 500 or more. */
 const MAX_VAIN_PAGES = 1000
 
 /** A place in a bucket: a file, a folder, or all that match a pattern. */

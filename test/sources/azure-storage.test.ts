@@ -37,3 +37,19 @@ it('asks by the connections of the coordinator, which check addresses and end wh
   await (await storeAt(endpoint, connections)).list(deadline(10_000))
   expect(dial).toHaveBeenCalledOnce()
 }, 20_000)
+
+it('lists in short pages: the library takes many seconds for a full one of long names', async () => {
+  const pages: number[] = []
+  const { connections, endpoint } = await startService(({ method, url = '' }, response) => {
+    if (method === 'HEAD') return void response.writeHead(404).end()
+    const query = new URL(url, endpoint).searchParams
+    const start = Number(query.get('marker'))
+    const end = Math.min(1200, start + Number(query.get('maxresults') ?? 5000))
+    pages.push(end - start)
+    const blobs = Array.from({ length: end - start }, (_, i) => `<Blob><Name>a/${start + i}</Name><Properties/></Blob>`)
+    const page = `<Blobs>${blobs.join('')}</Blobs><NextMarker>${end < 1200 ? end : ''}</NextMarker>`
+    response.setHeader('content-type', 'application/xml').end(`<EnumerationResults>${page}</EnumerationResults>`)
+  })
+  expect(await (await storeAt(endpoint, connections)).list(deadline(10_000))).toHaveLength(1200)
+  expect(pages).toEqual([500, 500, 200])
+}, 20_000)
