@@ -1,7 +1,13 @@
 import { createPrivateKey } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
-import { type ApiError, type File, type GetFilesResponse, IdempotencyStrategy, Storage } from '@google-cloud/storage'
+import {
+  type ApiError,
+  type FileMetadata,
+  type GetFilesResponse,
+  IdempotencyStrategy,
+  Storage
+} from '@google-cloud/storage'
 import { fetch } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
 import { bucketStore, type BucketRefusal, type StoredObject } from './bucket.ts'
@@ -13,6 +19,8 @@ type GooglePlace = Extract<Place, { readonly kind: 'gcs' }>
 
 /** Files up to this size are sent in one request, larger ones in pieces of it, bytes. */
 const PART_BYTES = 8 * 1024 * 1024
+/** What a page of a list has. With the notes that their owner can give to files it could have 50 MB. */
+const LISTED = 'items(name,size,generation),nextPageToken'
 
 /** Google Cloud Storage with a service account, whose JSON file is the secret key. */
 export function openGoogleStorage(place: GooglePlace, connections: Connections): RemoteStore {
@@ -37,28 +45,27 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
     throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.bucket)} is no name of a bucket`, {
       remedy: 'give the bucket alone as bucketName, and the folder in it as name'
     })
-  const objectOf = ({ name, metadata }: File): StoredObject => ({
+  const objectOf = ({ name = '', size, generation }: FileMetadata): StoredObject => ({
     key: name,
-    size: Number(metadata.size),
-    version: String(metadata.generation)
+    size: Number(size),
+    version: String(generation)
   })
 
   return bucketStore(place, {
     async find(key) {
-      const file = bucket.file(key)
       try {
-        await file.getMetadata()
-        return objectOf(file)
+        const [metadata] = await bucket.file(key).getMetadata()
+        return objectOf({ ...metadata, name: key })
       } catch (error) {
         if ((error as ApiError).code === 404) return undefined
         throw error
       }
     },
     async *list(prefix) {
-      let next: object | null = { prefix }
+      let next: object | null = { prefix, fields: LISTED }
       while (next !== null) {
         const page: GetFilesResponse = await bucket.getFiles({ ...next, autoPaginate: false })
-        yield page[0].map(objectOf)
+        yield ((page[2] as { readonly items?: readonly FileMetadata[] }).items ?? []).map(objectOf)
         next = page[1]
       }
     },

@@ -38,6 +38,21 @@ it('a refusal that breaks off ends the read, and not the process', async () => {
   expect(failure).toMatchObject({ message: expect.stringContaining('access is denied') as string })
 })
 
+it('lists only what it needs of files: with the notes of their owner a page can have 50 MB', async () => {
+  const asked: (string | null)[] = []
+  const { connections, endpoint } = await startService(({ url = '' }, response) => {
+    const query = new URL(url, endpoint).searchParams
+    asked.push(query.get('fields'))
+    const name = query.get('pageToken') ?? 'a'
+    const page = { items: [{ name, size: '5', generation: '7' }], ...(name === 'a' ? { nextPageToken: 'b' } : {}) }
+    response.setHeader('content-type', 'application/json').end(JSON.stringify(page))
+  })
+  const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
+  const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '', login }, connections)
+  expect((await store.list(deadline(10_000))).map(({ path, size }) => `${path} ${size}`)).toEqual(['a 5', 'b 5'])
+  expect(asked).toEqual(Array(2).fill('items(name,size,generation),nextPageToken'))
+})
+
 const { privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 })
 
 async function openWithKey(key: string | Buffer, bucket = 'data'): Promise<string> {
