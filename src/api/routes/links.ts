@@ -1,6 +1,7 @@
 import type { FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
+import type { User } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
 
 /** How long a link to upload or to download works, milliseconds. */
@@ -15,7 +16,10 @@ interface Signed {
 }
 
 /** Addresses that need no header: the signature in them allows one thing, for a while. */
-export function fileLinks({ key, people }: Service) {
+export function fileLinks({ key, people, jobList }: Service) {
+  /** Users choose ids: that of a deleted draft can be another user's by now. */
+  const mayUse = (user: User, id: string): boolean =>
+    user.disabled !== true && (jobList.order(id) === undefined || jobList.isVisible(user, id))
   const make = (request: FastifyRequest, path: string, sha256 = ''): string => {
     const until = Date.now() + LINK_MS
     const by = request.user.id
@@ -31,11 +35,11 @@ export function fileLinks({ key, people }: Service) {
       make(request, `/v1/computing/files/${jobId}/${path.split('/').map(encodeURIComponent).join('/')}`, sha256),
     /** where all output files of a job are read as one zip archive */
     archive: (request: FastifyRequest, jobId: string) => make(request, `/v1/computing/archives/${jobId}`),
-    /** @throws NS_E_UNAUTHORIZED when the address was changed, its time is over, or its user is shut out */
+    /** @throws NS_E_UNAUTHORIZED when the address was changed, its time is over, or its user has lost the right */
     check: (request: FastifyRequest, { by, until, signature, sha256 = '' }: Signed): void => {
       const [path = ''] = request.url.split('?')
       const isValid = until > Date.now() && key.isSigned(`${path} ${by} ${until} ${sha256}`, signature)
-      if (isValid && people.user(by).disabled !== true) return
+      if (isValid && mayUse(people.user(by), (request.params as { readonly id: string }).id)) return
       throw new NightshiftError('NS_E_UNAUTHORIZED', 'this link is not valid, or not any more', {
         remedy: 'ask for the job again: its answer has a new link'
       })
