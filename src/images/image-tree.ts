@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { NightshiftError } from '../model/errors.ts'
 import { Breaks } from '../util/breaks.ts'
+import type { KeepName } from './name-memory.ts'
 import { contentFile, type UnpackedLayer } from './unpack-layer.ts'
 
 interface Folder {
@@ -40,13 +41,19 @@ const NAME_BYTES = 12
 /** The files of an image, as its layers make them one after the other. Nothing is on the disk before `build`. */
 export class ImageTree {
   readonly #root: Folder = { kind: 'folder', mode: 0o755, children: new Map() }
+  readonly #keep: KeepName | undefined
   #folders = 0
   #names = 0
   #characters = 0
   #steps = 0
 
+  /** @param keep told of its folders, of which a few names can make many */
+  constructor(keep?: KeepName) {
+    this.#keep = keep
+  }
+
   /** @param dir the folder that the layer was unpacked into */
-  async apply({ entries }: UnpackedLayer, dir: string): Promise<void> {
+  async apply({ entries }: UnpackedLayer, dir: string, signal?: AbortSignal): Promise<void> {
     const breaks = new Breaks()
     this.#names += entries.length
     checkNames(this.#names)
@@ -56,6 +63,7 @@ export class ImageTree {
     for (const entry of entries) {
       if (entry.kind !== 'gone') continue
       await breaks.take()
+      signal?.throwIfAborted()
       const at = this.#find(entry.path)
       if (entry.inside && at?.kind === 'folder') at.children.clear()
       else if (!entry.inside) this.#parentOf(entry.path, false)?.children.delete(nameOf(entry.path))
@@ -63,6 +71,7 @@ export class ImageTree {
     for (const entry of entries) {
       if (entry.kind === 'gone') continue
       await breaks.take()
+      signal?.throwIfAborted()
       const parent = this.#parentOf(entry.path, true)
       if (parent === undefined) continue
       const name = nameOf(entry.path)
@@ -103,6 +112,7 @@ export class ImageTree {
   #folder(mode: number): Folder {
     if (++this.#folders > MOST_FOLDERS)
       throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MOST_FOLDERS} folders`)
+    this.#keep?.(0)
     return { kind: 'folder', mode, children: new Map() }
   }
 

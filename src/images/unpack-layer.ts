@@ -8,6 +8,7 @@ import { removeFolder } from '../util/files/remove-tree.ts'
 import { tarReader } from '../util/files/tar-reader.ts'
 import { textLines } from '../util/files/text-lines.ts'
 import { decompressor, requireAllRead } from './layers.ts'
+import { type KeepName, withNameMemory } from './name-memory.ts'
 import { MOST_ENTRIES } from './tar-names.ts'
 
 /**
@@ -50,13 +51,21 @@ export function hasLayer(dir: string): boolean {
 }
 
 /** The layer that was unpacked into this folder; undefined without one. */
-export async function readLayer(dir: string): Promise<UnpackedLayer | undefined> {
+export async function readLayer(dir: string, keep: KeepName): Promise<UnpackedLayer | undefined> {
   if (!hasLayer(dir)) return undefined
   const lines = textLines(join(dir, INDEX))
   const bytes = Number((await lines.next()).value)
   const entries: LayerEntry[] = []
-  for await (const line of lines) entries.push(...(JSON.parse(line) as LayerEntry[]))
+  for await (const line of lines) {
+    const read = JSON.parse(line) as LayerEntry[]
+    for (const entry of read) keep(charactersOf(entry))
+    entries.push(...read)
+  }
   return { entries, bytes }
+}
+
+function charactersOf(entry: LayerEntry): number {
+  return entry.path.length + (entry.kind === 'link' ? entry.to : entry.kind === 'same' ? entry.as : '').length
 }
 
 function* linesOf({ entries, bytes }: UnpackedLayer): Generator<string> {
@@ -75,11 +84,15 @@ export function contentFile(dir: string, content: number): string {
  * @throws NS_E_IMAGE for names that lead out of the image, or without end
  */
 export async function unpackLayer(packed: string, dir: string, signal: AbortSignal): Promise<UnpackedLayer> {
+  return await withNameMemory(signal, async (keep, until) => await unpack(packed, dir, keep, until))
+}
+
+async function unpack(packed: string, dir: string, keep: KeepName, signal: AbortSignal): Promise<UnpackedLayer> {
   const building = `${dir}.new`
   await removeFolder(building)
   await mkdir(join(building, 'files'), { recursive: true, mode: 0o711 })
   try {
-    const reader = new LayerReader(building)
+    const reader = new LayerReader(building, keep)
     const inflate = decompressor(await headOf(packed))
     const tar = tarReader()
     const file = createReadStream(packed)
@@ -135,6 +148,7 @@ interface TarEntry extends AsyncIterable<Uint8Array> {
 
 class LayerReader {
   readonly #dir: string
+  readonly #keep: KeepName
   readonly entries: LayerEntry[] = []
   /** on the disk; from the start those of its three folders and its index */
   bytes = 4 * ENTRY_BYTES
@@ -144,8 +158,9 @@ class LayerReader {
   #since = 0
   #expected = 0
 
-  constructor(dir: string) {
+  constructor(dir: string, keep: KeepName) {
     this.#dir = dir
+    this.#keep = keep
   }
 
   /** Headers without entries count for nothing else, and pack so well that a small layer could go on for hours. */
@@ -165,6 +180,7 @@ class LayerReader {
     this.bytes += ENTRY_BYTES + nameBytes
     this.#nameBytes += nameBytes
     if (this.#nameBytes > MOST_NAME_BYTES) throw malformed('has names without end')
+    this.#keep(nameBytes)
     const path = safePath(header.name)
     const name = path.slice(path.lastIndexOf('/') + 1)
     const folder = path.slice(0, Math.max(0, path.length - name.length - 1))

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { checkNames, ImageTree } from '../../images/image-tree.ts'
+import { withNameMemory } from '../../images/name-memory.ts'
 import { hasLayer, readLayer, unpackLayer } from '../../images/unpack-layer.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
@@ -136,23 +137,13 @@ export class FolderImageStore implements ImageStore {
     signal: AbortSignal
   ): Promise<void> {
     const { env, volumes } = settingsOf(config)
-    const tree = new ImageTree()
     // its record has these
     let bytes = Buffer.byteLength(JSON.stringify([env, volumes, layers]))
-    for (const id of layers) {
-      const dir = join(this.#layers, id)
-      const unpacked = await readLayer(dir)
-      if (unpacked === undefined) throw new NightshiftError('NS_E_IMAGE', 'a layer of the image was removed')
-      await tree.apply(unpacked, dir)
-      bytes += unpacked.bytes
-    }
-    for (const path of [...MOUNT_POINTS, 'etc', ...volumes]) tree.place(path)
     const building = join(this.#images, `${image.config.sha256}.${randomUUID()}`)
     try {
       await removeTree(building)
       await passableFolder(building)
-      // images can share all their layers, and have these again each
-      bytes += await tree.build(join(building, 'root'), signal)
+      bytes += await this.#writeRoot(join(building, 'root'), layers, volumes, signal)
       for (const [path, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES })) {
         const file = join(building, 'root', path)
         // the image's own one may be a link, and its content is shared with other images
@@ -174,6 +165,29 @@ export class FolderImageStore implements ImageStore {
       await removeTree(building)
       throw error
     }
+  }
+
+  /** @returns what the files of the image take on the disk, bytes */
+  async #writeRoot(
+    root: string,
+    layers: readonly string[],
+    volumes: readonly string[],
+    signal: AbortSignal
+  ): Promise<number> {
+    return await withNameMemory(signal, async (keep, until) => {
+      const tree = new ImageTree(keep)
+      let bytes = 0
+      for (const id of layers) {
+        const dir = join(this.#layers, id)
+        const unpacked = await readLayer(dir, keep)
+        if (unpacked === undefined) throw new NightshiftError('NS_E_IMAGE', 'a layer of the image was removed')
+        await tree.apply(unpacked, dir, until)
+        bytes += unpacked.bytes
+      }
+      for (const path of [...MOUNT_POINTS, 'etc', ...volumes]) tree.place(path)
+      // images can share all their layers, and have these again each
+      return bytes + (await tree.build(root, until))
+    })
   }
 
   /** A root with nothing but the folders that every container needs. */
