@@ -146,6 +146,8 @@ export type CoordinatorEffect =
       readonly from: readonly string[]
       readonly files: readonly FileRef[]
     }
+  /** no result has this value any more: its files are not fetched further, and no event follows */
+  | { readonly kind: 'stop-fetch'; readonly jobId: string; readonly chunk: number; readonly value: string }
   /** shows the app's result checker one result, or two */
   | {
       readonly kind: 'check-results'

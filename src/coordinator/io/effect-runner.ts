@@ -28,12 +28,18 @@ const AT_ONCE = { 'fetch-input': 16, deliver: 16, partition: 8, assemble: 8 } as
 
 type Step = (job: Job, signal: AbortSignal) => Promise<void>
 
+function fetchKey({ jobId, chunk, value }: Extract<CoordinatorEffect, { readonly value: string }>): string {
+  return `${jobId}/${chunk}/${value}`
+}
+
 /** Carries out the decisions of turns: sends messages, and runs the steps of jobs until a job ends. */
 export class EffectRunner {
   readonly #io: CoordinatorIo
   readonly #notes: NoteLog
   /** aborts the steps of a job that run */
   readonly #steps = new Map<string, AbortController>()
+  /** fetches of result files that run, and what they are for */
+  readonly #fetches = new Map<AbortController, string>()
   /** by user, kind of step and where it runs */
   readonly #turns = new Map<string, Slots>()
   readonly #work = new Set<Promise<void>>()
@@ -163,16 +169,30 @@ export class EffectRunner {
         })
         break
       case 'fetch-results':
-        this.#startStep(
-          effect.jobId,
-          async (_, signal) => await fetchResultFiles(io, effect, signal),
-          error => {
-            const { jobId, chunk, value, from } = effect
-            io.log.error({ err: error, job: jobId, chunk }, 'results could not be stored')
-            io.post({ kind: 'results-stored', jobId, chunk, value, stored: false, unavailableAt: [...from] })
-          }
-        )
+        this.#fetchResults(effect)
+        break
+      case 'stop-fetch':
+        for (const [stop, key] of this.#fetches) if (key === fetchKey(effect)) stop.abort()
     }
+  }
+
+  #fetchResults(effect: Extract<CoordinatorEffect, { readonly kind: 'fetch-results' }>): void {
+    const io = this.#io
+    const { jobId, chunk, value, from } = effect
+    const stop = new AbortController()
+    this.#startStep(
+      jobId,
+      async (_, signal) => {
+        this.#fetches.set(stop, fetchKey(effect))
+        await fetchResultFiles(io, effect, AbortSignal.any([signal, stop.signal])).finally(() =>
+          this.#fetches.delete(stop)
+        )
+      },
+      error => {
+        io.log.error({ err: error, job: jobId, chunk }, 'results could not be stored')
+        io.post({ kind: 'results-stored', jobId, chunk, value, stored: false, unavailableAt: [...from] })
+      }
+    )
   }
 
   #startInTurn({ jobId, kind }: { readonly jobId: string; readonly kind: keyof typeof AT_ONCE }, step: Step): void {

@@ -134,7 +134,7 @@ async function fetchFrom(io: CoordinatorIo, peer: string, missing: FileRef[], si
     }
     return true
   } catch (error) {
-    if (!signal.aborted && asNightshiftError(error).code === 'NS_E_DISK') {
+    if (!signal.aborted && asNightshiftError(error).code === 'NS_E_DISK' && !(await hasFalseSize(io, missing))) {
       io.log.warn({ why: errorMessage(error) }, 'results wait until the disk has room')
       // its worker has done its part, and is to be paid
       await io.reserve.room(signal)
@@ -148,4 +148,10 @@ async function fetchFrom(io: CoordinatorIo, peer: string, missing: FileRef[], si
   } finally {
     inTime.close()
   }
+}
+
+/** All that a result names stays while it waits for room. With false sizes that could be all that fills the disk. */
+async function hasFalseSize({ blobs }: CoordinatorIo, files: readonly FileRef[]): Promise<boolean> {
+  for (const { sha256, size } of files) if (((await blobs.size(sha256).catch(() => size)) ?? size) !== size) return true
+  return false
 }

@@ -4,7 +4,15 @@ import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
 import { type Evidence, evidenceToWire } from '../../verification/evidence.ts'
 import { withNodeFailure } from '../../verification/worker-reputation.ts'
-import { type Attempt, attemptsIn, become, type EndedAttempt, isOfHost, openAttempts } from '../attempt.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  become,
+  type EndedAttempt,
+  isOfHost,
+  openAttempts,
+  revealedAttempts
+} from '../attempt.ts'
 import { appPlace } from '../job-app.ts'
 import { type Chunk, type CoordinatorState, type Found, idOf, type Job, newChunk } from '../state.ts'
 import { REJECTED } from '../tables.ts'
@@ -46,6 +54,10 @@ export function endAttempt(
       turn.write(REJECTED.put([id.jobId, id.chunk, id.epoch], attempt.result.files))
     delete attempt.result.files
   }
+  const value = attempt.result?.value
+  // its files would stay on the disk for as long as its worker sends a byte now and then
+  if (value !== undefined && !revealedAttempts(chunk).some(({ result }) => result.value === value))
+    turn.effect({ kind: 'stop-fetch', jobId: id.jobId, chunk: id.chunk, value })
   if (attempt.holdId !== '') {
     turn.book({
       key: `void:${attemptKey(id)}`,
