@@ -49,6 +49,8 @@ export class SimulatedNetwork {
   readonly #agenda = new Agenda()
   /** values of results whose files are at the coordinator */
   readonly #fetched = new Set<string>()
+  /** the last stop of each fetch */
+  readonly #stopped = new Map<string, object>()
   readonly #fetchMs: number
   readonly #unchecked: boolean
   /** chunks for which the app gives something else each time it runs */
@@ -312,13 +314,8 @@ export class SimulatedNetwork {
       const own = fileOf(attempt.chunk, this.#erratic(attempt.chunk), `${COORDINATOR}/${attempt.epoch}`)
       const files = [this.#bits === undefined ? own : fileOf(attempt.chunk, true, `bits ${this.#bits}`)]
       this.#sorts.set(resultHash({ exitCode: 0, files }), 'right')
-      this.#later(500, () => {
-        this.onCoordinator({
-          kind: 'reference-done',
-          attempt,
-          outcome: { ok: true, value: resultHash({ exitCode: 0, files }), files }
-        })
-      })
+      const outcome = { ok: true, value: resultHash({ exitCode: 0, files }), files } as const
+      this.#later(500, () => this.onCoordinator({ kind: 'reference-done', attempt, outcome }))
     } else if (effect.kind === 'fetch-results') {
       const unavailableAt = effect.from.filter(peer => {
         const worker = this.workers.get(peer)
@@ -326,10 +323,14 @@ export class SimulatedNetwork {
       })
       const { jobId, chunk, value } = effect
       const stored = unavailableAt.length < effect.from.length
+      const stops = this.#stopped.get(`${jobId}/${chunk}/${value}`)
       this.#later(this.#timeToFetch(effect), () => {
+        if (this.#stopped.get(`${jobId}/${chunk}/${value}`) !== stops) return
         if (stored) this.#fetched.add(value)
         this.onCoordinator({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt })
       })
+    } else if (effect.kind === 'stop-fetch') {
+      this.#stopped.set(`${effect.jobId}/${effect.chunk}/${effect.value}`, effect)
     } else if (effect.kind === 'check-results') {
       const { jobId, chunk, results } = effect
       const values = results.map(({ value }) => value)

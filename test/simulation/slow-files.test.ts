@@ -110,4 +110,13 @@ describe('honest workers on slow lines', () => {
     net.run(5 * MINUTE_MS)
     expect(record).toMatchObject({ state: 'COMPLETED', executions: 2, strikes: 0 })
   })
+
+  it('are not given up for a worker that may not have the chunk again', () => {
+    const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+    const record = simulatedJob(ID, { replicas: 1, taskTimeout: 1 }, BUDGET)
+    for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 100, sendsMs: 5 * MINUTE_MS, network: 'one' })
+    net.submit(record, 1)
+    for (let i = 0; i < 40 && record.state !== 'COMPLETED'; i++) net.run(MINUTE_MS)
+    expect(record.state).toBe('COMPLETED')
+  })
 })

@@ -1,6 +1,7 @@
 import { agreedFiles, type Attempt, type RevealedAttempt, revealedAttempts, undelivered } from '../attempt.ts'
 import type { ResultsStored } from '../events.ts'
-import type { AwaitedFiles, Chunk, CoordinatorState, Job } from '../state.ts'
+import { mayRun } from '../scheduling/eligibility.ts'
+import type { AwaitedFiles, Chunk, CoordinatorState, Job, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 
 // A worker says itself how large its files are, and has time for all that: more than a day. So they are fetched apart
@@ -87,10 +88,16 @@ export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle:
     const isOverdue =
       !holders.some(holder => holder.trusted || hasFilesHere(state, holder)) &&
       holders.some(holder => isOver(holder, mostMs)) &&
-      idle.some(worker => !unavailableAt.includes(worker))
+      idle.some(peer => !unavailableAt.includes(peer) && couldStepIn(state.workers.get(peer), job, chunk, holders))
     const about = { jobId: job.record.id, chunk: chunk.index, value }
     return isOverdue ? [{ kind: 'results-stored', ...about, stored: false, unavailableAt }] : []
   })
+}
+
+/** Else slow honest workers would be given up for each other, until none may have the chunk. */
+function couldStepIn(worker: WorkerView | undefined, job: Job, chunk: Chunk, holders: readonly Attempt[]): boolean {
+  const attempts = chunk.attempts.filter(attempt => !holders.includes(attempt))
+  return worker !== undefined && mayRun(job, { ...chunk, attempts }, worker, Infinity)
 }
 
 function hostsOf(attempts: readonly Attempt[]): number {
