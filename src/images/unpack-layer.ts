@@ -223,7 +223,7 @@ class LayerReader {
     try {
       for await (const bytes of entry) {
         this.bytes += bytes.byteLength
-        await file.write(bytes)
+        await file.appendFile(bytes)
       }
       await file.chmod(mode & MODE)
       await file.utimes(mtime, mtime)
