@@ -26,7 +26,8 @@ import {
   onResume
 } from './scheduling/live-leases.ts'
 import { reviewStalled } from './stalled.ts'
-import type { CoordinatorState, Job } from './state.ts'
+import type { Job } from './job-state.ts'
+import type { CoordinatorState } from './state.ts'
 import { LOOSE } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { auditBatches, dropOverdueResults, onResultsStored, reviewWaitingChunks } from './verification/apply.ts'

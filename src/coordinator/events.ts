@@ -9,7 +9,7 @@ import type { BlobRef } from '../model/services.ts'
 import type { AttemptId, FailureClass } from '../model/task.ts'
 import type { Message } from '../protocol/control.ts'
 import type { MendedApp } from './job-app.ts'
-import type { Chunk, JobRecord } from './state.ts'
+import type { Chunk, JobRecord } from './job-state.ts'
 
 /** Everything that can happen to a coordinator. */
 export type CoordinatorEvent =

@@ -4,7 +4,7 @@ import { nodeArch, type RequirementsView } from '../model/machine.ts'
 import type { BlobRef } from '../model/services.ts'
 import { appClass } from '../verification/worker-reputation.ts'
 import { appMemoryMiB } from './scheduling/task.ts'
-import type { Job, JobRecord } from './state.ts'
+import type { Job, JobRecord } from './job-state.ts'
 import { JOB_SPECS, LOOSE, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
 

@@ -1,6 +1,6 @@
 import { NightshiftError } from '../model/errors.ts'
 import { jobEnded } from '../model/states.ts'
-import type { Job, JobRecord } from './state.ts'
+import type { Job, JobRecord } from './job-state.ts'
 import type { Turn } from './turn.ts'
 
 /**

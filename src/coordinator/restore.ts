@@ -14,18 +14,8 @@ import { indexChunks, newJob, restartPartition } from './jobs.ts'
 import { loadChannels } from './payment/receipts.ts'
 import { addUnpaid, notePaid } from './payment/settlement.ts'
 import { endAttempt } from './scheduling/attempts.ts'
-import {
-  type KnownMachine,
-  type Chunk,
-  chunksAt,
-  type CoordinatorConfig,
-  type CoordinatorState,
-  idOf,
-  isStored,
-  type Job,
-  retired,
-  RETURN_MS
-} from './state.ts'
+import { type Chunk, chunksAt, idOf, isStored, type Job, retired } from './job-state.ts'
+import { type KnownMachine, type CoordinatorConfig, type CoordinatorState, RETURN_MS } from './state.ts'
 import {
   BATCHES,
   CHUNKS,

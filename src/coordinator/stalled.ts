@@ -21,7 +21,8 @@ import {
   runsHere
 } from './scheduling/trust.ts'
 import type { Award } from './awards.ts'
-import { type Chunk, chunksAt, type CoordinatorState, type Job, type WorkerView } from './state.ts'
+import { type Chunk, chunksAt, type Job } from './job-state.ts'
+import type { CoordinatorState, WorkerView } from './state.ts'
 import type { Turn } from './turn.ts'
 import { startReferenceRun } from './verification/reference-runs.ts'
 

@@ -7,7 +7,8 @@ import type { Draw } from '../verification/audit-draw.ts'
 import type { WorkerReputation } from '../verification/worker-reputation.ts'
 import type { Attempt } from './attempt.ts'
 import type { Spending } from './payment/monthly-limit.ts'
-import type { Chunk, Incident, JobRecord, KnownMachine } from './state.ts'
+import type { Chunk, JobRecord } from './job-state.ts'
+import type { Incident, KnownMachine } from './state.ts'
 
 // everything a coordinator keeps in its database, but for the ledger, which has keys of its own (ledger/ledger.ts)
 

@@ -5,7 +5,8 @@ import type { PostedHold } from '../ledger/payment-channel.ts'
 import type { Write } from '../model/services.ts'
 import { strikesInWindow, type WorkerReputation } from '../verification/worker-reputation.ts'
 import type { CoordinatorEffect } from './events.ts'
-import { type Chunk, type CoordinatorState, type Incident, type Job, retired } from './state.ts'
+import { type Chunk, type Job, retired } from './job-state.ts'
+import type { CoordinatorState, Incident } from './state.ts'
 import { CHUNKS, INCIDENTS, JOBS, LONG_LISTS, REMOVED, REPUTATIONS, SHORT_LIST } from './tables.ts'
 
 const PEER = peerAccount('')

@@ -1,5 +1,5 @@
 import type { JobAccess, RunningTask } from '../coordinator/access/jobs.ts'
-import type { JobRecord } from '../coordinator/state.ts'
+import type { JobRecord } from '../coordinator/job-state.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { memoryOf } from '../util/json-memory.ts'
 import { type Order, type OrderedJob, orderOf } from './stored-order.ts'

@@ -14,7 +14,7 @@ import {
 } from '../../src/coordinator/io/job-content.ts'
 import { partitionJob } from '../../src/coordinator/io/partition.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
-import type { Job } from '../../src/coordinator/state.ts'
+import type { Job } from '../../src/coordinator/job-state.ts'
 import { CHUNKS, JOB_SPECS, JOBS, OUTPUTS, UNCLEANED } from '../../src/coordinator/tables.ts'
 import type { Turn } from '../../src/coordinator/turn.ts'
 import type { Block } from '../../src/model/block.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { Job } from '../../src/coordinator/state.ts'
+import type { Job } from '../../src/coordinator/job-state.ts'
 import { isSuspect } from '../../src/coordinator/verification/decide.ts'
 import { FULL } from '../support/full.ts'
 import { simulatedJob } from './jobs.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { explainJob } from '../../src/coordinator/reports/explain.ts'
-import type { Job, JobRecord } from '../../src/coordinator/state.ts'
+import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import { unfairness } from '../../src/verification/coordinator-reputation.ts'
 import { simulatedJob } from './jobs.ts'

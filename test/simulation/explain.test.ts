@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { JobCostCounter, type JobCosts } from '../../src/coordinator/reports/costs.ts'
 import { explainJob } from '../../src/coordinator/reports/explain.ts'
-import type { Job } from '../../src/coordinator/state.ts'
+import type { Job } from '../../src/coordinator/job-state.ts'
 import { CHUNKS } from '../../src/coordinator/tables.ts'
 import { formatByc } from '../../src/model/bytechip.ts'
 import { simulatedJob } from './jobs.ts'

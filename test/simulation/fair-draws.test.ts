@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { fundsOf } from '../../src/coordinator/payment/funds.ts'
-import type { Job, JobRecord } from '../../src/coordinator/state.ts'
+import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
-import type { JobRecord } from '../../src/coordinator/state.ts'
+import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import { CHUNKS } from '../../src/coordinator/tables.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'

@@ -8,7 +8,7 @@ import { CHUNK_STEPS } from '../../model/states.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { chunkEnvironment } from '../io/reference-run.ts'
 import { appLimits, specOfApp } from '../scheduling/task.ts'
-import type { Chunk, Job, JobRecord } from '../state.ts'
+import type { Chunk, Job, JobRecord } from '../job-state.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
 
 /** One chunk of a job: all that its app is given, and what came of it. */

@@ -4,7 +4,7 @@ import { jobEnded } from '../../model/states.ts'
 import { rest } from '../../util/breaks.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import type { LogLine } from '../io/job-logs.ts'
-import type { Job } from '../state.ts'
+import type { Job } from '../job-state.ts'
 import { RESULTS } from '../tables.ts'
 
 // What readers get who follow jobs while these run. `JobAccess` says what each feed promises.

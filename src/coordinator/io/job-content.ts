@@ -2,7 +2,8 @@ import type { Collection } from '../../kernel/collection.ts'
 import type { BlobRef, DurableBlobStore, Write } from '../../model/services.ts'
 import { jobFinal } from '../../model/states.ts'
 import { HashSet } from '../../util/hash-set.ts'
-import type { CoordinatorState, Job, JobRecord } from '../state.ts'
+import type { Job, JobRecord } from '../job-state.ts'
+import type { CoordinatorState } from '../state.ts'
 import {
   BATCHES,
   BLOCKS,

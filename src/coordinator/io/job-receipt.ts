@@ -17,7 +17,7 @@ import {
 import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/sealed-file.ts'
 import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
 import { specOfApp, taskOf } from '../scheduling/task.ts'
-import type { Chunk, JobRecord } from '../state.ts'
+import type { Chunk, JobRecord } from '../job-state.ts'
 import { BATCHES, CHUNKS, OUTPUTS, TASK_SPECS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'

@@ -1,5 +1,6 @@
 import { NightshiftError } from '../../model/errors.ts'
-import type { CoordinatorState, Job } from '../state.ts'
+import type { Job } from '../job-state.ts'
+import type { CoordinatorState } from '../state.ts'
 
 /** Input files and chunks in all jobs of one user but the owner. They are in memory until a job is done. */
 const MOST = 2_000_000

@@ -10,7 +10,7 @@ import type { ReferenceOutcome, ResultsChecked, ResultToCheck } from '../events.
 import { hex } from '../../util/hex.ts'
 import { chunkSeed } from '../scheduling/leases.ts'
 import { appLimits } from '../scheduling/task.ts'
-import type { Job, JobRecord } from '../state.ts'
+import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { fetchFiles } from './result-files.ts'
 import { type BlockRun, runBlock } from './run-block.ts'

@@ -1,6 +1,6 @@
 import { formatByc } from '../../model/bytechip.ts'
 import { isPaid } from '../attempt.ts'
-import type { Chunk } from '../state.ts'
+import type { Chunk } from '../job-state.ts'
 
 /** What was paid per result, ByteChips in decimal text. */
 interface Paid {

@@ -18,7 +18,8 @@ import {
 import { decisiveClasses, leasesLeft } from '../scheduling/leases.ts'
 import { whyStalled } from '../stalled.ts'
 import type { Award } from '../awards.ts'
-import type { CoordinatorState, Job, WorkerView } from '../state.ts'
+import type { Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 import { Turn } from '../turn.ts'
 import type { JobCosts } from './costs.ts'
 

@@ -1,7 +1,7 @@
 import type { OfferView } from '../../model/machine.ts'
 import { OWNER_CODES, type Reason, type ReasonCode } from '../../model/reasons.ts'
 import { counted } from '../../model/words.ts'
-import type { Job } from '../state.ts'
+import type { Job } from '../job-state.ts'
 
 /** What keeps a job from being placed, and what would help. */
 export interface Missing {

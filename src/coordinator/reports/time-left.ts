@@ -6,7 +6,8 @@ import { pendingChunks } from '../scheduling/auction.ts'
 import { obstacles } from '../scheduling/eligibility.ts'
 import { calibrationOf, estimateOf, p90Ms, paceOf, workMs } from '../scheduling/estimates.ts'
 import { lineOf, machineMsLeft, measuredRuns } from '../scheduling/work-left.ts'
-import { chunksAt, type CoordinatorState, type Job, type WorkerView } from '../state.ts'
+import { chunksAt, type Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
 
 /**

@@ -14,7 +14,8 @@ import {
   revealedAttempts
 } from '../attempt.ts'
 import { appPlace } from '../job-app.ts'
-import { type Chunk, type CoordinatorState, type Found, idOf, type Job, newChunk } from '../state.ts'
+import { type Chunk, type Found, idOf, type Job, newChunk } from '../job-state.ts'
+import type { CoordinatorState } from '../state.ts'
 import { REJECTED } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'

@@ -1,6 +1,7 @@
 import { classFor } from '../../model/machine.ts'
 import { openAttempts } from '../attempt.ts'
-import type { Chunk, CoordinatorState, Job, WorkerView } from '../state.ts'
+import type { Chunk, Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 
 // Results of some apps are the same bit by bit only on machines of one numeric class.
 

@@ -12,7 +12,8 @@ import { imageBytes } from '../../model/machine.ts'
 import { TRUSTED_AUDIT_RATE } from '../../verification/audit-draw.ts'
 import { auditRate, failureChance } from '../../verification/worker-reputation.ts'
 import type { Attempt } from '../attempt.ts'
-import type { CoordinatorState, Job, WorkerView } from '../state.ts'
+import type { Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import {
   COALITION,

@@ -1,6 +1,7 @@
 import { type Reason, reason } from '../../model/reasons.ts'
 import { TokenBucket } from '../../util/token-bucket.ts'
-import type { CoordinatorState, Job, WorkerView } from '../state.ts'
+import type { Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { isNamed } from './trust.ts'
 

@@ -4,7 +4,7 @@ import type { JobSpec } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { type ContainerTask, type HostTask, type Limits, ranOf, type TaskSpec } from '../../model/task.ts'
 import type { Attestation } from '../../verification/commitment.ts'
-import { type Found, idOf } from '../state.ts'
+import { type Found, idOf } from '../job-state.ts'
 
 /** What a block needs of its container, or of the machine's own programs; empty for blocks of other platforms. */
 export function surroundingsOf(

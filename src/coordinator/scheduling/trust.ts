@@ -15,7 +15,8 @@ import {
   type WorkerReputation
 } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue } from '../attempt.ts'
-import type { CoordinatorState, Job, WorkerView } from '../state.ts'
+import type { Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 import { byNumericClass, coordinatorClass } from './comparability.ts'
 
 export function reputationOf(state: CoordinatorState, worker: string): WorkerReputation {

@@ -16,7 +16,7 @@ import { requeue } from '../scheduling/attempts.ts'
 import { pendingChunks } from '../scheduling/auction.ts'
 import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
 import { canRunReference, isAdaptive, isProven, passesFor, reputationLevelOf } from '../scheduling/trust.ts'
-import { type Batch, chunksAt, type Found, idOf, type Job } from '../state.ts'
+import { type Batch, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import { BATCHES, type StoredBatch } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 

@@ -1,7 +1,8 @@
 import { agreedFiles, type Attempt, type RevealedAttempt, revealedAttempts, undelivered } from '../attempt.ts'
 import type { ResultsStored } from '../events.ts'
 import { mayRun } from '../scheduling/eligibility.ts'
-import type { AwaitedFiles, Chunk, CoordinatorState, Job, WorkerView } from '../state.ts'
+import type { Chunk, Job } from '../job-state.ts'
+import type { AwaitedFiles, CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 
 // A worker says itself how large its files are, and has time for all that: more than a day. So they are fetched apart

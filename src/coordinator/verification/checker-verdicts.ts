@@ -1,6 +1,6 @@
 import { resultCheckerOf, type Verdict } from '../../model/block.ts'
 import { type RevealedAttempt, revealedAttempts } from '../attempt.ts'
-import type { Chunk, Job } from '../state.ts'
+import type { Chunk, Job } from '../job-state.ts'
 
 // An app may bring a script of its own, its result checker. A checker says of one result whether it is right, a
 // comparator of two whether they are equal. What it said is kept with the chunk: nothing is asked twice.

@@ -24,7 +24,8 @@ import {
   passesFor,
   weighedVote
 } from '../scheduling/trust.ts'
-import { type Chunk, type CoordinatorState, isStored, type Job, type JobRecord } from '../state.ts'
+import { type Chunk, isStored, type Job, type JobRecord } from '../job-state.ts'
+import type { CoordinatorState } from '../state.ts'
 import {
   checksEachResult,
   equalValue,

@@ -18,7 +18,8 @@ import {
 import { chunkNumericClass } from '../scheduling/comparability.ts'
 import { canBeTaken } from '../scheduling/eligibility.ts'
 import { canRunReference, plannedReplicas } from '../scheduling/trust.ts'
-import { type Chunk, chunksAt, type CoordinatorState, type Found, type Job } from '../state.ts'
+import { type Chunk, chunksAt, type Found, type Job } from '../job-state.ts'
+import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 
 interface Failure {

@@ -6,7 +6,7 @@ import { type Attempt, attemptsIn, commitAttempt, type CommittedAttempt } from '
 import { endUnneeded, findAttempt, freePlace, requeue, tellAccepted } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
 import { isAdaptive, reputationLevelOf } from '../scheduling/trust.ts'
-import { type Chunk, type Found, idOf, isStored, type Job } from '../state.ts'
+import { type Chunk, type Found, idOf, isStored, type Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { addToOpenBatch, drawTrustedResult, leaveOpenBatch } from './audits.ts'
 

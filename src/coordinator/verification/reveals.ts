@@ -9,7 +9,7 @@ import { attemptsIn, type CommittedAttempt, mayShowAtOnce, revealAttempt } from 
 import { findAttempt, retryLater } from '../scheduling/attempts.ts'
 import { calibrate } from '../scheduling/estimates.ts'
 import { appLimits, attestationOf } from '../scheduling/task.ts'
-import { chunksAt, type Found, idOf, type Job } from '../state.ts'
+import { chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { reviewChunk } from './apply.ts'
 import { awaitsReveals } from './decide.ts'

@@ -4,7 +4,8 @@ import { type Attempt, countedValue, openAttempts, revealedAttempts } from '../a
 import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
 import { canBeTaken } from '../scheduling/eligibility.ts'
 import { COALITION, independentAmong, isProven, weighedVote } from '../scheduling/trust.ts'
-import { type Chunk, type CoordinatorState, type Job, RETURN_MS, type WorkerView } from '../state.ts'
+import type { Chunk, Job } from '../job-state.ts'
+import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
 
 // How many strangers have to agree on a result, where nothing but their word can decide.
 

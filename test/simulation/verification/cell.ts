@@ -1,4 +1,4 @@
-import type { JobRecord } from '../../../src/coordinator/state.ts'
+import type { JobRecord } from '../../../src/coordinator/job-state.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { isBanned, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'

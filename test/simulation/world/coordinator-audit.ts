@@ -1,6 +1,7 @@
 import { type Attempt, countedValue } from '../../../src/coordinator/attempt.ts'
 import { attemptsWanted } from '../../../src/coordinator/scheduling/eligibility.ts'
-import type { Chunk, CoordinatorState, Job, JobRecord } from '../../../src/coordinator/state.ts'
+import type { Chunk, Job, JobRecord } from '../../../src/coordinator/job-state.ts'
+import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { CHUNKS, JOBS, RESULTS } from '../../../src/coordinator/tables.ts'
 import { balance, escrowAccount, type Hold, peerAccount } from '../../../src/ledger/accounts.ts'
 import type { Entry } from '../../../src/ledger/journal-entry.ts'

@@ -1,5 +1,6 @@
 import type { Dice } from '../../../src/cluster/chaos/dice.ts'
-import type { CoordinatorState, Job } from '../../../src/coordinator/state.ts'
+import type { Job } from '../../../src/coordinator/job-state.ts'
+import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { available, escrowAccount } from '../../../src/ledger/accounts.ts'
 import { jobEnded } from '../../../src/model/states.ts'
 import { recordOf } from '../../../src/worker/coordinator-records.ts'
