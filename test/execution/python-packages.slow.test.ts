@@ -96,12 +96,11 @@ describe.runIf(hasPip)('the packages that an app names', () => {
       symlinkSync(`/proc/self/cwd${own}`, join(app, 'python-packages.report'))
       try {
         process.chdir(app)
-        await read('greeting\n').catch(() => undefined)
+        await expect(read('greeting\n')).rejects.toThrow(/python-packages\.report.*\/proc/)
       } finally {
         process.chdir(before)
       }
       expect(readFileSync(own, 'utf8')).toBe('as it was')
-      expect(existsSync(join(app, 'python-packages/greeting'))).toBe(true)
     }
   )
 
