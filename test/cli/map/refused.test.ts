@@ -11,7 +11,6 @@ it('a call that is refused leaves what an earlier one noted', async () => {
   const server = createServer((_, response) => response.end(JSON.stringify({ machines: [] }))).listen(0, '127.0.0.1')
   await once(server, 'listening')
   onTestFinished(() => {
-    vi.restoreAllMocks()
     vi.unstubAllEnvs()
     server.closeAllConnections()
     server.close()
@@ -20,7 +19,9 @@ it('a call that is refused leaves what an earlier one noted', async () => {
   vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': { url, token: 'token' } }))
   for (const name of ['NIGHTSHIFT_DATA', 'NIGHTSHIFT_CLUSTER']) vi.stubEnv(name, await folder())
   const here = await folder({ '.env': 'KEY=1' })
-  vi.spyOn(process, 'cwd').mockReturnValue(here)
+  const before = process.cwd()
+  process.chdir(here)
+  onTestFinished(() => process.chdir(before))
   const record = async (): Promise<CommandRecord> => await CommandRecord.open(here, [{ words: ['cat', '{}'] }, ''])
   ;(await record()).commandEnded('a', 3)
   let told = ''
