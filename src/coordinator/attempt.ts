@@ -149,6 +149,11 @@ export function revealedAttempts(chunk: Attempted): RevealedAttempt[] {
   return attemptsIn(chunk, 'REVEALED', 'VERIFIED')
 }
 
+/** Those of them whose result has this value. */
+export function holdersOf(chunk: Attempted, value: string): readonly RevealedAttempt[] {
+  return revealedAttempts(chunk).filter(({ result }) => result.value === value)
+}
+
 /** Attempts whose result was shown, and whose files did not come. */
 export function undelivered(chunk: Attempted): EndedAttempt[] {
   return attemptsIn(chunk, 'EXPIRED').filter(

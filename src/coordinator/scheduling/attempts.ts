@@ -4,15 +4,7 @@ import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
 import { type Evidence, evidenceToWire } from '../../verification/evidence.ts'
 import { withNodeFailure } from '../../verification/worker-reputation.ts'
-import {
-  type Attempt,
-  attemptsIn,
-  become,
-  type EndedAttempt,
-  isOfHost,
-  openAttempts,
-  revealedAttempts
-} from '../attempt.ts'
+import { type Attempt, attemptsIn, become, type EndedAttempt, holdersOf, isOfHost, openAttempts } from '../attempt.ts'
 import { appPlace } from '../job-app.ts'
 import { type Chunk, type Found, idOf, type Job, newChunk } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
@@ -57,7 +49,7 @@ export function endAttempt(
   }
   const value = attempt.result?.value
   // its files would stay on the disk for as long as its worker sends a byte now and then
-  if (value !== undefined && !revealedAttempts(chunk).some(({ result }) => result.value === value))
+  if (value !== undefined && holdersOf(chunk, value).length === 0)
     turn.effect({ kind: 'stop-fetch', jobId: id.jobId, chunk: id.chunk, value })
   if (attempt.holdId !== '') {
     turn.book({

@@ -1,4 +1,11 @@
-import { agreedFiles, type Attempt, type RevealedAttempt, revealedAttempts, undelivered } from '../attempt.ts'
+import {
+  agreedFiles,
+  type Attempt,
+  holdersOf,
+  type RevealedAttempt,
+  revealedAttempts,
+  undelivered
+} from '../attempt.ts'
 import type { ResultsStored } from '../events.ts'
 import { mayRun } from '../scheduling/eligibility.ts'
 import type { Chunk, Job } from '../job-state.ts'
@@ -10,10 +17,6 @@ import type { Turn } from '../turn.ts'
 
 /** Results whose files are fetched from one host at a time for a result checker. Each may take gigabytes here. */
 const AT_A_TIME = 4
-
-export function holdersOf(chunk: Chunk, value: string): readonly RevealedAttempt[] {
-  return revealedAttempts(chunk).filter(({ result }) => result.value === value)
-}
 
 /** Fetches the files of a result from workers that gave it. */
 export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonly RevealedAttempt[]): void {

@@ -1,13 +1,13 @@
 import { reason } from '../../model/reasons.ts'
 import { jobEnded } from '../../model/states.ts'
-import { agreedFiles } from '../attempt.ts'
+import { agreedFiles, holdersOf } from '../attempt.ts'
 import type { ResultsChecked, ResultToCheck } from '../events.ts'
 import { failChunk, runHereInstead } from '../scheduling/attempts.ts'
 import { mayCheckResult } from '../scheduling/trust.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { dropUnchecked, reviewChunk } from './apply.ts'
-import { bringFiles, holdersOf } from './awaited-files.ts'
+import { bringFiles } from './awaited-files.ts'
 import { nextResultCheck, verdictKey } from './checker-verdicts.ts'
 
 /** A check that could not be made is tried again after this long. */
