@@ -2,10 +2,14 @@ import { createHash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
 import { FolderImageStore } from '../../src/execution/containers/folder-image-store.ts'
 import { ImageTree } from '../../src/images/image-tree.ts'
 import { scratch } from './support/tasks.ts'
+
+// test files share the modules that they load, and these are for this one alone
+vi.hoisted(() => vi.resetModules())
+afterAll(() => void vi.resetModules())
 
 // a machine with room for about 500 names
 vi.mock('node:v8', async original => ({

@@ -1,9 +1,13 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { multiaddr } from '@multiformats/multiaddr'
-import { it, onTestFinished, vi } from 'vitest'
+import { afterAll, it, onTestFinished, vi } from 'vitest'
 import { startNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
+
+// test files share the modules that they load, and these are for this one alone
+vi.hoisted(() => vi.resetModules())
+afterAll(() => void vi.resetModules())
 
 // each address of this machine stands for a host here
 vi.mock('../../src/network/addresses.ts', async original => {
