@@ -1,5 +1,6 @@
 import { BlobServiceClient, type RestError, StorageSharedKeyCredential } from '@azure/storage-blob'
 import { NightshiftError } from '../model/errors.ts'
+import { turnToParse } from '../util/breaks.ts'
 import { bucketStore, type BucketRefusal } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, ownEndpoint } from './network-guard.ts'
@@ -14,6 +15,24 @@ const MAX_PARTS = 50_000
 const PARTS_AT_ONCE = 4
 /** Names in a page of a list. The library takes seconds for the usual 5000 if they are long, and nothing else runs. */
 const PAGE = { maxPageSize: 500 }
+
+/** Its answers are parsed in turn. A step that is given to the library in the usual way comes after its parser. */
+class TurnTakingClient extends BlobServiceClient {
+  constructor(url: string, credential: StorageSharedKeyCredential, options: object) {
+    super(url, credential, options)
+    this.storageClientContext.pipeline.addPolicy(
+      {
+        name: 'turnToParse',
+        sendRequest: async (request, next) => {
+          const answer = await next(request)
+          await turnToParse(answer.bodyAsText?.length ?? 0, request.abortSignal as AbortSignal | undefined)
+          return answer
+        }
+      },
+      { phase: 'Retry' }
+    )
+  }
+}
 
 /** Azure Blob Storage. The access key of the secret is the name of the storage account. */
 export function openAzureStorage(place: AzurePlace, connections: Connections): RemoteStore {
@@ -30,7 +49,7 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
   const url = ownEndpoint(login.params['endpoint'], connections) ?? `https://${login.accessKey}.blob.core.windows.net`
   // the library hands it on, though its types do not say so
   const options: object = { agent: /^http:/i.test(url) ? connections.httpAgent : connections.httpsAgent }
-  const container = new BlobServiceClient(
+  const container = new TurnTakingClient(
     url,
     new StorageSharedKeyCredential(login.accessKey, login.secretKey),
     options

@@ -13,6 +13,7 @@ import {
 } from '@aws-sdk/client-s3'
 import { Upload } from '@aws-sdk/lib-storage'
 import { NightshiftError } from '../model/errors.ts'
+import { turnToParse } from '../util/breaks.ts'
 import { gather } from '../util/byte-queue.ts'
 import { expectManyListeners } from '../util/deadline.ts'
 import { type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
@@ -21,6 +22,7 @@ import { type Connections, SILENCE_MS } from './network-guard.ts'
 import type { RemoteStore } from './remote-stores.ts'
 
 type S3Place = Extract<Place, { readonly kind: 's3' }>
+type Command = Parameters<S3Client['send']>[0]
 
 /** Size of the parts of an upload, bytes. S3 takes at most 10,000 of them, so large files need larger ones. */
 const PART_BYTES = 8 * 1024 * 1024
@@ -62,23 +64,33 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
     responseChecksumValidation: 'WHEN_REQUIRED',
     requestHandler: { httpAgent, httpsAgent, connectionTimeout: CONNECT_MS, socketTimeout: SILENCE_MS }
   })
-  client.middlewareStack.add(
+  const send = client.send.bind(client)
+  return Object.assign(client, {
+    send: async (command: Command, options: { readonly abortSignal: AbortSignal }) => {
+      boundAnswer(command, options.abortSignal)
+      return await send(command, options)
+    }
+  })
+}
+
+function boundAnswer(command: Command, signal: AbortSignal): void {
+  command.middlewareStack.add(
     (next, { commandName = '' }) =>
       async args => {
         const result = await next(args)
         const response = result.response as { statusCode: number; body: Readable }
         const most = commandName.startsWith('List') && response.statusCode < 300 ? ANSWER_BYTES : SHORT_ANSWER_BYTES
         if (commandName !== 'GetObjectCommand' || response.statusCode >= 300)
-          response.body = Readable.from(shortAnswer(response.body, most), { objectMode: false })
+          response.body = Readable.from(shortAnswer(response.body, most, signal), { objectMode: false })
         return result
       },
     { step: 'deserialize', priority: 'low' }
   )
-  return client
 }
 
-async function* shortAnswer(body: Readable, most: number): AsyncGenerator<Uint8Array> {
+async function* shortAnswer(body: Readable, most: number, signal: AbortSignal): AsyncGenerator<Uint8Array> {
   const answer = await gather(body, most, () => strange('an answer without end'))
+  await turnToParse(answer.length, signal)
   const text = answer.toString('latin1').toLowerCase()
   // at each of them the library copies the whole answer: many would keep it busy for hours
   if (text.indexOf('<!doctype') !== text.lastIndexOf('<!doctype')) throw strange('an answer of several documents')
@@ -95,7 +107,7 @@ const strange = (what: string): NightshiftError =>
  * long as the server likes, after the upload was stopped, or when the server answers before it has read all.
  */
 function endingWith(signal: AbortSignal, client: S3Client): S3Client {
-  const send = async (command: Parameters<S3Client['send']>[0]): Promise<unknown> => {
+  const send = async (command: Command): Promise<unknown> => {
     const over = new AbortController()
     const isForTidying =
       command instanceof CreateMultipartUploadCommand || command instanceof AbortMultipartUploadCommand

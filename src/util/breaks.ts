@@ -27,3 +27,41 @@ export class Breaks {
     await this.#break
   }
 }
+
+/** Texts up to this length are parsed at once. */
+const SHORT_TEXT = 16 * 1024
+const parsers = new Set<() => void>()
+let isServing = false
+
+/**
+ * To be called just before a library parses a text of others, in one piece and in this thread. Many long ones that come
+ * together would stop the process for the sum of their times: so they take turns, and each is followed by a rest that
+ * is as long.
+ * @throws the reason of the signal, where it aborts first
+ */
+export async function turnToParse(length: number, signal?: AbortSignal): Promise<void> {
+  if (length <= SHORT_TEXT) return
+  signal?.throwIfAborted()
+  await new Promise<void>(resolve => {
+    const leave = (): void => {
+      parsers.delete(leave)
+      signal?.removeEventListener('abort', leave)
+      resolve()
+    }
+    signal?.addEventListener('abort', leave)
+    parsers.add(leave)
+    if (!isServing) void serveParsers()
+  })
+  signal?.throwIfAborted()
+}
+
+async function serveParsers(): Promise<void> {
+  isServing = true
+  for (const leave of parsers) {
+    const start = performance.now()
+    leave()
+    await setImmediate()
+    await rest(performance.now() - start)
+  }
+  isServing = false
+}
