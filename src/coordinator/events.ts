@@ -145,6 +145,8 @@ export type CoordinatorEffect =
       readonly value: string
       readonly from: readonly string[]
       readonly files: readonly FileRef[]
+      /** set where the result is not accepted yet: the host that sends its files for the result checker */
+      readonly unacceptedOf?: string
     }
   /** no result has this value any more: its files are not fetched further, and no event follows */
   | { readonly kind: 'stop-fetch'; readonly jobId: string; readonly chunk: number; readonly value: string }

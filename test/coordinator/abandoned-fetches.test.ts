@@ -1,5 +1,6 @@
+import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { RevealedAttempt } from '../../src/coordinator/attempt.ts'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
 import { tidyContent } from '../../src/coordinator/io/job-content.ts'
@@ -31,13 +32,14 @@ async function inTurn(change: (turn: Turn) => void): Promise<void> {
 }
 
 /** Two workers have given a result with these files, and the first is asked for them. */
-async function asked(files: readonly FileRef[]): Promise<readonly Found[]> {
-  const job = await bench.job('j-1', 'RUNNING')
-  const chunk = newChunk(0, await bench.put('input'), 1)
+async function asked(files: readonly FileRef[], more: Partial<RevealedAttempt> = {}): Promise<readonly Found[]> {
+  const job = bench.io.state.jobs.get('j-1') ?? (await bench.job('j-1', 'RUNNING'))
+  const chunk = newChunk(job.chunks.length, await bench.put('input'), 1)
   const attempts = [1, 2].map((epoch): RevealedAttempt => ({
     ...{ epoch, worker: `w${epoch}`, trusted: false, price: 0n, holdId: '', leasedAt: 0, ahead: 0, expiresAt: 0 },
     state: 'REVEALED',
-    result: { value: 'v', attestation: '', files }
+    result: { value: 'v', attestation: '', files },
+    ...more
   }))
   job.chunks.push(Object.assign(chunk, { state: 'ACTIVE', attempts }))
   await inTurn(turn => askForFiles(turn, job, chunk, attempts.slice(0, 1)))
@@ -75,4 +77,69 @@ it('a result that names files with false sizes does not keep them on a full disk
   })
   await asked([{ ...junk, size: 1 }, ENDLESS])
   await vi.waitFor(() => expect(bench.posted).toMatchObject([{ stored: false, unavailableAt: ['w1'] }]))
+})
+
+describe('files of a host for a result checker', () => {
+  const SIZE = 100_000
+  const made = new Map<string, Buffer>()
+  /** what each fetch that waits for room does next */
+  let waiting: (() => void)[]
+
+  function fileOf(fill: string): FileRef {
+    const bytes = Buffer.alloc(SIZE, fill)
+    const sha256 = createHash('sha256').update(bytes).digest('hex')
+    made.set(sha256, bytes)
+    return { path: fill, sha256, size: SIZE }
+  }
+
+  // the disk has room for four files and a half
+  beforeEach(() => {
+    waiting = []
+    bench.fetch = async (_peer, { sha256 }) => {
+      await bench.io.blobs.put(made.get(sha256) ?? Buffer.alloc(0))
+    }
+    vi.spyOn(bench.io.reserve, 'spareBytes').mockImplementation(async () => {
+      const here = await Promise.all([...made.keys()].map(async sha256 => await bench.io.blobs.has(sha256)))
+      return (4.5 - here.filter(Boolean).length) * SIZE
+    })
+    vi.spyOn(bench.io.reserve, 'room').mockImplementation(
+      async signal =>
+        await new Promise(resolve => {
+          waiting.push(resolve)
+          signal?.addEventListener('abort', () => resolve())
+        })
+    )
+  })
+
+  /** Resolves when the files have come, or wait for room. */
+  async function sent(fills: string, more: Partial<RevealedAttempt>): Promise<readonly Found[]> {
+    const before = bench.posted.length + waiting.length
+    const holders = await asked(Array.from(fills, fileOf), more)
+    await vi.waitFor(() => expect(bench.posted.length + waiting.length).toBe(before + 1), 10_000)
+    return holders
+  }
+
+  it('take half of the disk at most, also after they were refused, until they are deleted', async () => {
+    for (const fill of 'ab')
+      for (const found of await sent(fill, { network: 'liar' })) await inTurn(turn => endUnneeded(turn, found))
+    await sent('c', { network: 'liar' })
+    await sent('d', { network: 'honest' })
+    expect(await Promise.all(['c', 'd'].map(async fill => await bench.has(fileOf(fill))))).toEqual([false, true])
+    bench.now += 3_600_000
+    await tidyContent(bench.io, new AbortController().signal)
+    waiting.pop()?.()
+    await vi.waitFor(async () => expect(await bench.has(fileOf('c'))).toBe(true), 10_000)
+  })
+
+  it('count against it no more once they are accepted', async () => {
+    await sent('ab', { network: 'honest' })
+    await sent('ab', { network: 'honest', state: 'VERIFIED' })
+    await sent('c', { network: 'honest' })
+    expect(waiting).toEqual([])
+  })
+
+  it('of a trusted worker are not bounded', async () => {
+    await sent('abcd', { trusted: true })
+    expect(waiting).toEqual([])
+  })
 })

@@ -2,6 +2,7 @@ import type { ByteRange } from '../../model/block.ts'
 import type { BlobRef, BlobStore, BorrowingStore, Clock, PutOptions } from '../../model/services.ts'
 import { ContentLocks } from '../../storage/content-locks.ts'
 import type { HashSet } from '../../util/hash-set.ts'
+import { UnacceptedFiles } from './unaccepted-files.ts'
 
 /**
  * Content stays this long after it was uploaded, made or asked about, milliseconds: the record that names it may still
@@ -16,6 +17,8 @@ const UPLOADS = ''
 
 /** Keeps content that no stored record names yet from being removed. */
 export class JobContentLocks {
+  /** they count against their senders until they are deleted here */
+  readonly unaccepted = new UnacceptedFiles()
   readonly #clock: Clock
   /** when the lock of each hash ends, by job */
   readonly #until = new Map<string, Map<string, number>>()
@@ -87,7 +90,11 @@ export class JobContentLocks {
 
   /** Deletes content unless it is locked. */
   async delete(sha256: string, blobs: BlobStore): Promise<void> {
-    if (!this.isLocked(sha256)) await this.#locks.delete(sha256, async it => await blobs.delete(it))
+    if (this.isLocked(sha256)) return
+    await this.#locks.delete(sha256, async it => {
+      await blobs.delete(it)
+      this.unaccepted.forget(it)
+    })
   }
 
   #lockForAWhile(sha256: string, jobId: string): void {

@@ -1,6 +1,6 @@
 import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { Store } from '../../model/services.ts'
+import type { BlobRef, Store } from '../../model/services.ts'
 import { Watchdog } from '../../util/deadline.ts'
 import { listSize } from '../attempt.ts'
 import type { PaidChunk } from '../events.ts'
@@ -12,6 +12,8 @@ interface ResultFiles {
   readonly files: readonly FileRef[]
   /** workers that committed to them */
   readonly from: readonly string[]
+  /** see the effect `fetch-results` */
+  readonly unacceptedOf?: string
 }
 
 /** Files in the lists that are read at a time: strangers choose how long theirs are. */
@@ -35,7 +37,7 @@ export async function readPaidChunks(
   return read
 }
 
-/** Fetches the files of a verified result, and posts whether they are all stored. */
+/** Fetches the files of a result, and posts whether they are all stored. */
 export async function fetchResultFiles(
   io: CoordinatorIo,
   result: ResultFiles & { readonly jobId: string; readonly chunk: number; readonly value: string },
@@ -47,6 +49,8 @@ export async function fetchResultFiles(
     const unavailableAt = new Set<string>()
     const stored = await fetchFiles(io, content, result, unavailableAt, signal)
     if (stored) await io.blobs.sync()
+    if (stored && result.unacceptedOf === undefined)
+      for (const { sha256 } of result.files) io.locks.unaccepted.forget(sha256)
     if (!signal.aborted)
       io.post({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt: [...unavailableAt] })
   } finally {
@@ -63,13 +67,53 @@ export async function fetchResultFiles(
 export async function fetchFiles(
   io: CoordinatorIo,
   content: StepContent,
-  { files, from }: ResultFiles,
+  { files, from, unacceptedOf }: ResultFiles,
   unavailableAt: Set<string>,
   signal: AbortSignal
 ): Promise<boolean> {
   const missing: FileRef[] = []
   for (const file of files) if ((await content.size(file.sha256)) !== file.size) missing.push(file)
   if (missing.length === 0) return !signal.aborted
+  const fetch = async (): Promise<boolean> => await fetchFromAny(io, from, missing, unavailableAt, signal)
+  return unacceptedOf === undefined ? await fetch() : await inShareOf(io, unacceptedOf, missing, fetch, signal)
+}
+
+/** Waits until a host has room for files that are not accepted yet, and counts those that come against it. */
+async function inShareOf(
+  { locks, reserve, blobs, log }: CoordinatorIo,
+  host: string,
+  files: readonly FileRef[],
+  fetch: () => Promise<boolean>,
+  signal: AbortSignal
+): Promise<boolean> {
+  const claim = async () => locks.unaccepted.claim(host, files, await reserve.spareBytes())
+  let end = await claim()
+  if (end === undefined) log.warn({ host }, 'results wait for room on the disk: a host gets half of it at most')
+  while (end === undefined) {
+    await reserve.room(signal)
+    if (signal.aborted) return false
+    end = await claim()
+  }
+  const came: BlobRef[] = []
+  try {
+    const stored = await fetch()
+    for (const file of files) {
+      const size = stored ? file.size : await blobs.size(file.sha256)
+      if (size !== undefined && size <= file.size) came.push({ sha256: file.sha256, size })
+    }
+    return stored
+  } finally {
+    end(came)
+  }
+}
+
+async function fetchFromAny(
+  io: CoordinatorIo,
+  from: readonly string[],
+  missing: readonly FileRef[],
+  unavailableAt: Set<string>,
+  signal: AbortSignal
+): Promise<boolean> {
   const allCame = new AbortController()
   const over = AbortSignal.any([signal, allCame.signal])
   const asked: Promise<boolean>[] = []

@@ -20,7 +20,8 @@ const AT_A_TIME = 4
 
 /** Fetches the files of a result from workers that gave it. */
 export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonly RevealedAttempt[]): void {
-  const value = holders[0]?.result.value ?? ''
+  const [first] = holders
+  const value = first?.result.value ?? ''
   for (const holder of holders) if (!hasFilesHere(turn.state, holder)) awaitedOf(turn, holder).state = 'asked'
   turn.effect({
     kind: 'fetch-results',
@@ -28,7 +29,8 @@ export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonl
     chunk: chunk.index,
     value,
     from: holders.map(({ worker }) => worker),
-    files: agreedFiles(holdersOf(chunk, value)) ?? []
+    files: agreedFiles(holdersOf(chunk, value)) ?? [],
+    ...(first?.state === 'REVEALED' && !first.trusted ? { unacceptedOf: hostOf(first) } : {})
   })
 }
 

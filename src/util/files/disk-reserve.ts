@@ -61,9 +61,14 @@ export class DiskReserve {
     throw noSpace(this.#dir)
   }
 
+  /** What content may still take. */
+  async spareBytes(): Promise<number> {
+    return (await freeBytes(this.#dir)) - this.#bytes
+  }
+
   /** Whether content is refused for now. */
   async isUsed(): Promise<boolean> {
-    return (await freeBytes(this.#dir)) < this.#bytes
+    return (await this.spareBytes()) < 0
   }
 
   /** To be called after a refusal. Resolves when content may be taken again, or the signal aborts. */
