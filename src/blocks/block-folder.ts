@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { stat } from 'node:fs/promises'
-import { join, normalize } from 'node:path'
+import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { type Block, type BlockKind, checkResultChecker, type Manifest, type Template } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -8,7 +8,7 @@ import type { FileRef } from '../model/files.ts'
 import type { InputFile } from '../model/task.ts'
 import { canonicalText } from '../protocol/signed-document.ts'
 import { checkLink, type FolderFile, folderFiles } from '../util/files/folder-files.ts'
-import { fileBytes } from '../util/files/other-users.ts'
+import { fileBytes, withoutWayUp } from '../util/files/other-users.ts'
 import { readJsonObject } from './json-file.ts'
 import { readManifest } from './manifest.ts'
 import { checkSchema } from './params.ts'
@@ -33,8 +33,8 @@ export interface BlockFolder {
  * NS_E_PATH_UNSAFE
  */
 export async function readBlock(named: string, kind?: BlockKind): Promise<BlockFolder> {
-  // a stranger's template may name it: with ".." behind a link, one folder would be read and another one be trusted
-  const dir = named.split(/[/\\]/).includes('..') ? normalize(named) : named
+  // a stranger's template may name it: by "..", one folder would be read and another one be trusted
+  const dir = withoutWayUp(named)
   const app = join(dir, 'app')
   await checkLinks(dir, ['app', 'manifest.json', 'schema.json', 'template.json', 'requirements.txt', 'image.json'])
   const listing = (await isFolder(app)) ? await listBundle(app) : []

@@ -1,9 +1,9 @@
-import { createReadStream } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { fileBytes } from '../util/files/other-users.ts'
 import { linesIn } from '../util/files/text-lines.ts'
 
 /** The text of a file that the user named. */
@@ -26,7 +26,7 @@ export async function* givenLines(
     if (line.length > most) throw new NightshiftError(fault, `it has a line of more than ${most} characters`)
   }
   try {
-    yield* linesIn(decoded(createReadStream(file)), check)
+    yield* linesIn(decoded(fileBytes(file)), check)
   } catch (error) {
     if (error instanceof NightshiftError) throw error
     if (error instanceof TypeError) throw new NightshiftError(fault, 'it contains bytes that are not text')

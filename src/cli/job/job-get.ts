@@ -1,5 +1,4 @@
 import { once } from 'node:events'
-import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { findCoordinator } from '../../api/client/connect.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
@@ -7,9 +6,10 @@ import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
 import { counted } from '../../model/words.ts'
-import { openNew, replaceFile } from '../../util/files/replace-file.ts'
+import { withHeldFolder } from '../../util/files/other-users.ts'
+import { openNew, replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type CommandOptions, EXIT, formatBytes, formatTime, printResult, say } from '../output.ts'
-import { downloadFiles, folderBelow, saveFiles, saveReceipt, saveResult } from './result-folder.ts'
+import { downloadFiles, folderBelow, saveFiles, saveResult } from './result-folder.ts'
 
 interface GetCommand extends CommandOptions {
   readonly out?: string
@@ -79,7 +79,8 @@ export async function saveInput(
 ): Promise<{ readonly out: string; readonly data: string; readonly params: string }> {
   const data = await downloadInput(client, chunk, out, signal)
   const params = join(out, 'params.json')
-  await replaceFile(params, `${JSON.stringify(chunk.environment.params ?? {}, undefined, 2)}\n`, { mode: 0o666 })
+  const text = `${JSON.stringify(chunk.environment.params ?? {}, undefined, 2)}\n`
+  await withHeldFolder(params, async held => await replaceFile(held, text, { mode: 0o666 }))
   return { out, data, params }
 }
 
@@ -120,9 +121,14 @@ function chunkFolder({ jobId, chunk }: ChunkView): string {
   return join(`job-${jobId}`, `chunk-${chunk}`)
 }
 
+export async function saveReceipt(client: Nightshift, id: string, file: string, signal?: AbortSignal): Promise<void> {
+  const path = `/v1/computing/jobs/${id}/receipt`
+  await withHeldFolder(file, async held => await saveStream(held, await client.stream(path, signal)))
+}
+
 async function saveLogs(client: Nightshift, path: string, target: string): Promise<void> {
-  await mkdir(dirname(target), { recursive: true })
-  const file = (await openNew(target)).createWriteStream()
+  await folderBelow(dirname(target), '.')
+  const file = (await withHeldFolder(target, openNew)).createWriteStream()
   for await (const line of client.textLines(path)) if (!file.write(`${line}\n`)) await once(file, 'drain')
   file.end()
   await once(file, 'finish')

@@ -7,10 +7,10 @@ import { counted } from '../../model/words.ts'
 import { awayText } from '../connection.ts'
 import { quoted } from '../map/replacement.ts'
 import { type CommandOptions, EXIT, print, printJson, roundedAmount, say } from '../output.ts'
-import { saveInput } from './job-get.ts'
+import { saveInput, saveReceipt } from './job-get.ts'
 import { Leaving } from '../leaving.ts'
 import { JobProgress } from './job-progress.ts'
-import { saveReceipt, saveResult } from './result-folder.ts'
+import { saveResult } from './result-folder.ts'
 
 export interface WaitCommand extends CommandOptions {
   readonly out?: string

@@ -7,12 +7,19 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath, isObeyed } from '../../model/paths.ts'
 import { counted } from '../../model/words.ts'
-import { replaceFile, saveStream } from '../../util/files/replace-file.ts'
+import { replaceFile } from '../../util/files/replace-file.ts'
 import { resultNames } from '../../util/files/result-names.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { existingPart, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
-import { checkOwner, folderContains, isLedAway, ownText, withHeldFolder } from '../../util/files/other-users.ts'
+import {
+  checkOwner,
+  folderContains,
+  isLedAway,
+  ownText,
+  withHeldFolder,
+  withoutWayUp
+} from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
@@ -79,11 +86,12 @@ export async function moveResult(from: string, files: readonly FileRef[], dir: s
 
 /** Lets a result take the place of an earlier one below `dir`, and of nothing else. Returns the files that it has. */
 async function replaceResult(
-  dir: string,
+  named: string,
   job: string,
   made: readonly FileRef[],
   bring: (files: readonly FileRef[]) => Promise<void>
 ): Promise<readonly FileRef[]> {
+  const dir = withoutWayUp(named)
   const nameOf = resultNames(made)
   // a result with a file of this name could have other files of the folder removed
   const files = made
@@ -135,7 +143,7 @@ async function isForOtherThings(place: string): Promise<boolean> {
  * @throws NS_E_PATH_UNSAFE
  */
 export async function folderBelow(dir: string, path: string): Promise<string> {
-  const folder = join(dir, path)
+  const folder = withoutWayUp(join(dir, path))
   if (await leadsOut(dir, folder))
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${folder} leads out of ${dir} by a link`, {
       remedy: 'remove the link, or choose another folder'
@@ -231,7 +239,7 @@ export async function downloadFiles(
   what: string,
   signal?: AbortSignal
 ): Promise<void> {
-  await mkdir(dir, { recursive: true })
+  await folderBelow(dir, '.')
   const total = files.reduce((sum, { size }) => sum + size, 0)
   await withByteProgress(`fetching ${what}`, total, async counter => {
     for (const file of files)
@@ -284,10 +292,6 @@ async function downloadFile(
   await rename(partial, target)
 }
 
-export async function saveReceipt(client: Nightshift, id: string, file: string, signal?: AbortSignal): Promise<void> {
-  await saveStream(file, await client.stream(`/v1/computing/jobs/${id}/receipt`, signal))
-}
-
 /** Says which files of a folder are a result, so that the next one can replace them and nothing else. */
 const RECORD = '.nightshift-result.json'
 
@@ -304,7 +308,7 @@ async function writeRecord(dir: string, job: string, files: readonly FileRef[]):
       files.map(async ({ path }) => ({ path, modifiedMs: (await stat(join(dir, path))).mtimeMs }))
     )
   }
-  await replaceFile(join(dir, RECORD), JSON.stringify(record))
+  await withHeldFolder(join(dir, RECORD), async held => await replaceFile(held, JSON.stringify(record)))
 }
 
 /** Renames files that stand in the way of a result and are not an earlier one, or were changed since. */

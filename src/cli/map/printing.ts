@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
+import { withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew } from '../../util/files/replace-file.ts'
 import { folderBelow } from '../job/result-folder.ts'
 import { escapeControls } from '../output.ts'
@@ -156,7 +157,7 @@ export class Printer {
     { tries, args }: EndedCommand,
     { write, path, shown }: CopyTarget
   ): Promise<string> {
-    const file = path === undefined ? undefined : await openNew(path)
+    const file = path === undefined ? undefined : await withHeldFolder(path, openNew)
     const tag = this.#tagOf(args)
     let tail: Buffer = Buffer.alloc(0)
     let isLineStart = true

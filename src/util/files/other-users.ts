@@ -5,7 +5,8 @@ import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 
 // Other users of the machine can swap what is theirs, or in a folder that they may write to, for a link at any time:
-// between a look at it and its use, too.
+// between a look at it and its use, too. They can also move the current folder, if it is in one of theirs, and so change
+// where ".." leads. Checks go by the path that it had, so what was checked must be used by that path.
 
 /** As many as the kernel follows. */
 const MOST_LINKS = 40
@@ -54,12 +55,13 @@ export async function obeyedText(path: string): Promise<string> {
  * Opens a file for an app or a job.
  * @throws NS_E_PATH_UNSAFE where another user has led its name to a file that is not for them
  */
-export async function openChecked(path: string): Promise<FileHandle> {
+export async function openChecked(named: string): Promise<FileHandle> {
+  const path = fromRoot(named)
   const file = await open(path)
   try {
     const place = await placeOf(file, path)
     if (place !== path && !OF_SHELL.test(path))
-      await checkWay(path, place, [{ hostPath: place, rights: await file.stat() }])
+      await checkWay(named, place, [{ hostPath: place, rights: await file.stat() }])
     return file
   } catch (error) {
     await file.close()
@@ -116,13 +118,14 @@ export async function checkWay(
  * @throws NS_E_PATH_UNSAFE where they have led the way elsewhere
  */
 export async function withHeldFolder<T>(file: string, use: (file: string) => Promise<T>): Promise<T> {
-  const named = dirname(file)
-  if (process.platform !== 'linux' || (await wayAlong(resolve(named))).passed.length === 0) return await use(file)
+  const path = resolve(file)
+  const named = dirname(path)
+  if (process.platform !== 'linux' || (await wayAlong(named)).passed.length === 0) return await use(path)
   const folder = await open(named, constants.O_DIRECTORY)
   try {
     const place = await placeOf(folder, named)
     if (await isLedAway(named, place)) throw ledAway(named, place)
-    return await use(join(`/proc/self/fd/${folder.fd}`, basename(file)))
+    return await use(join(`/proc/self/fd/${folder.fd}`, basename(path)))
   } finally {
     await folder.close()
   }
@@ -176,11 +179,20 @@ interface Passed {
   readonly owner: Rights
 }
 
-async function leadingAway(named: string, place: string): Promise<readonly Passed[]> {
+/** The name of a folder without "..", which leads elsewhere behind a link, and once the current folder is moved. */
+export function withoutWayUp(named: string): string {
+  return named.split(/[/\\]/).includes('..') ? resolve(named) : named
+}
+
+function fromRoot(named: string): string {
+  if (isAbsolute(named)) return named
   // ".." goes up from where a link has led, so only those at the start can be resolved
   const [up = ''] = /^(\.\.?(\/|$))*/.exec(named) ?? []
-  const path = isAbsolute(named) ? named : resolve(up) + sep + named.slice(up.length)
-  const { passed, end } = await wayAlong(path)
+  return join(resolve(up), sep) + named.slice(up.length)
+}
+
+async function leadingAway(named: string, place: string): Promise<readonly Passed[]> {
+  const { passed, end } = await wayAlong(fromRoot(named))
   // they have put something else in the place of their link by now; some disks know no case
   if (process.platform === 'linux' && end.toLowerCase() !== place.toLowerCase())
     return [{ theirs: end, owner: ANYBODY }]
