@@ -27,6 +27,8 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
   folders: ['.profile', 'notes.txt', 'notes.txt/x'],
   forged: ['.nightshift-result.json', 'total.txt'],
   opening: ['new/a', 'link/config'],
+  unsorted: ['notes.txt.old', 'notes.txt'],
+  broken: ['total.txt', 'x'.repeat(255)],
   chunks: ['Makefile', 'new.txt']
 }
 /** Where it is more than its path and job. */
@@ -78,6 +80,28 @@ it("a result never takes the place of its user's own file", async () => {
   await writeFile(join(dir, 'total.txt'), 'corrected by hand')
   await saveResult(client, 'tuesday', dir)
   expect(await readFile(join(dir, 'total.txt.old-2'), 'utf8')).toBe('corrected by hand')
+})
+
+it('nor of one that it had set aside', async () => {
+  await writeFile(join(dir, 'notes.txt'), 'precious')
+  await saveResult(client, 'unsorted', dir)
+  expect(await readFile(join(dir, 'notes.txt.old.old'), 'utf8')).toBe('precious')
+})
+
+it('a file of the user stays theirs when a result has the same, as an app can have of its input', async () => {
+  await mkdir(join(dir, 'old'))
+  for (const path of ['total.txt', 'old/3.txt']) await writeFile(join(dir, path), `${path} of monday`)
+  await saveResult(client, 'monday', dir)
+  await saveResult(client, 'tuesday', dir)
+  expect(await readFile(join(dir, 'old/3.txt'), 'utf8')).toBe('old/3.txt of monday')
+  expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('total.txt of monday')
+})
+
+it('what came before a break, and the result before it, are not taken for files of the user', async () => {
+  await saveResult(client, 'monday', dir)
+  await expect(saveResult(client, 'broken', dir)).rejects.toThrow('ENAMETOOLONG')
+  await saveResult(client, 'parts', dir)
+  expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head', 'tail'])
 })
 
 it('a folder that is used every night holds the last result, and what its user put there', async () => {

@@ -7,20 +7,13 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath, isObeyed } from '../../model/paths.ts'
 import { counted } from '../../model/words.ts'
-import { replaceFile } from '../../util/files/replace-file.ts'
 import { resultNames } from '../../util/files/result-names.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { existingPart, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
-import {
-  checkOwner,
-  folderContains,
-  isLedAway,
-  ownText,
-  withHeldFolder,
-  withoutWayUp
-} from '../../util/files/other-users.ts'
+import { checkOwner, folderContains, isLedAway, withHeldFolder, withoutWayUp } from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
+import { earlierFiles, RESULT_RECORD, writeResultRecord } from './result-record.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
 const MOST_NAMES = 3
@@ -95,14 +88,18 @@ async function replaceResult(
   const nameOf = resultNames(made)
   // a result with a file of this name could have other files of the folder removed
   const files = made
-    .filter(({ path }) => posix.basename(path).toLowerCase() !== RECORD)
+    .filter(({ path }) => posix.basename(path).toLowerCase() !== RESULT_RECORD)
     // checks go by the spelling that is written
     .map(file => ({ ...file, path: nameOf(checkRelativePath(file.path)) }))
   await checkResultFolder(dir)
   await folderBelow(dir, '.')
   await checkObeyed(dir, files)
-  await setOwnFilesAside(dir, files)
-  await bring(files)
+  const fresh = await setOwnFilesAside(dir, files)
+  await bring(files).catch(async (error: unknown) => {
+    // what has come is not the user's; the reason of the break matters more than that of this
+    await writeResultRecord(dir, job, [...(await earlierFiles(dir)), ...fresh]).catch(() => undefined)
+    throw error
+  })
   const renamed = made.find(({ path }) => nameOf(path) !== path)
   if (renamed !== undefined)
     say(
@@ -110,7 +107,7 @@ async function replaceResult(
         'if you trust them, remove the ending .off'
     )
   const removed = await removeEarlier(dir, files)
-  await writeRecord(dir, job, files)
+  await writeResultRecord(dir, job, fresh)
   if (removed > 0) say(`${counted(removed, 'file')} of an earlier result removed from ${dir}`)
   return files
 }
@@ -134,7 +131,7 @@ async function isForOtherThings(place: string): Promise<boolean> {
   const there = existingPart(place)
   const names = (await readdir(there)).filter(name => !name.endsWith('.part'))
   const forResults = there === place ? ['.'] : ['.', ...names]
-  return names.length > 0 && !forResults.some(name => existsSync(join(there, name, RECORD)))
+  return names.length > 0 && !forResults.some(name => existsSync(join(there, name, RESULT_RECORD)))
 }
 
 /**
@@ -292,36 +289,27 @@ async function downloadFile(
   await rename(partial, target)
 }
 
-/** Says which files of a folder are a result, so that the next one can replace them and nothing else. */
-const RECORD = '.nightshift-result.json'
-
-interface ResultRecord {
-  readonly job: string
-  /** `modifiedMs` tells whether the user has changed a file since */
-  readonly files: readonly { readonly path: string; readonly modifiedMs: number }[]
-}
-
-async function writeRecord(dir: string, job: string, files: readonly FileRef[]): Promise<void> {
-  const record: ResultRecord = {
-    job,
-    files: await Promise.all(
-      files.map(async ({ path }) => ({ path, modifiedMs: (await stat(join(dir, path))).mtimeMs }))
-    )
-  }
-  await withHeldFolder(join(dir, RECORD), async held => await replaceFile(held, JSON.stringify(record)))
-}
-
-/** Renames files that stand in the way of a result and are not an earlier one, or were changed since. */
-async function setOwnFilesAside(dir: string, files: readonly FileRef[]): Promise<void> {
-  const earlier = new Map((await readRecord(dir)).map(({ path, modifiedMs }) => [path, modifiedMs]))
-  for (const { path, sha256 } of files) {
-    const full = await placeBelow(dir, path)
+/**
+ * Renames files that stand in the way of a result and are not an earlier one, or were changed since. Returns the other
+ * files of the result: those that the user has already stay theirs, or the next one could have them removed.
+ */
+async function setOwnFilesAside(dir: string, files: readonly FileRef[]): Promise<readonly FileRef[]> {
+  const earlier = new Set((await earlierFiles(dir)).map(({ path }) => path))
+  const fresh: FileRef[] = []
+  let isRenamed = false
+  for (const file of files) {
+    const full = await placeBelow(dir, file.path)
     const there = await stat(full).catch(() => undefined)
-    if (there?.isFile() !== true || there.mtimeMs === earlier.get(path) || (await fileSha256(full)) === sha256) continue
-    const name = await freeName(full)
-    await withHeldFolder(full, async held => await rename(held, join(dirname(held), basename(name))))
-    say(`warning: ${full} was not a result of a job, or was changed: it is ${name} now`)
+    if (there?.isFile() !== true || earlier.has(file.path)) fresh.push(file)
+    else if ((await fileSha256(full)) !== file.sha256) {
+      const name = await freeName(full)
+      await withHeldFolder(full, async held => await rename(held, join(dirname(held), basename(name))))
+      say(`warning: ${full} was not a result of a job, or was changed: it is ${name} now`)
+      isRenamed = true
+    }
   }
+  // the result may have one of the new names too
+  return isRenamed ? await setOwnFilesAside(dir, files) : fresh
 }
 
 /** A name beside a file that no other has. */
@@ -348,40 +336,9 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
   return removed
 }
 
-/**
- * The files of an earlier result that are as it left them. The record alone proves nothing: it may have come with the
- * folder of a stranger, who can name any file, but does not know its time.
- */
-async function earlierFiles(dir: string): Promise<readonly Pick<FileRef, 'path'>[]> {
-  const found: Pick<FileRef, 'path'>[] = []
-  for (const [path, modifiedMs] of new Map((await readRecord(dir)).map(file => [file.path, file.modifiedMs]))) {
-    const full = join(dir, checkRelativePath(path))
-    if ((await stat(full).catch(() => undefined))?.mtimeMs !== modifiedMs) continue
-    await checkOwner(full)
-    found.push({ path })
-  }
-  return found
-}
-
-async function readRecord(dir: string): Promise<ResultRecord['files']> {
-  const file = join(dir, RECORD)
-  if (!existsSync(file)) return []
-  // another user of the machine does know the times
-  await checkOwner(file)
-  const text = await ownText(file).catch(() => undefined)
-  if (text === undefined) return []
-  try {
-    const { files } = JSON.parse(text) as ResultRecord
-    return files.filter(({ path, modifiedMs }) => typeof path === 'string' && typeof modifiedMs === 'number')
-  } catch {
-    // then its files count as the user's, and are named
-    return []
-  }
-}
-
 /** What stands in the folders of a result and does not belong to it. */
 async function otherFiles(dir: string, files: readonly Pick<FileRef, 'path'>[]): Promise<readonly string[]> {
-  const known = new Set([RECORD])
+  const known = new Set([RESULT_RECORD])
   const folders = new Set(['.'])
   for (const { path } of files) {
     known.add(path)
