@@ -115,6 +115,8 @@ async function trustedFolders(): Promise<readonly string[]> {
 /** To be called for a folder that this user makes. */
 export async function trustFolder(dir: string): Promise<void> {
   const place = await realpath(dir)
+  // another user may have swapped it for a link by now, such as one to "/"
+  if (await isLedAway(dir, place)) return
   const others = (await trustedFolders()).filter(path => path !== place)
   try {
     await mkdir(configFolder(), { recursive: true, mode: 0o700 })
