@@ -27,7 +27,21 @@ export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
  * @throws NS_E_PATH_UNSAFE where another user was first in a shared folder, unless this process works in theirs
  */
 export async function checkOwner(path: string): Promise<void> {
-  for (const { theirs, owner } of (await wayAlong(resolve(path))).passed) {
+  await checkPassed((await wayAlong(resolve(path))).passed)
+}
+
+/**
+ * Whether a folder is missing in a shared one, where another user can make it at any time.
+ * @throws as `checkOwner`, for the part of the way that is there
+ */
+export async function isFreeForAll(path: string): Promise<boolean> {
+  const { passed, end, isCut } = await wayAlong(resolve(path), { mayBeCut: true })
+  await checkPassed(passed)
+  return isCut === true && isShared(await stat(end))
+}
+
+async function checkPassed(passed: readonly Passed[]): Promise<void> {
+  for (const { theirs, owner } of passed) {
     if (owner.uid === UNKNOWN || !isShared(await stat(dirname(theirs)))) continue
     if (folderContains(theirs, await realpath('.').catch(() => ''))) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${theirs} belongs to another user`, {
@@ -199,8 +213,16 @@ async function leadingAway(named: string, place: string): Promise<readonly Passe
   return passed.filter(({ theirs }) => !folderContains(theirs, place))
 }
 
-/** What other users can change on the way of the system along an absolute path, and where that ends. */
-async function wayAlong(path: string): Promise<{ readonly passed: readonly Passed[]; readonly end: string }> {
+interface Way {
+  /** what other users can change */
+  readonly passed: readonly Passed[]
+  readonly end: string
+  /** it ends before a name that is not there, or cannot be looked at */
+  readonly isCut?: true
+}
+
+/** The way of the system along an absolute path. */
+async function wayAlong(path: string, { mayBeCut = false } = {}): Promise<Way> {
   if (process.platform === 'win32') return { passed: [], end: path }
   const passed: Passed[] = []
   const names = path.split(sep)
@@ -209,7 +231,8 @@ async function wayAlong(path: string): Promise<{ readonly passed: readonly Passe
   for (let name = names.shift(); name !== undefined; name = names.shift()) {
     if (name === '') continue
     const next = join(at, name)
-    const info = await lstat(next)
+    const info = mayBeCut ? await lstat(next).catch(() => undefined) : await lstat(next)
+    if (info === undefined) return { passed, end: at, isCut: true }
     const owner = otherOwner(info)
     if (owner !== undefined) passed.push({ theirs: next, owner })
     if (info.isSymbolicLink()) {

@@ -1,10 +1,9 @@
-import { existsSync } from 'node:fs'
 import { chmod, mkdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder, privateFolders } from '../paths.ts'
-import { checkOwner, folderContains } from './other-users.ts'
+import { checkOwner, folderContains, isFreeForAll } from './other-users.ts'
 
 /**
  * Makes a folder that only this user can enter. One that was there before is closed to others, together with all that
@@ -31,14 +30,17 @@ export async function privateFolder(path: string): Promise<void> {
 
 /**
  * Commands run programs of the cache, and believe the addresses in the other folders. All can be moved to /tmp.
- * @throws NS_E_PATH_UNSAFE where another user was first there
+ * @throws NS_E_PATH_UNSAFE where another user was first there, or could still be
  */
 export async function claimOwnFolders(): Promise<void> {
   for (const folder of [...privateFolders(), cacheFolder()]) {
     // a command that needs one says why it cannot be made
-    if (!folderContains(homedir(), resolve(folder)))
+    if (!folderContains(homedir(), resolve(folder)) || (await isFreeForAll(folder)))
       await mkdir(folder, { recursive: true, mode: 0o700 }).catch(() => undefined)
-    if (existsSync(folder)) await checkOwner(folder)
+    if (await isFreeForAll(folder))
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `${folder} cannot be made, and another user could take its name`, {
+        remedy: 'make that folder, or the one that a link there leads to; or choose another'
+      })
   }
 }
 
