@@ -235,6 +235,36 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     expect(seen).toEqual([])
   })
 
+  it.runIf(canMount)('has no folder emptied that they mount in the place of what their app has left', async () => {
+    const { home, theirs } = await folders()
+    await chown(theirs, 0, 65534)
+    await chmod(theirs, 0o775)
+    const out = join(theirs, 'out')
+    const failed = { outcome: { ok: false } as TaskOutcome, files: [] }
+    const tried = async (run: BlockSandbox['run']): Promise<unknown> =>
+      await runRepeatedly({ run } as BlockSandbox, {} as Manifest, { params: {}, input: [], out }, 1)
+    await tried(async () => failed)
+    expect(await readdir(out)).toEqual([])
+    const swapping = async (): Promise<typeof failed> => {
+      const [scratch = ''] = await readdir(out)
+      await rename(out, `${out}2`)
+      const child = spawn('unshare', [
+        '-Urm',
+        'sh',
+        '-c',
+        'mount --bind "$0" "$1" && echo && exec cat',
+        home,
+        `${out}2/${scratch}`
+      ])
+      onTestFinished(() => void child.kill())
+      await once(child.stdout, 'data')
+      await symlink(`/proc/${child.pid}/root${out}2`, out)
+      return failed
+    }
+    await tried(swapping).catch(() => undefined)
+    expect(await readdir(home)).toContain('key')
+  })
+
   it('may lead to files of others, and a link of this user may lead into it', async () => {
     const { home, theirs } = await folders()
     await symlink(theirs, join(home, 'spy'))

@@ -11,7 +11,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { fileBytes } from '../../util/files/other-users.ts'
+import { fileBytes, withHeldFolder } from '../../util/files/other-users.ts'
 import { removeTree } from '../../util/files/remove-tree.ts'
 import { checkResultFolder, folderBelow, moveResult } from '../job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
@@ -61,8 +61,8 @@ export async function runRepeatedly(
       // not earlier, as files may get other names there
       if (out !== undefined && kept !== undefined) await moveResult(kept.dir, kept.files, out)
     } finally {
-      // it may be in the folder of another user, who can swap it for theirs
-      await removeTree(scratch)
+      // it may be in the folder of another user, who can swap it for theirs, or lead its name to a mount of any other
+      await withHeldFolder(scratch, removeTree)
     }
   }
 }

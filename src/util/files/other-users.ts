@@ -139,7 +139,8 @@ export async function withHeldFolder<T>(file: string, use: (file: string) => Pro
   try {
     const place = await placeOf(folder, named)
     if (await isLedAway(named, place)) throw ledAway(named, place)
-    return await use(join(`/proc/self/fd/${folder.fd}`, basename(path)))
+    // not by "self", as a program that `use` starts may get the name
+    return await use(join(await realpath('/proc/self/fd'), String(folder.fd), basename(path)))
   } finally {
     await folder.close()
   }
