@@ -112,11 +112,16 @@ async function trustedFolders(): Promise<readonly string[]> {
   }
 }
 
+/** The real path of a trusted name; none where another user has swapped it for a link, such as one to "/". */
+async function trustedPlace(named: string): Promise<readonly string[]> {
+  const place = await realpath(named).catch(() => undefined)
+  return place === undefined || (await isLedAway(named, place)) ? [] : [place]
+}
+
 /** To be called for a folder that this user makes. */
 export async function trustFolder(dir: string): Promise<void> {
-  const place = await realpath(dir)
-  // another user may have swapped it for a link by now, such as one to "/"
-  if (await isLedAway(dir, place)) return
+  const [place] = await trustedPlace(dir)
+  if (place === undefined) return
   const others = (await trustedFolders()).filter(path => path !== place)
   try {
     await mkdir(configFolder(), { recursive: true, mode: 0o700 })
@@ -229,7 +234,7 @@ async function askForTrust(dir: string, what: string, isFetched = false): Promis
   const named = (process.env[TRUSTED] ?? '').split(delimiter).filter(path => path !== '')
   // examples came with the program; elsewhere in the cache apps write, and a checkout may hold a stranger's folder
   const examples = [PROGRAM_FOLDER, cacheFolder()].map(folder => join(folder, 'examples'))
-  const own = await Promise.all([...examples, ...named].map(async path => await realpath(path).catch(() => path)))
+  const own = (await Promise.all([...examples, ...named].map(trustedPlace))).flat()
   // in a shared folder another user may have taken a name since it was trusted
   const remembered = await checkOwner(place).then(trustedFolders, () => [])
   const around = isFetched ? own : [...own, ...remembered]

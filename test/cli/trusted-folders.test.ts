@@ -301,14 +301,20 @@ it.runIf(process.getuid?.() === 0).each(['CACHE', 'CONFIG', 'DATA'])(
   }
 )
 
-it.runIf(process.getuid?.() === 0)('nor is a folder trusted that their link leads to once an app is made', async () => {
-  await mkdir(join(dir, 'theirs'))
-  await chown(join(dir, 'theirs'), 65534, 65534)
-  await symlink('..', join(dir, 'theirs/new'))
-  await trustFolder(join(dir, 'theirs/new'))
-  type('n\n')
-  await expect(requireTrustInPackages(dir)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-})
+it.runIf(process.getuid?.() === 0)(
+  'nor is a folder trusted that a link of theirs leads to from a trusted name',
+  async () => {
+    await mkdir(join(dir, 'theirs'))
+    await chown(join(dir, 'theirs'), 65534, 65534)
+    await symlink('..', join(dir, 'theirs/new'))
+    await trustFolder(join(dir, 'theirs/new'))
+    type('n\n')
+    await expect(requireTrustInPackages(dir)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', join(dir, 'theirs/new'))
+    type('n\n')
+    await expect(requireTrustInPackages(dir)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  }
+)
 
 it.runIf(process.getuid?.() === 0)(
   'another user gets no trust by a link, nor by a name in a shared folder',
