@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { clusterFolder, configFolder, dataFolder } from '../../util/paths.ts'
 import { hasStopped, readEndpoint } from '../endpoint.ts'
@@ -42,7 +42,7 @@ export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
   const one = found.find(({ endpoint }) => !hasStopped(endpoint)) ?? found[0]
   if (one !== undefined)
     return new Nightshift(
-      { ...one.endpoint, dataDir: one.folder },
+      { ...one.endpoint, dataDir: resolve(one.folder) },
       { reconnect: async () => await findAgain(one.folder) }
     )
   const login = dataDir === undefined ? await readEndpoint(configFolder()) : undefined

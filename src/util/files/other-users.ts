@@ -5,8 +5,8 @@ import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 
 // Other users of the machine can swap what is theirs, or in a folder that they may write to, for a link at any time:
-// between a look at it and its use, too. They can also move the current folder, if it is in one of theirs, and so change
-// where ".." leads. Checks go by the path that it had, so what was checked must be used by that path.
+// between a look at it and its use, too. They can also move the current folder, if it is in one of theirs, and so
+// change where ".." leads. Checks go by the path that it had, so what was checked must be used by that path.
 
 /** As many as the kernel follows. */
 const MOST_LINKS = 40
