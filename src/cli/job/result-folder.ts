@@ -93,8 +93,9 @@ async function replaceResult(
     .map(file => ({ ...file, path: nameOf(checkRelativePath(file.path)) }))
   await checkResultFolder(dir)
   await folderBelow(dir, '.')
-  await checkObeyed(dir, files)
-  const fresh = await setOwnFilesAside(dir, files)
+  const earlier = new Set((await earlierFiles(dir)).map(({ path }) => path))
+  await checkObeyed(dir, files, earlier)
+  const fresh = await setOwnFilesAside(dir, files, earlier)
   await bring(files).catch(async (error: unknown) => {
     // what has come is not the user's; the reason of the break matters more than that of this
     await writeResultRecord(dir, job, [...(await earlierFiles(dir)), ...fresh]).catch(() => undefined)
@@ -204,15 +205,13 @@ export async function obeyedIn(folder: string): Promise<(path: string) => Promis
 }
 
 /** A stranger may have made the result. */
-async function checkObeyed(dir: string, files: readonly FileRef[]): Promise<void> {
-  const earlier = await earlierFiles(dir)
-  const known = new Set(earlier.map(({ path }) => path))
+async function checkObeyed(dir: string, files: readonly FileRef[], earlier: ReadonlySet<string>): Promise<void> {
   const isObeyedHere = await obeyedIn(dir)
   let obeyed: FileRef | undefined
-  for (const file of files) obeyed ??= !known.has(file.path) && (await isObeyedHere(file.path)) ? file : undefined
+  for (const file of files) obeyed ??= !earlier.has(file.path) && (await isObeyedHere(file.path)) ? file : undefined
   if (obeyed === undefined) return
   // a name proves nothing: a result may guess all the names in a folder
-  const own: Pick<FileRef, 'path'>[] = [...earlier]
+  const own: Pick<FileRef, 'path'>[] = [...earlier].map(path => ({ path }))
   for (const file of files) {
     const full = join(dir, checkRelativePath(file.path))
     const there = await lstat(full).catch(() => undefined)
@@ -293,8 +292,11 @@ async function downloadFile(
  * Renames files that stand in the way of a result and are not an earlier one, or were changed since. Returns the other
  * files of the result: those that the user has already stay theirs, or the next one could have them removed.
  */
-async function setOwnFilesAside(dir: string, files: readonly FileRef[]): Promise<readonly FileRef[]> {
-  const earlier = new Set((await earlierFiles(dir)).map(({ path }) => path))
+async function setOwnFilesAside(
+  dir: string,
+  files: readonly FileRef[],
+  earlier: ReadonlySet<string>
+): Promise<readonly FileRef[]> {
   const fresh: FileRef[] = []
   let isRenamed = false
   for (const file of files) {
@@ -309,7 +311,7 @@ async function setOwnFilesAside(dir: string, files: readonly FileRef[]): Promise
     }
   }
   // the result may have one of the new names too
-  return isRenamed ? await setOwnFilesAside(dir, files) : fresh
+  return isRenamed ? await setOwnFilesAside(dir, files, earlier) : fresh
 }
 
 /** A name beside a file that no other has. */
