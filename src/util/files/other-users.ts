@@ -1,5 +1,5 @@
 import { constants, existsSync, fstatSync, readFileSync, type Stats } from 'node:fs'
-import { type FileHandle, lstat, open, readFile, readlink, realpath, stat, statfs } from 'node:fs/promises'
+import { access, type FileHandle, lstat, open, readFile, readlink, realpath, stat, statfs } from 'node:fs/promises'
 import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
@@ -37,7 +37,10 @@ export async function checkOwner(path: string): Promise<void> {
 export async function isFreeForAll(path: string): Promise<boolean> {
   const { passed, end, isCut } = await wayAlong(resolve(path), { mayBeCut: true })
   await checkPassed(passed)
-  return isCut === true && isShared(await stat(end))
+  if (isCut !== true || !isShared(await stat(end))) return false
+  // no user makes it on a read-only disk, as /tmp is in some containers
+  const isReadOnly = (error: NodeJS.ErrnoException): boolean => error.code === 'EROFS'
+  return !(await access(end, constants.W_OK).then(() => false, isReadOnly))
 }
 
 async function checkPassed(passed: readonly Passed[]): Promise<void> {
