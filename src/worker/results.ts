@@ -49,8 +49,8 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   if (task?.state !== 'RUNNING') return
   if (attempt === undefined || (!result.ok && !isTakenBack(result))) countWastedTime(turn, task, ranMs)
   // a cancelled task gets nothing of its charge back, or recalling work would be a way to get more than a share
-  if (attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs) return
-  const tookMs = endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
+  const isCharged = attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs
+  const tookMs = isCharged ? ranMs : endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
   if (attempt !== undefined) keepResult(turn, key, task, result, content)
   // a task can also fail after a long wait for its content
   giveBackWaiting(turn, task, result.ok ? ranMs : tookMs)

@@ -41,6 +41,29 @@ it.each([
   expect(workOff(bench, 0.9 * HOUR_MS)).toBeLessThanOrEqual(7)
 })
 
+it('a host has no long tasks run beyond its credit by recalling each before the time that was expected of it', () => {
+  const bench = new Bench()
+  bench.meet(0, '', HOST)
+  leaseLong(bench, 0)
+  bench.say({ announce: { ...announceOf(JOB), member: 'made up' } })
+  for (let chunk = 1; chunk < 400; chunk++) leaseLong(bench, chunk)
+  const recallNext = (wallMs: number): boolean => {
+    const [next] = bench.state.attempts.unfinished
+    if (next === undefined) return false
+    bench.say({ recall: { attempt: next[1].id, reason: undefined } })
+    const result = { ...failure('transport'), usage: { wallMs, cpuMs: wallMs, peakMemoryBytes: 1 } }
+    bench.turn({ kind: 'task-done', key: next[0], result, content: [] })
+    return true
+  }
+  // the input of a short task takes an hour, and so long the next ones are expected to take
+  bench.now += HOUR_MS
+  bench.finish(0, 1)
+  for (const attempt of [...bench.state.attempts.unfinished.values()]) if (attempt.state === 'RUNNING') recallNext(0)
+  let hours = 0
+  while (recallNext(HOUR_MS)) hours++
+  expect(hours).toBeLessThanOrEqual(8)
+})
+
 it('leases that wait are given back with the reason, and only once the credit does not last', () => {
   const bench = new Bench()
   bench.meet(0, '', HOST)
