@@ -38,6 +38,24 @@ describe('a worker that names large files and sends a byte now and then', () => 
     expect(record.state).toBe('COMPLETED')
   })
 
+  it.each([
+    ['a trusted one, for a comparator', { app: COMPARED, trusted: ['w1'], chunks: 1, taskMs: 4500 }],
+    ['a stranger, for a comparator', { app: COMPARED, trusted: [], chunks: 1, taskMs: 4500 }],
+    ['a trusted one, as a copy', { app: {}, trusted: ['w1'], chunks: 2, taskMs: 2000 }],
+    ['a stranger, as a copy', { app: {}, trusted: [], chunks: 2, taskMs: 2000 }]
+  ])('keeps no job from its end where the other has run the chunk too: %s', (_, { app, trusted, chunks, taskMs }) => {
+    const net = new SimulatedNetwork(1, { unchecked: true, trusted })
+    const record = simulatedJob(ID, { replicas: app === COMPARED ? undefined : 1, taskTimeout: 5 }, BUDGET, app)
+    // it is done just before the other
+    net.addWorker('drips', { taskMs: 4500, slots: 1, sendsMs: DAY_MS, bits: app === COMPARED ? 'x' : undefined })
+    net.quiet(500)
+    net.submit(record, chunks)
+    net.quiet(200)
+    net.addWorker('w1', { taskMs, slots: 1 })
+    net.run(20 * MINUTE_MS)
+    expect(record.state).toBe('COMPLETED')
+  })
+
   it('cannot hand the chunk to another key of its host, which would have more time', () => {
     const states = [1, 2, 3, 4, 5].map(seed => {
       const net = new SimulatedNetwork(seed, { unchecked: true })
@@ -87,6 +105,16 @@ describe('honest workers on slow lines', () => {
     net.submit(record, 1)
     net.run(4 * MINUTE_MS)
     expect(record).toMatchObject({ state: 'COMPLETED', executions: 1 })
+  })
+
+  it('are not given up for each other where both have run the chunk', () => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    const record = jobOf(COMPARED)
+    for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 100, sendsMs: 2 * MINUTE_MS, bits: `${i}` })
+    net.quiet(500)
+    net.submit(record, 1)
+    net.run(3 * MINUTE_MS)
+    expect(record).toMatchObject({ state: 'COMPLETED' })
   })
 
   it('lose nothing while the disk of the coordinator is full', () => {

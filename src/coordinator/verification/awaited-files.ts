@@ -7,9 +7,11 @@ import {
   undelivered
 } from '../attempt.ts'
 import type { ResultsStored } from '../events.ts'
+import { chunkNumericClass } from '../scheduling/comparability.ts'
 import { mayRun } from '../scheduling/eligibility.ts'
+import { canRunReference, isAdaptive, plannedReplicas } from '../scheduling/trust.ts'
 import type { Chunk, Job } from '../job-state.ts'
-import type { AwaitedFiles, CoordinatorState, WorkerView } from '../state.ts'
+import type { AwaitedFiles, CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 
 // A worker says itself how large its files are, and has time for all that: more than a day. So they are fetched apart
@@ -28,7 +30,8 @@ export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonl
     jobId: job.record.id,
     chunk: chunk.index,
     value,
-    from: holders.map(({ worker }) => worker),
+    // the first has a head start that grows with the size, and the files of a trusted one are never overdue
+    from: [...holders].sort((a, b) => Number(b.trusted) - Number(a.trusted)).map(({ worker }) => worker),
     files: agreedFiles(holdersOf(chunk, value)) ?? [],
     ...(first?.state === 'REVEALED' && !first.trusted ? { unacceptedOf: hostOf(first) } : {})
   })
@@ -88,22 +91,38 @@ export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle:
   }
   const late = revealedAttempts(chunk).filter(attempt => isOver(attempt, leastMs))
   return [...new Set(late.map(({ result }) => result.value))].flatMap(value => {
-    const holders = holdersOf(chunk, value)
+    // one that gave the value later was not asked for its files, and may well have them
+    const holders = holdersOf(chunk, value).filter(holder => isAsked(state, holder))
     const unavailableAt = holders.map(({ worker }) => worker)
     const mostMs = leastMs * PATIENCE ** (hostsOf(holders) - 1 + hostsOf(undelivered(chunk)))
     const isOverdue =
-      !holders.some(holder => holder.trusted || hasFilesHere(state, holder)) &&
+      !holders.some(({ trusted }) => trusted) &&
+      !holdersOf(chunk, value).some(holder => hasFilesHere(state, holder)) &&
       holders.some(holder => isOver(holder, mostMs)) &&
-      idle.some(peer => !unavailableAt.includes(peer) && couldStepIn(state.workers.get(peer), job, chunk, holders))
+      idle.some(peer => !unavailableAt.includes(peer) && couldStepIn(state, job, chunk, holders, peer))
     const about = { jobId: job.record.id, chunk: chunk.index, value }
     return isOverdue ? [{ kind: 'results-stored', ...about, stored: false, unavailableAt }] : []
   })
 }
 
-/** Else slow honest workers would be given up for each other, until none may have the chunk. */
-function couldStepIn(worker: WorkerView | undefined, job: Job, chunk: Chunk, holders: readonly Attempt[]): boolean {
-  const attempts = chunk.attempts.filter(attempt => !holders.includes(attempt))
-  return worker !== undefined && mayRun(job, { ...chunk, attempts }, worker, Infinity)
+function isAsked({ awaitedFiles }: CoordinatorState, { result }: RevealedAttempt): boolean {
+  return awaitedFiles.get(result)?.state === 'asked'
+}
+
+/**
+ * True for a worker that may run the chunk, or has run it where the results that are not waited for can decide it. Else
+ * slow honest workers would be given up for each other, until none may have the chunk.
+ */
+function couldStepIn(state: CoordinatorState, job: Job, chunk: Chunk, slow: readonly Attempt[], peer: string): boolean {
+  const rest = { ...chunk, attempts: chunk.attempts.filter(attempt => !slow.includes(attempt)) }
+  const worker = state.workers.get(peer)
+  if (worker !== undefined && mayRun(job, rest, worker, Infinity)) return true
+  const results = revealedAttempts(rest).filter(attempt => attempt.trusted || !isAsked(state, attempt))
+  const isEnough =
+    results.some(({ trusted }) => trusted) ||
+    results.length >= plannedReplicas(job) ||
+    (isAdaptive(job) && canRunReference(state, job, chunkNumericClass(rest)))
+  return isEnough && results.some(attempt => attempt.worker === peer)
 }
 
 function hostsOf(attempts: readonly Attempt[]): number {
