@@ -56,6 +56,20 @@ describe('a worker that names large files and sends a byte now and then', () => 
     expect(record.state).toBe('COMPLETED')
   })
 
+  it('keeps no job from its end by breaking off an earlier fetch while others with its result are asked', () => {
+    const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+    const record = jobOf()
+    for (let i = 0; i < 7; i++) net.addWorker(`w${i}`, { taskMs: 100, sendsMs: 5000 })
+    net.quiet(500)
+    net.submit(record, 1)
+    net.run(MINUTE_MS, ({ chunks }) => chunks[0]?.state === 'VERIFIED')
+    const [first] = net.coordinator.jobs.get(ID)?.chunks.flatMap(chunk => revealedAttempts(chunk)) ?? []
+    const about = { jobId: ID, chunk: 0, value: first?.result.value ?? '' }
+    net.onCoordinator({ kind: 'results-stored', ...about, stored: false, unavailableAt: [first?.worker ?? ''] })
+    net.run(MINUTE_MS)
+    expect(record.state).toBe('COMPLETED')
+  })
+
   it('cannot hand the chunk to another key of its host, which would have more time', () => {
     const states = [1, 2, 3, 4, 5].map(seed => {
       const net = new SimulatedNetwork(seed, { unchecked: true })

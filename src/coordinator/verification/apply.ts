@@ -153,9 +153,11 @@ export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): voi
   setChunkState(job, chunk, 'PENDING')
   delete chunk.value
   for (const attempt of attemptsIn(chunk, 'VERIFIED')) {
-    if (!unavailableAt.includes(attempt.worker)) continue
+    const found = { job, chunk, attempt }
     const why = reason('RESULT_UNAVAILABLE', 'its result files could not be fetched')
-    retryLater(turn, { job, chunk, attempt }, 'EXPIRED', why)
+    if (unavailableAt.includes(attempt.worker)) retryLater(turn, found, 'EXPIRED', why)
+    // it was not asked this time, and as a verified one it would never be compared again
+    else become<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
   }
   requeue(turn, job, chunk)
   // a result shown meanwhile may be enough by itself: nothing else would look at it again
