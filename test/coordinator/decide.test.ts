@@ -4,7 +4,7 @@ import { newJob } from '../../src/coordinator/jobs.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
 import { type Chunk, type Job, newChunk } from '../../src/coordinator/job-state.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
-import { decideChunk, type Plan } from '../../src/coordinator/verification/decide.ts'
+import { decideAuditedResult, decideChunk, type Plan } from '../../src/coordinator/verification/decide.ts'
 import { EMPTY_LEDGER, Ledger } from '../../src/ledger/ledger.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { namedSigner } from '../support/signer.ts'
@@ -50,10 +50,35 @@ describe('the decision on a chunk', () => {
   })
 })
 
+describe('a result whose batch has passed its audits', () => {
+  const ofLast: typeof decideChunk = (state, job, chunk, now) =>
+    decideAuditedResult(state, job, chunk, chunk.attempts.at(-1) as RevealedAttempt, now)
+  const own = revealed('b', 'y')
+
+  it('counts, also beside one that agrees', () => {
+    expect(decide([own], {}, ofLast)).toMatchObject({ kind: 'accept', value: 'y' })
+    expect(decide([revealed('a', 'y'), own], {}, ofLast)).toMatchObject({ kind: 'accept', value: 'y' })
+  })
+
+  it('does not decide a chunk again whose files are on their way', () => {
+    const accepted = { ...revealed('a', 'x'), state: 'VERIFIED' as const }
+    expect(decide([accepted, own], { state: 'VERIFIED', value: 'x' }, ofLast).kind).toBe('wait')
+  })
+
+  it('does not outvote another, whose dispute waits for a result that is kept back', () => {
+    expect(decide([{ ...revealed('a', 'x'), trusted: true }, own], {}, ofLast).kind).toBe('wait')
+  })
+
+  it('does not count as an equal one that has gone with its files', () => {
+    expect(decide([{ ...own, result: { ...own.result, sameAs: 'x' } }], {}, ofLast).kind).toBe('wait')
+  })
+})
+
 /** What is decided on a chunk of a job that asks for two results, with these; checks that nothing was changed by it. */
 function decide(
   attempts: Attempt[],
-  { platforms = [], ...fields }: Partial<Chunk> & { platforms?: string[] } = {}
+  { platforms = [], ...fields }: Partial<Chunk> & { platforms?: string[] } = {},
+  by = decideChunk
 ): Plan {
   const state = coordinator(platforms)
   const job = newJob({ ...simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: 2 }), state: 'RUNNING' })
@@ -66,7 +91,7 @@ function decide(
   job.chunks.push(chunk)
   job.active.add(0)
   const before = everything(job, chunk)
-  const plan = decideChunk(state, job, chunk, NOW)
+  const plan = by(state, job, chunk, NOW)
   expect(everything(job, chunk)).toBe(before)
   return plan
 }

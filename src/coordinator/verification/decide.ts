@@ -12,7 +12,14 @@ import {
   riskOfVotes,
   type Vote
 } from '../../verification/credibility.ts'
-import { type Attempt, attemptsIn, countedValue, type RevealedAttempt, revealedAttempts } from '../attempt.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  countedValue,
+  holdersOf,
+  type RevealedAttempt,
+  revealedAttempts
+} from '../attempt.ts'
 import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
 import { attemptsWanted } from '../scheduling/eligibility.ts'
 import {
@@ -238,7 +245,7 @@ function needsAnotherRun(chunk: Chunk, missing: number): boolean {
   return missing > 0 && !chunk.attempts.some(attempt => attemptIsLive(attempt.state))
 }
 
-/** A result of a batch that passed its audits counts, unless the chunk has others to compare it with. */
+/** A result of a batch that passed its audits counts, unless the chunk is decided or has others that differ. */
 export function decideAuditedResult(
   state: CoordinatorState,
   job: Job,
@@ -246,8 +253,13 @@ export function decideAuditedResult(
   attempt: Attempt,
   now: number
 ): Plan {
-  if (chunk.disputed || nextResultCheck(job, chunk) !== undefined) return { kind: 'wait', for: 'results' }
-  return acceptValue(state, job, chunk, countedValue(attempt), now)
+  const value = countedValue(attempt)
+  // `decideChunk` may not have seen the others yet, or not that the one has gone which this counts as
+  const areAlike = revealedAttempts(chunk).every(other => countedValue(other) === value)
+  const isOpen = chunk.state === 'ACTIVE' && !chunk.disputed && nextResultCheck(job, chunk) === undefined
+  return isOpen && areAlike && holdersOf(chunk, value).length > 0
+    ? acceptValue(state, job, chunk, value, now)
+    : { kind: 'wait', for: 'results' }
 }
 
 /**
