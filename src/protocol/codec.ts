@@ -1,4 +1,4 @@
-import { type Codec, reader } from 'protons-runtime'
+import { type Codec, reader, type Writer, writer } from 'protons-runtime'
 import * as varint from 'uint8-varint'
 import { type Reason, reason, type ReasonCode } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
@@ -43,6 +43,14 @@ type Body = keyof Message
 type Encoder<K extends Body> = (body: NonNullable<Message[K]>) => Uint8Array
 
 const LENGTH_DELIMITED = 2
+
+// Of a bigint from 2^31 to 2^32 the library writes one byte, and leaves in the other four what was in memory before.
+// One ByteChip is such an amount. As 32 bits it has the same encoding, and is written whole.
+const WRITERS = Object.getPrototypeOf(writer()) as { uint64: (this: Writer, value: bigint) => Writer }
+const { uint64 } = WRITERS
+WRITERS.uint64 = function (value) {
+  return value >> 32n === 0n ? this.uint32(Number(value)) : uint64.call(this, value)
+}
 
 /** Field numbers in control.proto, and encoders. */
 const BODIES: { readonly [K in Body]-?: readonly [field: number, encode: Encoder<K>] } = {

@@ -38,6 +38,14 @@ describe('messages', () => {
     }
   )
 
+  it('arrive with the amount that was sent, of every length in bits', () => {
+    const amounts = Array.from({ length: 63 }, (_, bits) => [2n ** BigInt(bits), 2n ** BigInt(bits + 1) - 1n]).flat()
+    for (const price of amounts) {
+      const message = { bid: { jobId: 'j-aaaaaaaaaaaaaaaa', round: 1, price, slots: 2, validForMs: 3 } }
+      expect(openFrame(Frame.encode({ messages: [encodeBody(message)] }), PEER).messages).toEqual([message])
+    }
+  })
+
   it('are refused by field when a bound is passed', () => {
     const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 0, epoch: 1 }
     const hash = new Uint8Array(32)
