@@ -53,6 +53,8 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
 
   return bucketStore(place, {
     async find(key) {
+      // no file has such a name, and its address would be that of the bucket, or of its list with all notes
+      if (key === '.' || key === '..') return undefined
       try {
         const [metadata] = await bucket.file(key).getMetadata()
         return objectOf({ ...metadata, name: key })

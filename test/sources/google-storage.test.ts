@@ -53,6 +53,18 @@ it('lists only what it needs of files: with the notes of their owner a page can 
   expect(asked).toEqual(Array(2).fill('items(name,size,generation),nextPageToken'))
 })
 
+it.each(['.', '..'])('asks for no file %j: its address would be that of the bucket, or its whole list', async path => {
+  const asked: (string | null)[] = []
+  const { connections, endpoint } = await startService(({ url = '' }, response) => {
+    asked.push(new URL(url, endpoint).searchParams.get('fields'))
+    response.setHeader('content-type', 'application/json').end('{}')
+  })
+  const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
+  const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path, login }, connections)
+  expect(await store.list(deadline(10_000))).toEqual([])
+  expect(asked).toEqual(['items(name,size,generation),nextPageToken'])
+})
+
 const { privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 })
 
 async function openWithKey(key: string | Buffer, bucket = 'data'): Promise<string> {
