@@ -90,6 +90,7 @@ export class Orders {
   ): Promise<OrderedJob> {
     if (this.#list.order(id) !== undefined || this.#context.jobs.has(id)) {
       const there = this.#list.get(user, id)
+      requireOwn(user, there.order)
       if (there.job !== undefined) return there
       const changed = await this.change(user, id, wanted)
       return startsNow ? await this.run(user, id) : changed
@@ -163,10 +164,7 @@ export class Orders {
   async change(user: User, id: string, change: OrderChange): Promise<OrderedJob> {
     requireSource(change)
     const order = this.#draft(user, id)
-    if (order.user !== user.id)
-      throw new NightshiftError('NS_E_FORBIDDEN', `only ${order.user} may change job ${order.id}`, {
-        remedy: 'make a job of your own'
-      })
+    requireOwn(user, order)
     const params = merged(order.params, change.params)
     if (change.params !== undefined) {
       await this.#context.catalog.checkParams(this.#userOf(order), { ...order, params })
@@ -317,6 +315,14 @@ export class Orders {
     if (job === undefined) return order
     throw hasBegun(order)
   }
+}
+
+/** Administrators see the jobs of others, too. */
+function requireOwn(user: User, order: Order): void {
+  if (order.user === user.id) return
+  throw new NightshiftError('NS_E_FORBIDDEN', `only ${order.user} may change job ${order.id}`, {
+    remedy: 'make a job of your own'
+  })
 }
 
 const hasBegun = ({ id }: Order): NightshiftError =>

@@ -2,8 +2,12 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { readEndpoint } from '../../src/api/endpoint.ts'
 import { localNetwork } from '../support/network.ts'
+import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
 
-it('the link of a deleted draft sends no input to the job of another user that has its id later', async () => {
+const JOB = { jobId: 'j-abcdefghijklmnop', app: 'a', dataSource: { dataSourceDescriptor: 'file', params: {} } }
+
+/** A coordinator with the keys of its owner and of a member. */
+async function coordinator() {
   const network = await localNetwork(0, '1000')
   onTestFinished(async () => await network.close())
   const owner = (await readEndpoint(join(network.dir, 'coordinator')))?.token ?? ''
@@ -14,12 +18,32 @@ it('the link of a deleted draft sends no input to the job of another user that h
   }
   await post('/auth/users', owner, { id: 'eve' })
   const { apiKey } = JSON.parse(await post('/auth/api_key', owner, { name: 'a', userId: 'eve' })) as { apiKey: string }
-  const job = { jobId: 'j-abcdefghijklmnop', app: 'a', dataSource: { dataSourceDescriptor: 'file', params: {} } }
-  const linkOf = async (key: string): Promise<string> =>
-    /http:[^"]+signature=[^"]+/.exec(await post('/computing/jobs', key, job))?.[0] ?? ''
-  const old = await linkOf(apiKey)
-  await post(`/computing/jobs/${job.jobId}/abort`, apiKey, {})
-  const sendTo = async (link: string): Promise<number> => (await fetch(link, { method: 'PUT', body: 'a' })).status
-  expect(await sendTo(await linkOf(owner))).toBe(200)
-  expect(await sendTo(old)).toBe(401)
+  return { network, post, keys: { owner, member: apiKey } }
+}
+
+it.each([
+  ['member', 'owner'],
+  ['owner', 'member']
+] as const)(
+  "the %s's link of a deleted draft sends no input to a job of the %s that has its id later",
+  async (first, second) => {
+    const { post, keys } = await coordinator()
+    const linkOf = async (key: string): Promise<string> =>
+      /http:[^"]+signature=[^"]+/.exec(await post('/computing/jobs', key, JOB))?.[0] ?? ''
+    const old = await linkOf(keys[first])
+    await post(`/computing/jobs/${JOB.jobId}/abort`, keys[first], {})
+    const sendTo = async (link: string): Promise<number> => (await fetch(link, { method: 'PUT', body: 'a' })).status
+    expect(await sendTo(await linkOf(keys[second]))).toBe(200)
+    expect(await sendTo(old)).toBe(401)
+  },
+  60_000
+)
+
+it("an administrator who makes a job is not given a member's that runs under its id", async () => {
+  const { network, post, keys } = await coordinator()
+  const app = await pushWasm(network.api, 'noop', await compileWat(NOOP))
+  await post('/wallet/topup', keys.owner, { userId: 'eve', amount: '1' })
+  const job = { jobId: JOB.jobId, app, run: true }
+  expect(await post('/computing/jobs', keys.member, job)).toContain('"owner":"eve"')
+  expect(await post('/computing/jobs', keys.owner, job)).toContain('NS_E_FORBIDDEN')
 }, 60_000)

@@ -17,9 +17,12 @@ interface Signed {
 
 /** Addresses that need no header: the signature in them allows one thing, for a while. */
 export function fileLinks({ key, people, jobList }: Service) {
-  /** Users choose ids: that of a deleted draft can be another user's by now. */
-  const mayUse = (user: User, id: string): boolean =>
-    user.disabled !== true && (jobList.order(id) === undefined || jobList.isVisible(user, id))
+  /** Users choose ids: that of a deleted draft can be another user's by now. Input comes from a job's own user. */
+  const mayUse = (user: User, { method, params }: FastifyRequest): boolean => {
+    const { id } = params as { readonly id: string }
+    const whose = jobList.order(id)?.user ?? user.id
+    return user.disabled !== true && (whose === user.id || (method !== 'PUT' && jobList.isVisible(user, id)))
+  }
   const make = (request: FastifyRequest, path: string, sha256 = ''): string => {
     const until = Date.now() + LINK_MS
     const by = request.user.id
@@ -39,7 +42,7 @@ export function fileLinks({ key, people, jobList }: Service) {
     check: (request: FastifyRequest, { by, until, signature, sha256 = '' }: Signed): void => {
       const [path = ''] = request.url.split('?')
       const isValid = until > Date.now() && key.isSigned(`${path} ${by} ${until} ${sha256}`, signature)
-      if (isValid && mayUse(people.user(by), (request.params as { readonly id: string }).id)) return
+      if (isValid && mayUse(people.user(by), request)) return
       throw new NightshiftError('NS_E_UNAUTHORIZED', 'this link is not valid, or not any more', {
         remedy: 'ask for the job again: its answer has a new link'
       })
