@@ -44,8 +44,8 @@ export class EffectRunner {
   readonly #turns = new Map<string, Slots>()
   readonly #work = new Set<Promise<void>>()
   readonly #closing = new AbortController()
-  /** jobs whose content is still to be removed */
-  readonly #ended: Job[] = []
+  /** jobs whose content is still to be removed, by id: one that is removed meanwhile must not stay in memory */
+  readonly #ended: string[] = []
   #removing: Promise<void> = Promise.resolve()
   #tidying: Promise<void> = Promise.resolve()
   #tidyWaits = false
@@ -239,7 +239,7 @@ export class EffectRunner {
     if (job === undefined) return
     if (jobFinal(job.record.state)) job.chunks = []
     locks.releaseJob(jobId)
-    this.#ended.push(job)
+    this.#ended.push(jobId)
     if (this.#ended.length === 1) this.#removeContent()
   }
 
@@ -250,7 +250,7 @@ export class EffectRunner {
   #removeContent(): void {
     const { signal } = this.#closing
     const pass = this.#removing.then(async () => {
-      const jobs = this.#ended.splice(0)
+      const jobs = this.#ended.splice(0).flatMap(id => this.#io.state.jobs.get(id) ?? [])
       if (!signal.aborted) await removeJobContent(this.#io, jobs, signal)
     })
     this.#removing = pass.catch(() => undefined)

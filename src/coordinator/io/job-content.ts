@@ -172,14 +172,16 @@ async function deleteLooseContent(io: CoordinatorIo): Promise<void> {
  */
 export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
   const { store, state } = io
-  const removed: { readonly id: string; readonly source: readonly BlobRef[] }[] = []
-  for await (const [id, { source }] of JOB_SPECS.entries(store))
-    if (!state.jobs.has(id) && (await JOBS.get(store, id)) === undefined) removed.push({ id, source })
+  // only ids: they count against no limit any more, and their lists of files together could fill the memory
+  const removed: string[] = []
+  for await (const [id] of JOB_SPECS.entries(store))
+    if (!state.jobs.has(id) && (await JOBS.get(store, id)) === undefined) removed.push(id)
   if (removed.length === 0) return
-  for (const { id } of removed) io.locks.releaseJob(id)
+  for (const id of removed) io.locks.releaseJob(id)
   await withContentInUse(io, async used => {
-    for (const { id, source } of removed) {
+    for (const id of removed) {
       signal.throwIfAborted()
+      const source = (await JOB_SPECS.get(store, id))?.source ?? []
       await deleteContent(io, contentOf(io, id, source), used, signal)
       await deleteContent(io, outputsOf(io, id), used, signal)
       await io.logs.remove(id)
