@@ -1,8 +1,14 @@
+import { randomFillSync } from 'node:crypto'
+
 /** Digits of a hash that a number holds. */
 const DIGITS = 13
 /** A table that grows is copied, so there are many small ones. */
 const TABLES = 256
 const FIRST_SLOTS = 16
+/** Values of a quarter of such a number. */
+const QUARTER = 2 ** DIGITS
+/** Strangers make hashes up for lists of files: a few thousand that want one place would stop a node for minutes. */
+const SECRET = randomFillSync(new Uint32Array(4 * QUARTER))
 
 /**
  * A set of SHA-256 hashes in hex, for very many: a set of texts takes ten times the memory, and ends at 16 million. Of
@@ -36,12 +42,20 @@ export class HashSet {
 
 function placeOf(sha256: string): readonly [number: number, table: number] {
   const number = Number.parseInt(sha256.slice(0, DIGITS), 16) + 1
-  return [number, number % TABLES]
+  return [number, mixed(number) % TABLES]
+}
+
+/** 32 bits that cannot be told from the number: simple tabulation, which suits such tables (Pătraşcu, Thorup 2012). */
+function mixed(number: number): number {
+  let bits = 0
+  for (let at = 0, rest = number; at < SECRET.length; at += QUARTER, rest = Math.floor(rest / QUARTER))
+    bits ^= SECRET[at + (rest & (QUARTER - 1))] ?? 0
+  return bits >>> 0
 }
 
 /** Where a number is, or belongs. Half of the slots are free. */
 function slotOf(table: Float64Array, number: number): number {
-  let slot = Math.floor(number / TABLES) % table.length
+  let slot = Math.floor(mixed(number) / TABLES) % table.length
   while (table[slot] !== 0 && table[slot] !== number) slot = (slot + 1) % table.length
   return slot
 }

@@ -15,3 +15,15 @@ it.runIf(SLOW)('has all that was added and nothing else, in a tenth of the memor
   for (let i = 100_000; i < 110_000; i++) expect(set.has(hash(i))).toBe(false)
   expect(set.has('0'.repeat(64))).toBe(false)
 })
+
+it('takes no longer for hashes that a stranger made up to want one place', () => {
+  const msFor = (hashes: readonly string[]): number => {
+    const [set, before] = [new HashSet(), process.cpuUsage()]
+    for (const one of hashes) set.add(one)
+    expect(hashes.every(one => set.has(one))).toBe(true)
+    return process.cpuUsage(before).user / 1000
+  }
+  const numbers = Array.from({ length: 15_000 }, (_, i) => i)
+  const usualMs = msFor(numbers.map(hash))
+  expect(msFor(numbers.map(i => i.toString(16).padStart(6, '0').padEnd(64, '0')))).toBeLessThan(10 * usualMs + 200)
+})
