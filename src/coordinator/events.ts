@@ -166,6 +166,8 @@ export type CoordinatorEffect =
   | { readonly kind: 'stop'; readonly jobId: string }
   /** makes the receipt of an ended job; `receipt-made` follows */
   | { readonly kind: 'make-receipt'; readonly jobId: string }
+  /** its result came to nothing: the stored list of its files is cut down to what is to be deleted */
+  | { readonly kind: 'shorten-list'; readonly attempt: AttemptId }
   /** deletes a receipt that does not count any more */
   | { readonly kind: 'drop-receipt'; readonly sha256: string }
   /** deletes what nothing needs any more: what is left of removed and ended jobs, and of uploads */

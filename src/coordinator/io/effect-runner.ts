@@ -17,6 +17,7 @@ import { storeReceipt } from './job-receipt.ts'
 import { partitionJob } from './partition.ts'
 import { placeOfEngine } from './run-engine.ts'
 import { runReference, runResultChecker } from './reference-run.ts'
+import { shortenList } from './refused-lists.ts'
 import { deliverOutputs, fetchInput } from './remote-data.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
 
@@ -104,6 +105,9 @@ export class EffectRunner {
         break
       case 'tidy':
         this.#tidy()
+        break
+      case 'shorten-list':
+        this.#tidyInTurn(async () => await shortenList(io, effect.attempt))
         break
       case 'drop-receipt':
         this.#track(io.locks.delete(effect.sha256, io.blobs), error =>
@@ -267,17 +271,24 @@ export class EffectRunner {
     })
   }
 
-  /** One pass after the other. A pass that waits does for all that is left until it begins. */
+  /** A pass that waits does for all that is left until it begins. */
   #tidy(): void {
     if (this.#tidyWaits) return
     this.#tidyWaits = true
-    const { signal } = this.#closing
-    this.#tidying = this.#tidying.then(async () => {
+    this.#tidyInTurn(async signal => {
       this.#tidyWaits = false
-      if (!signal.aborted) await tidyContent(this.#io, signal)
+      await tidyContent(this.#io, signal)
     })
-    this.#track(this.#tidying, error => {
-      this.#tidying = Promise.resolve()
+  }
+
+  /** One after the other: they change the same lists, each of which may take much memory. */
+  #tidyInTurn(work: (signal: AbortSignal) => Promise<void>): void {
+    const { signal } = this.#closing
+    const done = this.#tidying.then(async () => {
+      if (!signal.aborted) await work(signal)
+    })
+    this.#tidying = done.catch(() => undefined)
+    this.#track(done, error => {
       if (!signal.aborted) this.#io.log.error({ err: error }, 'what nothing needs any more could not be deleted')
     })
   }

@@ -22,6 +22,7 @@ import {
 } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { blocksOf } from './job-images.ts'
+import { shortenLists } from './refused-lists.ts'
 
 /** Deletions at a time. */
 const DELETE_BATCH = 256
@@ -94,6 +95,7 @@ async function deleteRefusedFiles(io: CoordinatorIo, signal: AbortSignal): Promi
   if (jobs.length === 0) return
   await passOver(io, jobs, async ({ id, createdAt }, used) => {
     await deleteContent(io, listedApart(io, id), used, signal, createdAt)
+    await shortenLists(io, id, signal)
   })
 }
 

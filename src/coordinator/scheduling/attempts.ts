@@ -46,6 +46,7 @@ export function endAttempt(
     if (!turn.state.longLists.has(attempt.result))
       turn.write(REJECTED.put([id.jobId, id.chunk, id.epoch], attempt.result.files))
     delete attempt.result.files
+    turn.effect({ kind: 'shorten-list', attempt: id })
   }
   const value = attempt.result?.value
   // its files would stay on the disk for as long as its worker sends a byte now and then
