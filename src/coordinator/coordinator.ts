@@ -29,6 +29,7 @@ import { reviewStalled } from './stalled.ts'
 import type { Job } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
 import { LOOSE } from './tables.ts'
+import { keepTaskLog } from './task-logs.ts'
 import type { Turn } from './turn.ts'
 import { auditBatches, dropOverdueResults, onResultsStored, reviewWaitingChunks } from './verification/apply.ts'
 import { onTaskFailed } from './verification/failures.ts'
@@ -211,9 +212,8 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
   else if (message.failed !== undefined)
     onTaskFailed(turn, peer, { ...message.failed, reason: reasonFromWire(message.failed.reason) })
   else if (message.log !== undefined) {
-    const { attempt, stream, text } = message.log
-    if (attempt !== undefined && findAttempt(state, peer, attempt) !== undefined)
-      turn.effect({ kind: 'log', attempt, stream, text })
+    const found = findAttempt(state, peer, message.log.attempt)
+    if (found !== undefined) keepTaskLog(turn, found, message.log)
   }
   // pay
   else if (message.receiptAck !== undefined) {

@@ -74,6 +74,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.hostMs.clear()
   job.earnedLeases.clear()
   job.unearnedLeases.clear()
+  job.logRoom.clear()
   job.openBatches.clear()
   for (const batch of job.batches.values()) tellDraw(turn, job, batch)
   job.batches.clear()

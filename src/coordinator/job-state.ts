@@ -226,6 +226,8 @@ export interface Job {
   /** by worker, and by host: see scheduling/leases-in-vain.ts */
   readonly earnedLeases: Map<string, number>
   readonly unearnedLeases: Map<string, TokenBucket>
+  /** by host: see task-logs.ts */
+  readonly logRoom: Map<string, number>
   /** latest reasons to leave a worker out */
   readonly explanations: Map<string, readonly Reason[]>
   /** what came of the last bid */

@@ -196,6 +196,7 @@ export function newJob(record: JobRecord): Job {
     expiries: new BoundedMap(MOST_EXPIRIES),
     earnedLeases: new BoundedMap(MOST_EXPIRIES),
     unearnedLeases: new BoundedMap(MOST_HOSTS),
+    logRoom: new BoundedMap(MOST_HOSTS),
     extraAwards: new Map(),
     explanations: new Map(),
     outcomes: new Map(),

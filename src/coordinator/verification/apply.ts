@@ -19,6 +19,7 @@ import { accuserIn, isAdaptive, reputationOf } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS } from '../state.ts'
 import { RESULTS } from '../tables.ts'
+import { earnLogRoom } from '../task-logs.ts'
 import type { Turn } from '../turn.ts'
 import { closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
 import { askForFiles, noteFilesHere } from './awaited-files.ts'
@@ -217,6 +218,7 @@ function creditWorker(turn: Turn, found: Found): void {
   if (counts && host !== undefined && wasCaughtIn(host, job.appClass, turn.now, accuserIn(turn.state, job)))
     turn.saveReputation(withPass(host, job.appClass, turn.now))
   earnLeases(job, attempt.worker, LEASES_FOR_RESULT)
+  earnLogRoom(found)
   tellAccepted(turn, found)
 }
 

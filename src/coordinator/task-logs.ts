@@ -1,0 +1,36 @@
+import { LIMITS } from '../model/limits.ts'
+import type { Log } from '../protocol/control.ts'
+import { type Found, idOf } from './job-state.ts'
+import { isNamed } from './scheduling/trust.ts'
+import type { Turn } from './turn.ts'
+
+// A log stays as long as its job is kept, and any stranger with a lease can write to it. So room there is earned by
+// results, and the keys of a host share the little that is not.
+
+/** Bytes of a job's log that a host has without having earned them. */
+const UNEARNED_BYTES = 8 * 1024 * 1024
+/** What an accepted result earns: twice what a task may print. */
+const BYTES_FOR_RESULT = 4 * LIMITS.attemptLogBytes
+/** What is kept beside each text. */
+const LINE_BYTES = 150
+const CUT = '\n[log cut here: more of this host is kept when it has further results]\n'
+
+/** Keeps what a task printed, as far as its host has room. */
+export function keepTaskLog(turn: Turn, found: Found, { stream, text }: Log): void {
+  const attempt = idOf(found)
+  if (isNamed(turn.state, found.attempt.worker)) return turn.effect({ kind: 'log', attempt, stream, text })
+  if (addRoom(found, 0) <= 0) return
+  const left = addRoom(found, -LINE_BYTES - Buffer.byteLength(JSON.stringify(text)))
+  turn.effect({ kind: 'log', attempt, stream, text: left > 0 ? text : text + CUT })
+}
+
+export function earnLogRoom(found: Found): void {
+  addRoom(found, BYTES_FOR_RESULT)
+}
+
+/** Returns the room that the host of an attempt has then, bytes. */
+function addRoom({ job, attempt: { worker, network = worker } }: Found, bytes: number): number {
+  const left = (job.logRoom.get(network) ?? UNEARNED_BYTES) + bytes
+  job.logRoom.set(network, left)
+  return left
+}
