@@ -144,6 +144,8 @@ const MOST_KEPT = 8192
 const MOST_KEPT_IN_ALL = 4 * MOST_KEPT
 /** Keys and members of one host that have work here. They cost it nothing, and each is looked at for every message. */
 const MOST_USERS = 32
+/** The same for a key that has paid: those that never do must not keep it out, where they come through its relay. */
+const MOST_USERS_IF_PAID = 3 * MOST_USERS
 
 /**
  * Memory for the lists of files of all kept results: a task can write a hundred thousand files without a byte. All of
@@ -198,8 +200,7 @@ function newLeaseProblem(
   const reserved = new Shares()
   const results = new Shares()
   const member = state.coordinators.get(peer)?.bids.get(lease.attempt?.jobId ?? '')?.announce.member
-  const isNewcomer = isNew(state, peer)
-  let [queued, ofJob, kept, keptBytes, others] = [0, 0, 0, 0, 0]
+  let [queued, ofJob, kept, keptBytes, others, otherMembers] = [0, 0, 0, 0, 0, 0]
   for (const part of turn.tally.parts) {
     reserved.add(part.charged, part.inputBytes)
     results.add(part.charged, part.results)
@@ -208,9 +209,9 @@ function newLeaseProblem(
     queued += part.queued
     kept += part.results
     keptBytes += part.resultBytes
-    // keys that never pay must not keep out one that has paid, and comes through the same relay
-    const isOther = part.coordinator === peer ? part.member !== member : isNewcomer
-    if (isOther && part.live + part.results > 0) others++
+    if (part.live + part.results === 0 || (part.coordinator === peer && part.member === member)) continue
+    others++
+    if (part.coordinator === peer) otherMembers++
   }
   const problem = unfairTo(state, peer, now) ?? bidProblem(state, peer, lease, ofJob, now) ?? owed
   if (problem !== undefined) return problem
@@ -222,7 +223,8 @@ function newLeaseProblem(
     return reason('BUSY', `its other leases reserve ${ownBytes} bytes of the disk, and half of it is for others`)
   if (kept >= MOST_KEPT || !results.hasRoom(charged, 1, MOST_KEPT_IN_ALL))
     return reason('BUSY', `${kept} results wait here until it has decided on them and paid: no more are kept`)
-  if (others >= MOST_USERS && !isOwn(state, peer))
+  const mostUsers = isNew(state, peer) ? MOST_USERS : MOST_USERS_IF_PAID
+  if ((others >= mostUsers || otherMembers >= MOST_USERS) && !isOwn(state, peer))
     return reason('BUSY', `${others} other users or coordinators of its host have work here that is not paid yet`)
   // what runs already needs the other half
   if (!hasRoomForList(turn, { coordinator: peer, charged }, 0, LIST_BYTES / 2))

@@ -42,6 +42,11 @@ describe('a host has work here for only so many', () => {
     return true
   }
   const hundred = Array.from({ length: 100 }, (_, i) => i)
+  const setPaid = ({ state }: Bench, peer: string, amount: bigint): void => {
+    const record = recordOf(state, peer)
+    state.earnings.set(peer, { amount, accepted: 1, rejected: 0 })
+    state.records.set(peer, { ...record, channel: { ...record.channel, cumulative: amount } })
+  }
 
   it('members, and is asked to pay for them', () => {
     const bench = new Bench()
@@ -62,10 +67,22 @@ describe('a host has work here for only so many', () => {
     }
     expect(hundred.filter(key => isServed(key))).toHaveLength(32)
     expect(isServed(100, '192.0.2.2')).toBe(true)
-    const record = recordOf(bench.state, 'c99')
-    bench.state.earnings.set('c99', { amount: UNITS_PER_BYC, accepted: 1, rejected: 0 })
-    bench.state.records.set('c99', { ...record, channel: { ...record.channel, cumulative: UNITS_PER_BYC } })
+    setPaid(bench, 'c99', UNITS_PER_BYC)
     expect(isServed(99)).toBe(true)
+  })
+
+  it('members of keys that have paid, with money that they make', () => {
+    const bench = new Bench()
+    const served = [1, 2, 3, 4, 5].map(key => {
+      bench.peer = `c${key}`
+      bench.meet(0, '', '192.0.2.1')
+      setPaid(bench, bench.peer, UNITS_PER_BYC)
+      const members = hundred.filter(i => hasDone(bench, i, `m${i}`))
+      // a small loss makes it new again, which must not make room for the next
+      setPaid(bench, bench.peer, 0n)
+      return members.length
+    })
+    expect(served).toEqual([32, 32, 32, 0, 0])
   })
 })
 
