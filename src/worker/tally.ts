@@ -65,16 +65,16 @@ export class Tally {
     const key = member === undefined ? charged : `${charged}\n${member}`
     const known = parts.get(key)
     if (known !== undefined) return known
-    const part: Part = {
-      ...noResultsOf(whose),
+    // no spread before these fields: that would take most of the time of a turn
+    const part: Part = Object.assign(noResultsOf(whose), {
       isNew: isNew(this.#state, coordinator),
       runMs: this.#state.queue.runMs(chargedFor(this.#state, coordinator)),
-      leases: new Map(),
+      leases: new Map<string, number>(),
       live: 0,
       queued: 0,
       inputBytes: 0,
       promised: 0n
-    }
+    })
     this.#byCoordinator.set(coordinator, parts.set(key, part))
     this.parts.push(part)
     return part
