@@ -275,7 +275,8 @@ function handleTick(turn: Turn): void {
   leaseExtraRun(turn, jobs.filter(isOpen))
   for (const worker of state.workers.values())
     if (!worker.connected && worker.inFlight.size === 0) state.workers.delete(worker.peer)
-  for (const worker of state.channels.keys()) turn.receiptsDue.add(worker)
+  // each key that was ever paid has one, and a stranger can take a new key for each result
+  for (const { payee, owed } of state.channels.values()) if (owed.length > 0) turn.receiptsDue.add(payee)
   turn.sendDelayed(state.delayed.overdue(now))
 }
 
