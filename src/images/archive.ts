@@ -6,7 +6,7 @@ import { type Pack, pack } from 'tar-stream'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Image, ImagePart } from '../model/machine.ts'
 import type { BlobStore } from '../model/services.ts'
-import { tarReader } from '../util/files/tar-reader.ts'
+import { MOST_NAME_CHARS, tarReader } from '../util/files/tar-reader.ts'
 import { verifiedLayer } from './layers.ts'
 import { manifestFor, MAX_DOCUMENT_BYTES, parseConfig, parseDocument } from './manifests.ts'
 
@@ -200,7 +200,7 @@ class Contents {
 
   /** A file of the archive, also through a link. */
   part(name: string): ImagePart {
-    const path = posix.normalize(name)
+    const path = name.length > MOST_NAME_CHARS ? name : posix.normalize(name)
     const found = this.#parts.get(path) ?? this.#parts.get(this.#links.get(path) ?? '')
     if (found === undefined)
       throw new NightshiftError(

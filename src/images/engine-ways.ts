@@ -22,8 +22,6 @@ const KNOWN_CHARS = 256
 const MOST_STEPS = 1_000_000_000
 /** For a folder that comes with no header containerd looks into all layers below: so many steps for each name. */
 const LOOK_STEPS = 100
-/** No engine can make a longer one. */
-const PATH_CHARS = 4096
 
 /**
  * Refuses an image whose files an engine would take long to find a place for. Nothing stops one that unpacks, and
@@ -50,7 +48,6 @@ export class EngineWays {
       if (entry === undefined) throw refused('has headers that programs read in different ways')
       const { kind, path, link, attributes } = entry
       if (link.split('/').length > MOST_LINK_NAMES) throw refused('has a link with too many folders in it')
-      if (path.length > PATH_CHARS) throw refused('has a name that no file can have')
       const isBehindLink = isBehind(folderOf(path))
       const isLink =
         kind === TAR_KIND.symbolicLink || (kind === TAR_KIND.hardLink && this.#mayLeadToLink(link, isBehind))

@@ -1,4 +1,6 @@
 import { posix } from 'node:path'
+import { NightshiftError } from '../model/errors.ts'
+import { MOST_NAME_CHARS } from '../util/files/tar-reader.ts'
 
 export const TAR_KIND = { file: '0', hardLink: '1', symbolicLink: '2', folder: '5' } as const
 
@@ -20,6 +22,7 @@ export type OnEntry = (entry: EngineEntry | undefined) => void
 /**
  * @param before what the headers before it say, by their kind
  * @returns undefined where its name is not clear
+ * @throws NS_E_IMAGE for a name that would take long to tidy
  */
 export function entryOf(header: Buffer, before: ReadonlyMap<string, string>): EngineEntry | undefined {
   const attributes = attributesOf(before.get('x') ?? '')
@@ -28,6 +31,8 @@ export function entryOf(header: Buffer, before: ReadonlyMap<string, string>): En
   const name = long('L', 'path') || shortName(header)
   if (attributes === undefined || name === undefined) return undefined
   const link = long('K', 'linkpath') || textAt(header, 157, 257)
+  if (Math.max(name.length, link.length) > MOST_NAME_CHARS)
+    throw new NightshiftError('NS_E_IMAGE', 'a layer of the image has a name that no file can have')
   const kind = textAt(header, 156, 157) || (name.endsWith('/') ? TAR_KIND.folder : TAR_KIND.file)
   return { kind, path: posix.resolve('/', name), link, attributes: attributes.size }
 }

@@ -85,8 +85,16 @@ describe('an engine gets no image', () => {
     await expect(give(layer)).rejects.toThrow(/behind links/)
   })
 
+  // to tidy one of a megabyte takes this process minutes
+  it.each(['0', '\0'])('with a name that is short only once it is tidy, of the kind %j', async kind => {
+    const name = `${'a'.repeat(5000)}/../file`
+    for (const long of [await header('L', name), await header('x', `5019 path=${name}\n`)])
+      await expect(give(Buffer.concat([long, await header(kind, '')]))).rejects.toThrow(/no file can have/)
+  })
+
   it('with a link that is long to follow', async () => {
     await expect(give([link('l', 'x/../'.repeat(60))])).rejects.toThrow(/link with too many/)
+    await expect(give([link('l', 'x'.repeat(5000))])).rejects.toThrow(/no file can have/)
   })
 
   it('whose links have their names in other headers', async () => {

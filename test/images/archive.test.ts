@@ -71,6 +71,12 @@ describe('archives of images', () => {
     expect((await read(linked)).layers).toEqual(image.image.layers)
   })
 
+  it('tidies no name of its manifest that no file can have, which could take an hour', async () => {
+    const around = `${'a'.repeat(5000)}/../`
+    for (const more of [{ config: `${around}config.json` }, { layers: [`${around}layer0/layer.tar`] }])
+      await expect(read(saved(more))).rejects.toThrow(/does not hold it/)
+  })
+
   it('does not read a config into memory that is as large as a layer', async () => {
     const opened: string[] = []
     const watched = new Proxy(blobs, {

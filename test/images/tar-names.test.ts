@@ -56,6 +56,14 @@ describe('what an engine makes of a layer', () => {
     expect(count(layer)).toBeGreaterThan(100)
   })
 
+  it('has no name that would take long to tidy, also where nothing asks for names', async () => {
+    const layer = await tar([file(`${'a'.repeat(5000)}/../file`, '')])
+    const header = layer.subarray(-3 * BLOCK, -2 * BLOCK)
+    header.fill(' ', 148, 156).write('\0', 156)
+    header.write(`${header.reduce((sum, byte) => sum + byte, 0).toString(8)}\0`, 148)
+    await expect(read(layer)).rejects.toThrow(/no file can have/)
+  })
+
   it('counts with headers that only some programs find', async () => {
     const hidden = await tar(Array.from({ length: 300 }, (_, i) => file(String(i), '')))
     // engines take a link for empty, whatever size it names

@@ -13,7 +13,7 @@ interface LongHeaders {
 const MOST_HEADER_BYTES = 2 * 1024 * 1024
 const USUAL_HEADER_BYTES = 1024
 /** Linux has no longer paths, and the time to tidy one grows with the square of its length. */
-const MOST_NAME_CHARS = 4096
+export const MOST_NAME_CHARS = 4096
 
 /**
  * Reads the entries of a tar. Attributes that an archive gives to all its entries are left out, as the library copies
