@@ -15,8 +15,11 @@ interface Folder {
 
 interface File {
   readonly kind: 'file'
-  /** where its content is: in a layer, or in the image when the disk gives that one no more names */
-  path: string
+  /** where its content is in a layer: as one path that would take a kilobyte of memory */
+  readonly dir: string
+  readonly content: number
+  /** its copy in the image, when the disk gives that one no more names */
+  path?: string
   copying?: Promise<number>
 }
 
@@ -78,7 +81,7 @@ export class ImageTree {
       const before = parent.children.get(name)
       if (entry.kind === 'folder' && before?.kind === 'folder') before.mode = entry.mode
       else if (entry.kind === 'folder') parent.children.set(name, this.#folder(entry.mode))
-      else if (entry.kind === 'file') parent.children.set(name, { kind: 'file', path: contentFile(dir, entry.content) })
+      else if (entry.kind === 'file') parent.children.set(name, { kind: 'file', dir, content: entry.content })
       else if (entry.kind === 'link') parent.children.set(name, { kind: 'link', to: entry.to })
       else {
         const same = this.#find(entry.as)
@@ -221,13 +224,14 @@ async function buildFolder(
 async function addName(file: File, to: string, signal: AbortSignal | undefined): Promise<number> {
   await file.copying
   const { path } = file
+  const from = path ?? contentFile(file.dir, file.content)
   try {
-    await link(path, to)
+    await link(from, to)
     return 0
   } catch {
     if (file.path !== path) return await addName(file, to, signal)
     file.path = to
-    file.copying = copy(path, to, signal)
+    file.copying = copy(from, to, signal)
     return await file.copying
   }
 }

@@ -11,6 +11,8 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { gzipSync } from 'node:zlib'
 import { pack } from 'tar-stream'
 import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest'
@@ -187,4 +189,23 @@ describe('an image that is unpacked into a folder', () => {
     await expect(build(entries as readonly Entry[])).rejects.toThrow(message)
     expect(existsSync(join(dir, 'evil'))).toBe(false)
   })
+})
+
+test('a file of an image takes no more memory than is counted for it, wherever its layer lies', async () => {
+  setFlagsFromString('--expose-gc')
+  const collect = runInNewContext('gc') as () => void
+  const used = (): number => {
+    collect()
+    return process.memoryUsage().heapUsed
+  }
+  const entries = Array.from({ length: 50_000 }, (_, content): LayerEntry => ({
+    kind: 'file',
+    path: `${content}`,
+    content
+  }))
+  const tree = new ImageTree()
+  const before = used()
+  await tree.apply({ entries, bytes: 0 }, `/home/user/.local/share/nightshift/unpacked/layers/${'0'.repeat(64)}`)
+  expect((used() - before) / entries.length).toBeLessThan(256)
+  tree.place('still-in-use')
 })
