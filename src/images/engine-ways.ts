@@ -1,5 +1,6 @@
 import { posix } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
+import type { KeepName } from './name-memory.ts'
 import { type OnEntry, TAR_KIND } from './tar-entries.ts'
 
 /** For each of these an engine without overlays looks at all that is in the folder. */
@@ -35,12 +36,24 @@ export class EngineWays {
   #detours = 0
   #steps = 0
   #layers = 0
+  readonly #keep: KeepName
+
+  constructor(keep: KeepName) {
+    this.#keep = keep
+    // its filter takes as much as so many characters
+    keep(2 ** BITS / 16)
+  }
 
   /** What looks at the entries of a layer, and throws NS_E_IMAGE. */
   layer(): OnEntry {
     const below = this.#layers++
     /** folders that this layer has made, with all above them: no link is on their way */
     const made = new Set<string>()
+    /** @param path stays in memory with each part of it */
+    const make = (folder: string, path: string): void => {
+      this.#keep(path.length)
+      made.add(folder)
+    }
     const isBehind = (folder: string): boolean => !made.has(folder) && this.#links.hasOneOf(folder)
     /** its folders, and the marks that empty some */
     const seen = new PathSet()
@@ -66,9 +79,9 @@ export class EngineWays {
       this.#walk(path, attributes)
       for (let above = folderOf(path); above !== '/' && !made.has(above); above = folderOf(above.slice(0, -1))) {
         if (below > 0) this.#step(LOOK_STEPS * below * (above.split('/').length - 2))
-        made.add(above)
+        make(above, path)
       }
-      if (isMade) made.add(`${path}/`)
+      if (isMade) make(`${path}/`, path)
       const removesFolder = !isMade && made.has(`${path.replace(WHITEOUT, '/')}/`)
       if (isBehindLink || removesFolder || made.size > MOST_KNOWN) made.clear()
     }
@@ -81,6 +94,7 @@ export class EngineWays {
     const aim = isClear ? posix.join(posix.resolve(folderOf(path), link), '/') : ''
     const isShort = aim !== '' && aim.split('/').length <= DETOUR_NAMES && name.length + aim.length <= KNOWN_CHARS
     const isKnown = this.#links.has(name) ? this.#aims.get(name) === aim : this.#aims.size < MOST_KNOWN
+    if (isShort && isKnown && !this.#aims.has(name)) this.#keep(name.length + aim.length)
     if (isShort && isKnown) this.#aims.set(name, aim)
     else this.#aims.delete(name)
     this.#links.add(name)

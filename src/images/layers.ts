@@ -5,6 +5,7 @@ import { pipeline } from 'node:stream/promises'
 import zlib from 'node:zlib'
 import { asNightshiftError, NightshiftError } from '../model/errors.ts'
 import type { ImagePart } from '../model/machine.ts'
+import { countStreamMemory } from './name-memory.ts'
 import type { OnEntry } from './tar-entries.ts'
 import { TarNames } from './tar-names.ts'
 
@@ -61,9 +62,10 @@ export async function* verifiedLayer(
     if (packed.digest('hex') !== part.sha256) throw corrupt(part, 'does not match its digest')
     await unpacking.end(size)
   } catch (error) {
-    unpacking.destroy()
     allowance.signal?.throwIfAborted()
     throw asNightshiftError(error, 'NS_E_UNREACHABLE')
+  } finally {
+    unpacking.destroy()
   }
   onRead?.(unpacking)
   if (last !== undefined) yield last
@@ -163,7 +165,7 @@ class Unpacking {
 /** A layer in zstd says how much memory its reader needs. Engines pack with 32 MiB at most. */
 const WINDOW_BITS = 25
 
-/** What unpacks data that begins so; undefined for data that is not packed. */
+/** What unpacks data that begins so, and has to be ended or destroyed; undefined for data that is not packed. */
 export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writable) | undefined {
   if (head[0] === 0x1f && head[1] === 0x8b) return zlib.createGunzip()
   if (head[0] !== 0x28 || head[1] !== 0xb5 || head[2] !== 0x2f || head[3] !== 0xfd) return undefined
@@ -173,7 +175,9 @@ export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writab
       remedy: 'use Node 22.15 or newer, or build the image with gzip layers'
     })
   const { ZSTD_d_windowLogMax: mostWindow } = zlib.constants as unknown as { ZSTD_d_windowLogMax: number }
-  return make({ params: { [mostWindow]: WINDOW_BITS } }) as never
+  const inflate = make({ params: { [mostWindow]: WINDOW_BITS } }) as NodeJS.ReadWriteStream & Writable
+  countStreamMemory(inflate, 2 ** WINDOW_BITS)
+  return inflate
 }
 
 /**

@@ -43,7 +43,8 @@ const MODE = 0o755
 
 /** A line with the bytes, then lines with a list of entries each: one text of them all would block this process. */
 const INDEX = 'entries.jsonl'
-const ENTRIES_IN_LINE = 1000
+/** A line is in memory before its names are counted, and one entry can take 100 KB there. */
+const ENTRIES_IN_LINE = 50
 
 /** Whether a layer was unpacked into this folder. */
 export function hasLayer(dir: string): boolean {
@@ -91,13 +92,15 @@ async function unpack(packed: string, dir: string, keep: KeepName, signal: Abort
   const building = `${dir}.new`
   await removeFolder(building)
   await mkdir(join(building, 'files'), { recursive: true, mode: 0o711 })
+  const reader = new LayerReader(building, keep)
   try {
-    const reader = new LayerReader(building, keep)
     const inflate = decompressor(await headOf(packed))
     const tar = tarReader()
     const file = createReadStream(packed)
     const data = inflate === undefined ? file : file.pipe(inflate)
     file.on('error', error => tar.destroy(error))
+    // it may be stopped before its reading has begun, which then fails
+    inflate?.on('error', () => undefined)
     const counted = async function* (): AsyncGenerator<Uint8Array> {
       for await (const bytes of data as AsyncIterable<Uint8Array>) yield reader.passed(bytes)
     }
@@ -108,6 +111,7 @@ async function unpack(packed: string, dir: string, keep: KeepName, signal: Abort
       await feeding
     } finally {
       file.destroy()
+      inflate?.destroy()
     }
     // its check may have read on where this reader stopped, and all images with this layer would lack the rest
     requireAllRead(inflate, (await stat(packed)).size)
@@ -117,6 +121,8 @@ async function unpack(packed: string, dir: string, keep: KeepName, signal: Abort
     await rename(building, dir)
     return layer
   } catch (error) {
+    // they may count no more, and the folder can take minutes to go
+    reader.entries.length = 0
     await removeFolder(building)
     signal.throwIfAborted()
     throw error instanceof NightshiftError

@@ -26,6 +26,7 @@ it('Podman gets no image where the disk has no room for the copy that it makes f
       config: parts.get(image.config.sha256) ?? new Uint8Array(),
       diffIds: [''],
       layer: ({ sha256 }: { readonly sha256: string }) => Readable.from([parts.get(sha256)]),
+      keep: () => {},
       unpackedBytes: () => unpacked
     }
     await store.load(image, content, new AbortController().signal)
@@ -88,7 +89,7 @@ it.skipIf(statfsSync(tmpdir()).files === 0)('an engine gets no more files than i
       return Readable.from([parts.get(sha256)])
     }
     const config = parts.get(image.config.sha256) ?? new Uint8Array()
-    await store.load(image, { from: 'c', config, diffIds: [''], layer, unpackedBytes: () => 1 }, signal)
+    await store.load(image, { from: 'c', config, diffIds: [''], layer, keep: () => {}, unpackedBytes: () => 1 }, signal)
     return store
   }
   await expect(load(1.2, false)).rejects.toThrow(/disk of this machine is full/)
@@ -107,7 +108,14 @@ it('an engine gets no more of a layer once its disk has no room, which need not 
   const layer = async function* (): AsyncGenerator<Uint8Array> {
     for (; sent < 64; sent++) yield await Promise.resolve(Buffer.alloc(MIB))
   }
-  const content = { from: 'c', config: new Uint8Array(), diffIds: [''], layer, unpackedBytes: () => Infinity }
+  const content = {
+    from: 'c',
+    config: new Uint8Array(),
+    diffIds: [''],
+    layer,
+    keep: () => {},
+    unpackedBytes: () => Infinity
+  }
   await expect(store.load(image, content, new AbortController().signal)).rejects.toThrow(/disk of this machine is full/)
   expect(sent).toBeLessThan(16)
 })

@@ -66,6 +66,7 @@ async function load(
       if (index >= has) throw new Error('the coordinator sends no more')
       yield await Promise.resolve(layers[index] ?? Buffer.alloc(0))
     },
+    keep: () => {},
     unpackedBytes: () => 0
   }
   await store.load(image, content, signal)

@@ -26,7 +26,7 @@ export async function* engineArchive(
 ): AsyncGenerator<PackedFile> {
   const files: string[] = []
   const sbinLinks = new Map<string, string>()
-  const ways = new EngineWays()
+  const ways = new EngineWays(content.keep)
   // one that is named twice comes twice: an engine unpacks it twice, and who counts what comes must see that
   for (const [i, part] of image.layers.entries()) {
     let tarBytes = 0

@@ -1,4 +1,5 @@
 import type { LayerWatch } from '../../images/layers.ts'
+import type { KeepName } from '../../images/name-memory.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 
 /** What something takes of a disk, which has room for only so many files and folders. */
@@ -38,6 +39,8 @@ export interface ImageContent {
   readonly layer: (part: ImagePart, index: number, watch?: LayerWatch) => AsyncIterable<Uint8Array>
   /** what the layers that were read take when they are unpacked, bytes */
   readonly unpackedBytes: () => number
+  /** for names that stay in memory while it comes */
+  readonly keep: KeepName
 }
 
 /** Where images are kept: a container engine, or folders. */

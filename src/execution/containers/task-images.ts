@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { tooLarge, verifiedLayer } from '../../images/layers.ts'
 import { parseConfig } from '../../images/manifests.ts'
+import { type KeepName, withNameMemory } from '../../images/name-memory.ts'
 import { parseReference } from '../../images/references.ts'
 import { readAll, RegistryClient } from '../../images/registry.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
@@ -185,7 +186,7 @@ export class TaskImages {
     const load = new SharedLoad(async until => {
       // what was cancelled may still write to the same place
       await known?.ended
-      return await this.#load(image, source, until, from)
+      return await withNameMemory(until, async (keep, stop) => await this.#load(image, source, stop, from, keep), from)
     })
     this.#loading.set(key, load)
     void load.ended.then(() => {
@@ -194,11 +195,18 @@ export class TaskImages {
     return await load.wait(signal)
   }
 
-  async #load(image: Image, source: PartSource | undefined, signal: AbortSignal, from: string): Promise<ReadyImage> {
+  async #load(
+    image: Image,
+    source: PartSource | undefined,
+    signal: AbortSignal,
+    from: string,
+    keep: KeepName
+  ): Promise<ReadyImage> {
     const started = Date.now()
     this.#log(`Fetching the image ${image.reference} (${Math.ceil(imageBytes(image) / 1024 / 1024)} MiB)`)
     const fetch = this.#fetcher(image, source)
     const bytes = await readAll(await fetch(image.config, signal))
+    keep(bytes.byteLength)
     const config = parseConfig(wholePart(image.config, bytes), image.reference)
     const diffIds = config.rootfs.diff_ids
     if (diffIds.length !== image.layers.length)
@@ -224,10 +232,8 @@ export class TaskImages {
       allowance.bytes -= copy
       if (allowance.bytes < 0) throw tooLarge()
     }
-    await this.#whileRoom(
-      signal,
-      async signal => await this.#store.load(image, { from, config: bytes, diffIds, layer, unpackedBytes }, signal)
-    )
+    const content = { from, config: bytes, diffIds, layer, unpackedBytes, keep }
+    await this.#whileRoom(signal, async signal => await this.#store.load(image, content, signal))
     const found = await this.#store.find(image.config.sha256)
     if (found === undefined) throw new NightshiftError('NS_E_IMAGE', 'it was loaded, and is not there')
     this.#log(`Fetched the image ${image.reference} in ${((Date.now() - started) / 1000).toFixed(1)} s`)
