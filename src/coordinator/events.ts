@@ -148,6 +148,8 @@ export type CoordinatorEffect =
       /** set where the result is not accepted yet: the host that sends its files for the result checker */
       readonly unacceptedOf?: string
     }
+  /** files of results that count, as they are or as equal ones: they take nothing of their senders' room any more */
+  | { readonly kind: 'accept-files'; readonly files: readonly FileRef[] }
   /** no result has this value any more: its files are not fetched further, and no event follows */
   | { readonly kind: 'stop-fetch'; readonly jobId: string; readonly chunk: number; readonly value: string }
   /** shows the app's result checker one result, or two */

@@ -7,6 +7,7 @@ import { tidyContent } from '../../src/coordinator/io/job-content.ts'
 import { endUnneeded } from '../../src/coordinator/scheduling/attempts.ts'
 import { type Found, newChunk } from '../../src/coordinator/job-state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
+import { onResultsStored } from '../../src/coordinator/verification/apply.ts'
 import { askForFiles } from '../../src/coordinator/verification/awaited-files.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 import type { FileRef } from '../../src/model/files.ts'
@@ -131,9 +132,32 @@ describe('files of a host for a result checker', () => {
     await vi.waitFor(async () => expect(await bench.has(fileOf('c'))).toBe(true), 10_000)
   })
 
-  it('count against it no more once they are accepted', async () => {
-    await sent('ab', { network: 'honest' })
-    await sent('ab', { network: 'honest', state: 'VERIFIED' })
+  /** The chunk of these results gets a value, whose files are here. */
+  async function accept(holders: readonly Found[], value: string): Promise<void> {
+    const [{ job, chunk }] = holders as [Found]
+    Object.assign(job.record.spec.app.manifest, { determinism: 'fuzzy', comparator: 'like.wasm' })
+    for (const { attempt } of holders) Object.assign(attempt, { state: 'VERIFIED' })
+    Object.assign(chunk, { state: 'VERIFIED', value })
+    const event = { kind: 'results-stored', jobId: 'j-1', chunk: chunk.index, value, stored: true } as const
+    await inTurn(turn => onResultsStored(turn, job, { ...event, unavailableAt: [] }))
+  }
+
+  it.each([
+    ['they are accepted', 'v'],
+    ['a comparator has found them equal to the accepted ones', 'other']
+  ])('count against it no more once %s', async (_, value) => {
+    await accept(await sent('ab', { network: 'honest' }), value)
+    await sent('c', { network: 'honest' })
+    expect(waiting).toEqual([])
+  })
+
+  it('do not count against it where they were accepted from another while it was still sending', async () => {
+    const { fetch } = bench
+    const accepted = Promise.withResolvers<void>()
+    bench.fetch = async (...args) => await accepted.promise.then(async () => await fetch(...args))
+    await accept(await asked(Array.from('ab', fileOf), { network: 'honest' }), 'v')
+    accepted.resolve()
+    await vi.waitFor(() => expect(bench.posted).toHaveLength(1), 10_000)
     await sent('c', { network: 'honest' })
     expect(waiting).toEqual([])
   })

@@ -175,6 +175,9 @@ export class EffectRunner {
       case 'fetch-results':
         this.#fetchResults(effect)
         break
+      case 'accept-files':
+        for (const { sha256 } of effect.files) io.locks.unaccepted.forget(sha256)
+        break
       case 'stop-fetch':
         for (const [stop, key] of this.#fetches) if (key === fetchKey(effect)) stop.abort()
     }

@@ -32,7 +32,6 @@ export async function runReference(
       onLog: (stream, text) => io.logs.add(attempt, 'coordinator', stream, text),
       collect: async file => {
         const ref = await content.put(file.data, { signal })
-        io.locks.unaccepted.forget(ref.sha256)
         files.push({ path: file.path, size: ref.size, sha256: ref.sha256 })
       }
     })

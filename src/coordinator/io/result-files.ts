@@ -44,12 +44,16 @@ export async function fetchResultFiles(
   signal: AbortSignal
 ): Promise<void> {
   const { jobId, chunk, value } = result
+  const job = io.state.jobs.get(jobId)
+  // now, as its job forgets the value once it is paid
+  const itsChunk = job?.chunks[chunk]
   const content = io.locks.openStep(jobId, io.blobs)
   try {
     const unavailableAt = new Set<string>()
     const stored = await fetchFiles(io, content, result, unavailableAt, signal)
     if (stored) await io.blobs.sync()
-    if (stored && result.unacceptedOf === undefined)
+    // they were accepted meanwhile, from a worker that was quicker
+    if (itsChunk?.value === value && job?.active.has(chunk) === false)
       for (const { sha256 } of result.files) io.locks.unaccepted.forget(sha256)
     if (!signal.aborted)
       io.post({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt: [...unavailableAt] })

@@ -193,6 +193,8 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   const winners = attemptsIn(chunk, 'VERIFIED')
   const files = agreedFiles(winners.filter(({ result }) => result.value === chunk.value)) ?? []
   turn.write(RESULTS.put([record.id, chunk.index], files))
+  if (hasResultChecker(job))
+    turn.effect({ kind: 'accept-files', files: winners.flatMap(({ result }) => result.files ?? []) })
   setPay(turn, job, chunk)
   for (const attempt of winners) creditWorker(turn, { job, chunk, attempt })
   record.verified++
