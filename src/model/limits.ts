@@ -6,6 +6,8 @@ export const LIMITS = {
   frameMessages: 2048,
   /** larger content travels as a blob instead of inside a message */
   inlineBytes: 8 * 1024,
+  /** of a result that travel inside its reveal: a coordinator can ask for thousands of results at once */
+  inlineFiles: 32,
   /** waiting to be sent to one peer */
   controlQueueBytes: 8 * 1024 * 1024,
   /** one piece of a blob transfer */

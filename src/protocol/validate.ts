@@ -254,6 +254,11 @@ function reveal(value: Reveal): void {
     text('reveal.files.path', file.path, PATH_CHARS)
     ref('reveal.files.content', file.content)
   }
+  // these are stored at once, and do not count against the room of their host
+  const carried = value.files.map(({ content }) => content?.inline.length ?? 0).filter(size => size > 0)
+  const carriedBytes = carried.reduce((sum, size) => sum + size, 0)
+  if (carried.length > LIMITS.inlineFiles || carriedBytes > LIMITS.inlineBytes)
+    refuse('reveal.files', `carries ${carried.length} files of ${carriedBytes} bytes, which is too much for a message`)
   if (value.fileList !== undefined) ref('reveal.fileList', value.fileList)
   // the coordinator rejects the result when it is missing
   if (value.attestation.length !== 0) bytes('reveal.attestation', value.attestation, 64)

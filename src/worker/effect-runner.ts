@@ -30,8 +30,6 @@ interface EffectServices {
   readonly post: (event: WorkerEvent) => void
 }
 
-/** Files of a result that travel inside its reveal: a coordinator can ask for thousands of results at once. */
-const MOST_INLINE_FILES = 32
 /** Files that are deleted at a time. */
 const DELETED_AT_ONCE = 32
 
@@ -60,7 +58,7 @@ export class WorkerEffectRunner {
   async #addInlineContent(message: Message): Promise<void> {
     const files = message.reveal?.files ?? []
     const total = files.reduce((sum, file) => sum + (file.content?.size ?? 0), 0)
-    if (total === 0 || total > LIMITS.inlineBytes || files.length > MOST_INLINE_FILES) return
+    if (total === 0 || total > LIMITS.inlineBytes || files.length > LIMITS.inlineFiles) return
     for (const { content } of files) {
       if (content === undefined || content.size === 0) continue
       const sha256 = hex(content.sha256)

@@ -49,6 +49,12 @@ describe('messages', () => {
   it('are refused by field when a bound is passed', () => {
     const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 0, epoch: 1 }
     const hash = new Uint8Array(32)
+    const carrying = (length: number, size: number): Message => {
+      const content = { sha256: hash, size, inline: new Uint8Array(size) }
+      const files = Array.from({ length }, (_, i) => ({ path: `${i}`, content }))
+      return { reveal: { attempt, resultHash: hash, nonce: hash, exitCode: 0, attestation: new Uint8Array(64), files } }
+    }
+    validateMessage(carrying(32, 256))
     const refused: ReadonlyArray<readonly [Message, string]> = [
       [{ leaseAck: {} }, 'leaseAck.attempt is missing'],
       [{ leaseAck: { attempt: { ...attempt, jobId: 'j-../../x' } } }, 'no job id'],
@@ -98,6 +104,8 @@ describe('messages', () => {
         },
         'carries 4 bytes of content but says 5'
       ],
+      [carrying(2, 5000), 'carries 2 files of 10000 bytes'],
+      [carrying(33, 1), 'carries 33 files of 33 bytes'],
       [{ verdict: { attempt, accepted: true, amount: 2n ** 63n } }, 'verdict.amount'],
       [{ heartbeatAck: { unknown: [], ttlMs: 2 ** 54, sentAtMs: 0 } }, 'heartbeatAck.ttlMs'],
       [{ revealRequest: { merkleRoot: hash, attempts: [], drawFollows: false } }, 'revealRequest.attempts is empty']
