@@ -158,12 +158,20 @@ it.runIf(SLOW)(
       jobs.set(record.id, job)
       openJobs.add(job)
     }
-    const begun = process.cpuUsage()
+    const watched = jobs.get('j-1000')
+    const record = watched?.record
+    let looks = 0
+    Object.defineProperty(watched, 'record', {
+      get: () => {
+        looks++
+        return record
+      }
+    })
     network.submit({ ...simulatedJob('j-zoe', { replicas: 1 }), user: 'zoe' }, 10)
     network.quiet(5000)
     expect(jobs.get('j-zoe')?.record.state).toBe('COMPLETED')
-    // a look at each of them in every turn took ten times as long
-    expect(process.cpuUsage(begun).user / 1e6).toBeLessThan(5)
+    // about 3,400, and 45,000 where every turn goes through all workers for each of them
+    expect(looks).toBeLessThan(12_000)
   }
 )
 
