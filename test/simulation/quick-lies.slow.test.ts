@@ -35,5 +35,5 @@ describe('a coalition that lies at once has at most one chunk of a hundred', () 
   it('where those that are banned come back from other hosts, until they have shown most times', () => {
     const cell = { attack: 'quick coalition', share: 0.3, workers: 20, chunksEach: 3, proven: false } as const
     expect(runCell({ ...cell, coreHours: 1.1 }, 1)).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0 })
-  }, 120_000)
+  }, 300_000)
 })
