@@ -1,4 +1,5 @@
 import { setImmediate, setTimeout } from 'node:timers/promises'
+import { Slots } from './waiting-line.ts'
 
 /** Leaves the process to all other work for so many milliseconds. */
 export async function rest(ms: number): Promise<void> {
@@ -30,8 +31,7 @@ export class Breaks {
 
 /** Texts up to this length are parsed at once. */
 const SHORT_TEXT = 16 * 1024
-const parsers = new Set<() => void>()
-let isServing = false
+const parsing = new Slots(1)
 
 /**
  * To be called just before a library parses a text of others, in one piece and in this thread. Many long ones that come
@@ -39,29 +39,13 @@ let isServing = false
  * is as long.
  * @throws the reason of the signal, where it aborts first
  */
-export async function turnToParse(length: number, signal?: AbortSignal): Promise<void> {
+export async function turnToParse(length: number, signal = new AbortController().signal): Promise<void> {
   if (length <= SHORT_TEXT) return
-  signal?.throwIfAborted()
-  await new Promise<void>(resolve => {
-    const leave = (): void => {
-      parsers.delete(leave)
-      signal?.removeEventListener('abort', leave)
-      resolve()
-    }
-    signal?.addEventListener('abort', leave)
-    parsers.add(leave)
-    if (!isServing) void serveParsers()
-  })
-  signal?.throwIfAborted()
-}
-
-async function serveParsers(): Promise<void> {
-  isServing = true
-  for (const leave of parsers) {
-    const start = performance.now()
-    leave()
-    await setImmediate()
+  if (!(await parsing.acquire(signal))) throw signal.reason
+  const start = performance.now()
+  // by then the caller has parsed
+  void setImmediate().then(async () => {
     await rest(performance.now() - start)
-  }
-  isServing = false
+    parsing.release()
+  })
 }

@@ -1,5 +1,5 @@
 import pLimit from 'p-limit'
-import { Turns } from '../../execution/slots.ts'
+import { Turns } from '../../util/waiting-line.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'

@@ -1,4 +1,5 @@
-import { Slots } from '../../execution/slots.ts'
+import pLimit, { type LimitFunction } from 'p-limit'
+import { Slots } from '../../util/waiting-line.ts'
 import { asNightshiftError, errorView, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { jobFinal } from '../../model/states.ts'
@@ -47,8 +48,9 @@ export class EffectRunner {
   readonly #closing = new AbortController()
   /** jobs whose content is still to be removed, by id: one that is removed meanwhile must not stay in memory */
   readonly #ended: string[] = []
-  #removing: Promise<void> = Promise.resolve()
-  #tidying: Promise<void> = Promise.resolve()
+  readonly #removing = pLimit(1)
+  /** one after the other: they change the same lists, each of which may take much memory */
+  readonly #tidying = pLimit(1)
   #tidyWaits = false
 
   constructor(io: CoordinatorIo) {
@@ -107,7 +109,7 @@ export class EffectRunner {
         this.#tidy()
         break
       case 'shorten-list':
-        this.#tidyInTurn(async () => await shortenList(io, effect.attempt))
+        this.#cleanUp(this.#tidying, async () => await shortenList(io, effect.attempt))
         break
       case 'drop-receipt':
         this.#track(io.locks.delete(effect.sha256, io.blobs), error =>
@@ -255,14 +257,9 @@ export class EffectRunner {
    * use, which may be that of millions of files.
    */
   #removeContent(): void {
-    const { signal } = this.#closing
-    const pass = this.#removing.then(async () => {
+    this.#cleanUp(this.#removing, async signal => {
       const jobs = this.#ended.splice(0).flatMap(id => this.#io.state.jobs.get(id) ?? [])
-      if (!signal.aborted) await removeJobContent(this.#io, jobs, signal)
-    })
-    this.#removing = pass.catch(() => undefined)
-    this.#track(pass, error => {
-      if (!signal.aborted) this.#io.log.error({ err: error }, 'what ended jobs had used could not be removed')
+      await removeJobContent(this.#io, jobs, signal)
     })
   }
 
@@ -278,19 +275,17 @@ export class EffectRunner {
   #tidy(): void {
     if (this.#tidyWaits) return
     this.#tidyWaits = true
-    this.#tidyInTurn(async signal => {
+    this.#cleanUp(this.#tidying, async signal => {
       this.#tidyWaits = false
       await tidyContent(this.#io, signal)
     })
   }
 
-  /** One after the other: they change the same lists, each of which may take much memory. */
-  #tidyInTurn(work: (signal: AbortSignal) => Promise<void>): void {
+  #cleanUp(inLine: LimitFunction, work: (signal: AbortSignal) => Promise<void>): void {
     const { signal } = this.#closing
-    const done = this.#tidying.then(async () => {
+    const done = inLine(async () => {
       if (!signal.aborted) await work(signal)
     })
-    this.#tidying = done.catch(() => undefined)
     this.#track(done, error => {
       if (!signal.aborted) this.#io.log.error({ err: error }, 'what nothing needs any more could not be deleted')
     })

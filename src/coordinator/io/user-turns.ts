@@ -1,4 +1,4 @@
-import { Slots } from '../../execution/slots.ts'
+import { Slots } from '../../util/waiting-line.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 
 // What takes much memory or time is done for one user only a few times at once, and keeps no other user waiting.

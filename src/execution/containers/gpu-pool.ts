@@ -1,6 +1,6 @@
 import { pickGpus } from '../../model/machine.ts'
 import { TaskFailure } from '../failures.ts'
-import { WaitingLine } from '../slots.ts'
+import { WaitingLine } from '../../util/waiting-line.ts'
 
 /** A device that the engine can give to a container. */
 export interface GpuDevice {

@@ -13,7 +13,7 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import { isDiskLow, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
 import { SharedLoad } from '../../util/shared-load.ts'
 import { diskFull, type Failure, TaskFailure } from '../failures.ts'
-import { Turns } from '../slots.ts'
+import { Turns } from '../../util/waiting-line.ts'
 import { engineIsGone } from './engine.ts'
 import type { ImageContent, ImageStore, ReadyImage } from './image-store.ts'
 

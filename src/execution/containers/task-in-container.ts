@@ -4,7 +4,7 @@ import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.
 import { cancelledFailure, entrypointMissing, type Failure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
-import type { Slots } from '../slots.ts'
+import type { Slots } from '../../util/waiting-line.ts'
 import { taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'

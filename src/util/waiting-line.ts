@@ -1,5 +1,3 @@
-import type { TaskIo, TaskOutcome } from '../model/task.ts'
-
 /**
  * Callers that wait for something scarce. Each time some of it is given back, they try again in the order they came.
  */
@@ -33,7 +31,7 @@ export class WaitingLine {
   }
 }
 
-/** A fixed number of places for tasks. */
+/** A fixed number of places. */
 export class Slots {
   #free: number
   readonly #line = new WaitingLine()
@@ -73,35 +71,5 @@ export class Turns {
         this.#line.next()
       }
     }, signal)
-  }
-}
-
-/** The tasks of one executor, which end when it closes. */
-export class RunningTasks {
-  readonly #closing = new AbortController()
-  readonly #running = new Set<Promise<TaskOutcome>>()
-
-  /** Aborts when the executor closes. */
-  get signal(): AbortSignal {
-    return this.#closing.signal
-  }
-
-  async run(io: TaskIo, start: (io: TaskIo) => Promise<TaskOutcome>): Promise<TaskOutcome> {
-    const running = start({ ...io, signal: AbortSignal.any([io.signal, this.#closing.signal]) })
-    this.#running.add(running)
-    try {
-      return await running
-    } finally {
-      this.#running.delete(running)
-    }
-  }
-
-  async ended(): Promise<void> {
-    await Promise.allSettled(this.#running)
-  }
-
-  async close(): Promise<void> {
-    this.#closing.abort()
-    await this.ended()
   }
 }
