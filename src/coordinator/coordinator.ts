@@ -32,6 +32,7 @@ import { LOOSE } from './tables.ts'
 import { keepTaskLog } from './task-logs.ts'
 import type { Turn } from './turn.ts'
 import { auditBatches, dropOverdueResults, onResultsStored, reviewWaitingChunks } from './verification/apply.ts'
+import { onResultsHeld } from './verification/awaited-files.ts'
 import { onTaskFailed } from './verification/failures.ts'
 import { onPaidRead, readDoubtedChunks } from './verification/paid-results.ts'
 import { onReferenceDone, startReferenceRuns } from './verification/reference-runs.ts'
@@ -118,6 +119,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'results-stored':
       onResultsStored(turn, findJob(state, event.jobId), event)
+      break
+    case 'results-held':
+      onResultsHeld(state, findJob(state, event.jobId), event)
       break
     case 'paid-read':
       onPaidRead(turn, findJob(state, event.jobId), event.read)

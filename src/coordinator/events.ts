@@ -46,6 +46,7 @@ export type CoordinatorEvent =
   | { readonly kind: 'partitioned'; readonly jobId: string; readonly run: number; readonly task: BlobRef }
   | { readonly kind: 'step-failed'; readonly jobId: string; readonly error: JobError }
   | { readonly kind: 'reference-done'; readonly attempt: AttemptId; readonly outcome: ReferenceOutcome }
+  | ResultsHeld
   | ResultsStored
   | ResultsChecked
   | { readonly kind: 'paid-read'; readonly jobId: string; readonly read: readonly PaidChunk[] }
@@ -82,6 +83,15 @@ export type CoordinatorEvent =
   | { readonly kind: 'checkpoint' }
   /** the archive has all ledger entries up to this one */
   | { readonly kind: 'archived'; readonly upTo: EntryPlace }
+
+/** Whether the files of these workers for a chunk wait, as their host has used its share of the disk. */
+export interface ResultsHeld {
+  readonly kind: 'results-held'
+  readonly jobId: string
+  readonly chunk: number
+  readonly from: readonly string[]
+  readonly isHeld: boolean
+}
 
 /** The files of a chunk's result are here, or these workers did not give theirs. */
 export interface ResultsStored {

@@ -24,6 +24,7 @@ import type { Award } from './awards.ts'
 import { type Chunk, chunksAt, type Job } from './job-state.ts'
 import type { CoordinatorState, WorkerView } from './state.ts'
 import type { Turn } from './turn.ts'
+import { whyFilesAreHeld } from './verification/awaited-files.ts'
 import { startReferenceRun } from './verification/reference-runs.ts'
 
 /** A running job that makes no progress for this long is stalled. */
@@ -61,13 +62,18 @@ function resume(turn: Turn, job: Job): void {
 }
 
 function someAttemptMoves(state: CoordinatorState, job: Job): boolean {
-  if (job.resultChecksDue.size > 0 && canRunReference(state, job) && job.resultCheckTrouble === undefined) return true
+  if (job.resultChecksDue.size > 0 && canRunReference(state, job) && whyNotChecked(state, job) === undefined)
+    return true
   return chunksAt(job, job.active).some(
     chunk =>
       chunk.state === 'VERIFIED' ||
       attemptsIn(chunk, 'LEASED', 'RUNNING').length > 0 ||
       attemptsIn(chunk, 'COMMITTED').some(({ reveal }) => reveal.askedAt !== undefined)
   )
+}
+
+function whyNotChecked(state: CoordinatorState, job: Job): Reason | undefined {
+  return job.resultCheckTrouble ?? whyFilesAreHeld(state, job)
 }
 
 /** The one reason that keeps the job from moving; undefined when it only waits for its next step. */
@@ -80,7 +86,8 @@ export function whyStalled(turn: Turn, job: Job): Reason | undefined {
         `checks its results on this coordinator, which cannot run ${job.needs.platform}`
     )
   }
-  if (job.resultCheckTrouble !== undefined) return job.resultCheckTrouble
+  const notChecked = whyNotChecked(state, job)
+  if (notChecked !== undefined) return notChecked
   if (pendingChunks(job) === 0) return undefined
   const closed = whyClosed(state)
   if (closed !== undefined) return closed

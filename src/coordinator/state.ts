@@ -174,4 +174,6 @@ export interface AwaitedFiles {
   readonly since: number
   seenAt: number
   state: 'wanted' | 'asked' | 'here'
+  /** they are not fetched before their host has room */
+  isHeld?: boolean
 }

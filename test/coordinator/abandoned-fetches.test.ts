@@ -2,10 +2,12 @@ import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { RevealedAttempt } from '../../src/coordinator/attempt.ts'
+import { handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
 import { tidyContent } from '../../src/coordinator/io/job-content.ts'
 import { endUnneeded } from '../../src/coordinator/scheduling/attempts.ts'
 import { type Found, newChunk } from '../../src/coordinator/job-state.ts'
+import { reviewStalled } from '../../src/coordinator/stalled.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { onResultsStored } from '../../src/coordinator/verification/apply.ts'
 import { askForFiles } from '../../src/coordinator/verification/awaited-files.ts'
@@ -66,7 +68,7 @@ it('the files of a result are fetched, and kept, only while it may still count',
     bench.now += 3_600_000
     await tidyContent(bench.io, new AbortController().signal)
     expect(await bench.has(junk)).toBe(false)
-  })
+  }, 10_000)
   expect(bench.posted).toEqual([])
 })
 
@@ -114,9 +116,10 @@ describe('files of a host for a result checker', () => {
 
   /** Resolves when the files have come, or wait for room. */
   async function sent(fills: string, more: Partial<RevealedAttempt>): Promise<readonly Found[]> {
-    const before = bench.posted.length + waiting.length
+    const ended = (): number => bench.posted.filter(({ kind }) => kind === 'results-stored').length + waiting.length
+    const before = ended()
     const holders = await asked(Array.from(fills, fileOf), more)
-    await vi.waitFor(() => expect(bench.posted.length + waiting.length).toBe(before + 1), 10_000)
+    await vi.waitFor(() => expect(ended()).toBe(before + 1), 10_000)
     return holders
   }
 
@@ -130,6 +133,27 @@ describe('files of a host for a result checker', () => {
     await tidyContent(bench.io, new AbortController().signal)
     waiting.pop()?.()
     await vi.waitFor(async () => expect(await bench.has(fileOf('c'))).toBe(true), 10_000)
+  })
+
+  it('have their job say why it waits, for as long as they have no room', async () => {
+    const { state } = bench.io
+    bench.onPost = event => handleCoordinatorEvent(new Turn(state, bench.now), event)
+    const [{ job, chunk }] = (await sent('abc', { network: 'honest' })) as [Found]
+    Object.assign(state.config, { platforms: [job.needs.platform] })
+    job.active.add(chunk.index)
+    job.resultChecksDue.set(chunk.index, 0)
+    const stateLater = (): unknown => {
+      for (const ms of [0, 2000]) reviewStalled(new Turn(state, bench.now + ms), job)
+      return [job.record.state, job.record.reason?.code]
+    }
+    expect(stateLater()).toEqual(['STALLED', 'COORDINATOR_FULL'])
+
+    bench.fetch = async (_peer, _ref, _into, signal) => {
+      await once(signal, 'abort')
+    }
+    vi.spyOn(bench.io.reserve, 'spareBytes').mockResolvedValue(100 * SIZE)
+    waiting.pop()?.()
+    await vi.waitFor(() => expect(stateLater()).toEqual(['RUNNING', undefined]), 10_000)
   })
 
   /** The chunk of these results gets a value, whose files are here. */

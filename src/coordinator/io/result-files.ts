@@ -14,6 +14,8 @@ interface ResultFiles {
   readonly from: readonly string[]
   /** see the effect `fetch-results` */
   readonly unacceptedOf?: string
+  /** is told when they begin to wait for room in the share of that host, and when that ends */
+  readonly onHeld?: (isHeld: boolean) => void
 }
 
 /** Files in the lists that are read at a time: strangers choose how long theirs are. */
@@ -43,14 +45,17 @@ export async function fetchResultFiles(
   result: ResultFiles & { readonly jobId: string; readonly chunk: number; readonly value: string },
   signal: AbortSignal
 ): Promise<void> {
-  const { jobId, chunk, value } = result
+  const { jobId, chunk, value, from } = result
   const job = io.state.jobs.get(jobId)
   // now, as its job forgets the value once it is paid
   const itsChunk = job?.chunks[chunk]
   const content = io.locks.openStep(jobId, io.blobs)
   try {
     const unavailableAt = new Set<string>()
-    const stored = await fetchFiles(io, content, result, unavailableAt, signal)
+    const onHeld = (isHeld: boolean): void => {
+      if (!signal.aborted) io.post({ kind: 'results-held', jobId, chunk, from, isHeld })
+    }
+    const stored = await fetchFiles(io, content, { ...result, onHeld }, unavailableAt, signal)
     if (stored) await io.blobs.sync()
     // they were accepted meanwhile, from a worker that was quicker
     if (itsChunk?.value === value && job?.active.has(chunk) === false)
@@ -71,7 +76,7 @@ export async function fetchResultFiles(
 export async function fetchFiles(
   io: CoordinatorIo,
   content: StepContent,
-  { files, from, unacceptedOf }: ResultFiles,
+  { files, from, unacceptedOf, onHeld }: ResultFiles,
   unavailableAt: Set<string>,
   signal: AbortSignal
 ): Promise<boolean> {
@@ -79,24 +84,28 @@ export async function fetchFiles(
   for (const file of files) if ((await content.size(file.sha256)) !== file.size) missing.push(file)
   if (missing.length === 0) return !signal.aborted
   const fetch = async (): Promise<boolean> => await fetchFromAny(io, from, missing, unavailableAt, signal)
-  return unacceptedOf === undefined ? await fetch() : await inShareOf(io, unacceptedOf, missing, fetch, signal)
+  if (unacceptedOf === undefined) return await fetch()
+  return await inShareOf(io, { host: unacceptedOf, files: missing, onHeld }, fetch, signal)
 }
 
 /** Waits until a host has room for files that are not accepted yet, and counts those that come against it. */
 async function inShareOf(
   { locks, reserve, blobs, log }: CoordinatorIo,
-  host: string,
-  files: readonly FileRef[],
+  { host, files, onHeld }: { host: string; files: readonly FileRef[]; onHeld: ResultFiles['onHeld'] },
   fetch: () => Promise<boolean>,
   signal: AbortSignal
 ): Promise<boolean> {
   const claim = async () => locks.unaccepted.claim(host, files, await reserve.spareBytes())
   let end = await claim()
-  if (end === undefined) log.warn({ host }, 'results wait for room on the disk: a host gets half of it at most')
+  if (end === undefined) {
+    log.warn({ host }, 'results wait for room on the disk: a host gets half of it at most')
+    onHeld?.(true)
+  }
   while (end === undefined) {
     await reserve.room(signal)
     if (signal.aborted) return false
     end = await claim()
+    if (end !== undefined) onHeld?.(false)
   }
   const came: BlobRef[] = []
   try {

@@ -1,3 +1,4 @@
+import { type Reason, reason } from '../../model/reasons.ts'
 import {
   agreedFiles,
   type Attempt,
@@ -6,11 +7,11 @@ import {
   revealedAttempts,
   undelivered
 } from '../attempt.ts'
-import type { ResultsStored } from '../events.ts'
+import type { ResultsHeld, ResultsStored } from '../events.ts'
 import { chunkNumericClass } from '../scheduling/comparability.ts'
 import { mayRun } from '../scheduling/eligibility.ts'
 import { canRunReference, isAdaptive, plannedReplicas } from '../scheduling/trust.ts'
-import type { Chunk, Job } from '../job-state.ts'
+import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { AwaitedFiles, CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 
@@ -72,6 +73,27 @@ export function noteFilesHere(turn: Turn, chunk: Chunk, value: string): void {
   for (const holder of holdersOf(chunk, value)) awaitedOf(turn, holder).state = 'here'
 }
 
+export function onResultsHeld({ awaitedFiles }: CoordinatorState, job: Job, held: ResultsHeld): void {
+  for (const { worker, result } of chunksAt(job, [held.chunk]).flatMap(revealedAttempts)) {
+    const awaited = awaitedFiles.get(result)
+    if (awaited !== undefined && held.from.includes(worker)) awaited.isHeld = held.isHeld
+  }
+}
+
+const NO_ROOM = reason(
+  'COORDINATOR_FULL',
+  'a result of a stranger is too large to be checked now, as a host gets half of the free disk of the coordinator ' +
+    'at most: free some space there, or trust the worker with "coordinator --trust <peer>"'
+)
+
+/** The reason where files were asked for a job's result checker, and all of them wait for room. */
+export function whyFilesAreHeld(state: CoordinatorState, job: Job): Reason | undefined {
+  const asked = chunksAt(job, job.resultChecksDue.keys())
+    .flatMap(revealedAttempts)
+    .filter(attempt => isAsked(state, attempt))
+  return asked.length > 0 && asked.every(({ result }) => state.awaitedFiles.get(result)?.isHeld) ? NO_ROOM : undefined
+}
+
 /** Files may take as long as a task may run, and so much more, milliseconds. */
 const EXTRA_MS = 60_000
 /** They may take so many times longer for each further host that has had such files: they may really be large. */
@@ -92,12 +114,13 @@ export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle:
   const late = revealedAttempts(chunk).filter(attempt => isOver(attempt, leastMs))
   return [...new Set(late.map(({ result }) => result.value))].flatMap(value => {
     // one that gave the value later was not asked for its files, and may well have them
-    const holders = holdersOf(chunk, value).filter(holder => isAsked(state, holder))
+    const all = holdersOf(chunk, value)
+    const holders = all.filter(holder => isAsked(state, holder))
     const unavailableAt = holders.map(({ worker }) => worker)
     const mostMs = leastMs * PATIENCE ** (hostsOf(holders) - 1 + hostsOf(undelivered(chunk)))
     const isOverdue =
       !holders.some(({ trusted }) => trusted) &&
-      !holdersOf(chunk, value).some(holder => hasFilesHere(state, holder)) &&
+      !all.some(holder => hasFilesHere(state, holder)) &&
       holders.some(holder => isOver(holder, mostMs)) &&
       idle.some(peer => !unavailableAt.includes(peer) && couldStepIn(state, job, chunk, holders, peer))
     const about = { jobId: job.record.id, chunk: chunk.index, value }
