@@ -139,6 +139,13 @@ export function isPaid(attempt: Attempt): boolean {
   return attempt.state === 'SETTLED' || 'isPaid' in attempt
 }
 
+/** The host of a worker or an attempt. One whose address does not count is a host by itself. */
+export function hostOf(
+  of: { readonly network?: string } & ({ readonly peer: string } | Pick<Lease, 'worker'>)
+): string {
+  return of.network ?? ('peer' in of ? of.peer : of.worker)
+}
+
 /** True for an attempt of a stranger on this host. */
 export function isOfHost(attempt: Attempt, network: string | undefined): boolean {
   return network !== undefined && attempt.network === network

@@ -1,5 +1,6 @@
 import { LIMITS } from '../model/limits.ts'
 import type { Log } from '../protocol/control.ts'
+import { hostOf } from './attempt.ts'
 import { type Found, idOf } from './job-state.ts'
 import { isNamed } from './scheduling/trust.ts'
 import type { Turn } from './turn.ts'
@@ -29,8 +30,8 @@ export function earnLogRoom(found: Found): void {
 }
 
 /** Returns the room that the host of an attempt has then, bytes. */
-function addRoom({ job, attempt: { worker, network = worker } }: Found, bytes: number): number {
-  const left = (job.logRoom.get(network) ?? UNEARNED_BYTES) + bytes
-  job.logRoom.set(network, left)
+function addRoom({ job, attempt }: Found, bytes: number): number {
+  const left = (job.logRoom.get(hostOf(attempt)) ?? UNEARNED_BYTES) + bytes
+  job.logRoom.set(hostOf(attempt), left)
   return left
 }

@@ -1,7 +1,7 @@
 import { escrowAccount } from '../../ledger/accounts.ts'
 import { type AgreedPay, agreedPay, limited } from '../../market/pricing.ts'
 import { MOST_UNITS } from '../../model/bytechip.ts'
-import { attemptsIn } from '../attempt.ts'
+import { attemptsIn, hostOf } from '../attempt.ts'
 import type { Award } from '../awards.ts'
 import { executionsWanted } from '../scheduling/auction.ts'
 import { workersThere } from '../scheduling/credit.ts'
@@ -94,10 +94,10 @@ function countShares({ state }: Turn, job: Job): Shares {
   const held = new Map<string, bigint>()
   let total = 0n
   for (const chunk of chunksAt(job, job.active))
-    for (const { holdId, price, worker, network = worker } of attemptsIn(chunk, 'LEASED', 'RUNNING')) {
-      if (holdId === '') continue
-      held.set(network, (held.get(network) ?? 0n) + price)
-      total += price
+    for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING')) {
+      if (attempt.holdId === '') continue
+      held.set(hostOf(attempt), (held.get(hostOf(attempt)) ?? 0n) + attempt.price)
+      total += attempt.price
     }
   const hosts = independentAmong(participants(state, job).filter(({ peer }) => !worksForFree(state, job, peer)))
   const beyondCoalition = Math.min(hosts, Math.max(2, Math.floor(COALITION * hosts) + 1))

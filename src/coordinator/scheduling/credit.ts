@@ -2,7 +2,7 @@ import { peerAccount } from '../../ledger/accounts.ts'
 import { BASE_CREDIT, creditLimit } from '../../ledger/payment-channel.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
-import { attemptsIn, openAttempts, undelivered } from '../attempt.ts'
+import { attemptsIn, hostOf, openAttempts, undelivered } from '../attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -73,7 +73,7 @@ export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map
   const runs = new Map(workersThere(state, job).map(worker => [hostOf(worker), 0]))
   // of one more than so many hosts, one is honest
   const liars = Math.floor(COALITION * runs.size)
-  for (const { worker, network = worker } of open) runs.set(network, (runs.get(network) ?? 0) + 1)
+  for (const host of open.map(hostOf)) runs.set(host, (runs.get(host) ?? 0) + 1)
   // owners may lend less than is usual
   const ofUnpaid = [...unpaid].flatMap(host => runs.get(host) || []).sort((a, b) => a - b)
   const most = Math.min(each, ofUnpaid[liars] ?? each)
@@ -103,8 +103,6 @@ export function waitingVoters(state: CoordinatorState, job: Job, chunks: Iterabl
   const results = chunksAt(job, chunks).flatMap(chunk => attemptsIn(chunk, 'COMMITTED', 'REVEALED'))
   return results.flatMap(({ worker }) => state.workers.get(worker) ?? [])
 }
-
-const hostOf = ({ peer, network = peer }: WorkerView): string => network
 
 /** Connected workers that wait for their pay, and have no award. */
 function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
@@ -139,7 +137,7 @@ export function fairDrawsOf(
   const half = new Set([...bidding, ...[...waiting].map(hostOf)]).size / 2
   if (bidding.size > half) return () => true
   return chunk => {
-    const voters = openAttempts(chunk).map(({ worker, network = worker }) => network)
+    const voters = openAttempts(chunk).map(hostOf)
     if (voters.length === 0) return canRunReference(state, job)
     return new Set([...bidding, ...voters]).size > half
   }

@@ -11,7 +11,7 @@ import { chunkPrice } from '../../market/pricing.ts'
 import { imageBytes } from '../../model/machine.ts'
 import { TRUSTED_AUDIT_RATE } from '../../verification/audit-draw.ts'
 import { auditRate, failureChance } from '../../verification/worker-reputation.ts'
-import type { Attempt } from '../attempt.ts'
+import { type Attempt, hostOf } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -53,7 +53,7 @@ export function p90Ms(job: Job): number {
  * come back from other hosts would soon be most.
  */
 export function timesShown({ hostMs }: Job, workers: readonly WorkerView[]): readonly number[] {
-  const hosts = new Set(workers.map(({ peer, network = peer }) => network))
+  const hosts = new Set(workers.map(hostOf))
   return [...hosts].flatMap(host => hostMs.get(host) ?? []).sort((a, b) => a - b)
 }
 

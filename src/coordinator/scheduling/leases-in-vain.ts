@@ -1,5 +1,6 @@
 import { type Reason, reason } from '../../model/reasons.ts'
 import { TokenBucket } from '../../util/token-bucket.ts'
+import { hostOf } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -19,13 +20,13 @@ export function earnLeases({ earnedLeases }: Job, worker: string, count: number)
 
 /** Counts a lease. The award of a worker ends with the last one that it may have. */
 export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): void {
-  const { peer, network = peer } = worker
+  const { peer } = worker
   if (isNamed(state, peer)) return
   if ((job.earnedLeases.get(peer) ?? 0) > 0) earnLeases(job, peer, -1)
   else {
-    const left = job.unearnedLeases.get(network) ?? new TokenBucket(UNEARNED.perSecond, UNEARNED.atOnce, now)
+    const left = job.unearnedLeases.get(hostOf(worker)) ?? new TokenBucket(UNEARNED.perSecond, UNEARNED.atOnce, now)
     left.take(1, now)
-    job.unearnedLeases.set(network, left)
+    job.unearnedLeases.set(hostOf(worker), left)
   }
   if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(peer)
 }
@@ -38,7 +39,7 @@ const USED_UP = reason(
 
 /** Why a worker gets no lease of the job for now; undefined when it may. */
 export function noLeaseLeft(state: CoordinatorState, job: Job, worker: WorkerView, now: number): Reason | undefined {
-  const { peer, network = peer } = worker
-  const isUsedUp = (job.unearnedLeases.get(network)?.take(0, now) ?? 0) > 0
+  const { peer } = worker
+  const isUsedUp = (job.unearnedLeases.get(hostOf(worker))?.take(0, now) ?? 0) > 0
   return isUsedUp && (job.earnedLeases.get(peer) ?? 0) === 0 && !isNamed(state, peer) ? USED_UP : undefined
 }

@@ -1,6 +1,6 @@
 import { STRANGER_SHARE } from '../../verification/worker-reputation.ts'
 import { attemptIsOpen } from '../../model/states.ts'
-import { openAttempts } from '../attempt.ts'
+import { hostOf, openAttempts } from '../attempt.ts'
 import { affordsTooFew } from '../payment/agreements.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
@@ -106,8 +106,8 @@ export function waitsForMoney(turn: Turn, job: Job, { peer }: WorkerView): boole
 }
 
 /** False while a host has as many undecided runs as others give credit for, see `runsLeftOf`. */
-function hasRunsLeft(turn: Turn, job: Job, { peer, network = peer }: WorkerView): boolean {
-  return !needsCreditForChecks(turn.state, job) || (factsOf(turn, job).runsLeft?.get(network) ?? 1) > 0
+function hasRunsLeft(turn: Turn, job: Job, worker: WorkerView): boolean {
+  return !needsCreditForChecks(turn.state, job) || (factsOf(turn, job).runsLeft?.get(hostOf(worker)) ?? 1) > 0
 }
 
 /** How long a chunk waits for the worker that was drawn for it, milliseconds. */
@@ -116,9 +116,9 @@ export function patienceFor(turn: Turn, job: Job): number {
 }
 
 /** A worker gets a lease in this turn. */
-export function countRun(turn: Turn, job: Job, { peer, network = peer }: WorkerView): void {
+export function countRun(turn: Turn, job: Job, worker: WorkerView): void {
   const left = factsOfTurns.get(turn)?.get(job)?.runsLeft
-  left?.set(network, (left.get(network) ?? 1) - 1)
+  left?.set(hostOf(worker), (left.get(hostOf(worker)) ?? 1) - 1)
 }
 
 /** True when there are chunks that no worker has begun, and one that may begin one. */
@@ -181,20 +181,20 @@ function newFacts(turn: Turn, job: Job): Facts {
 const MOST_BEGUN = 3
 
 /** Those that make their results up are always free, and would begin nearly all chunks. */
-function mayBeginAnother(turn: Turn, job: Job, { peer, network = peer }: WorkerView): boolean {
+function mayBeginAnother(turn: Turn, job: Job, worker: WorkerView): boolean {
   const { begun, passes } = factsOf(turn, job)
-  return (begun.get(network) ?? 0) < MOST_BEGUN + (passes.get(network) ?? 0)
+  return (begun.get(hostOf(worker)) ?? 0) < MOST_BEGUN + (passes.get(hostOf(worker)) ?? 0)
 }
 
-function countBegun(turn: Turn, job: Job, { peer, network = peer }: WorkerView): void {
+function countBegun(turn: Turn, job: Job, worker: WorkerView): void {
   const { begun } = factsOf(turn, job)
-  begun.set(network, (begun.get(network) ?? 0) + 1)
+  begun.set(hostOf(worker), (begun.get(hostOf(worker)) ?? 0) + 1)
 }
 
 function passesByHost(turn: Turn, job: Job): ReadonlyMap<string, number> {
   const hosts = new Map<string, number>()
-  for (const { peer, network = peer } of awardedWorkers(turn.state, job))
-    hosts.set(network, (hosts.get(network) ?? 0) + passesFor(turn.state, job, peer, turn.now))
+  for (const worker of awardedWorkers(turn.state, job))
+    hosts.set(hostOf(worker), (hosts.get(hostOf(worker)) ?? 0) + passesFor(turn.state, job, worker.peer, turn.now))
   return hosts
 }
 
@@ -205,7 +205,7 @@ function begunByHost({ active, chunks }: Job): Map<string, number> {
     const first = chunk?.attempts.find(({ state }) => attemptIsOpen(state))
     // a proven worker runs a chunk alone
     if (first === undefined || chunk?.quorum === 1) continue
-    const host = first.network ?? first.worker
+    const host = hostOf(first)
     hosts.set(host, (hosts.get(host) ?? 0) + 1)
   }
   return hosts

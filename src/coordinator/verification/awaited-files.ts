@@ -3,6 +3,7 @@ import {
   agreedFiles,
   type Attempt,
   holdersOf,
+  hostOf,
   type RevealedAttempt,
   revealedAttempts,
   undelivered
@@ -150,8 +151,4 @@ function couldStepIn(state: CoordinatorState, job: Job, chunk: Chunk, slow: read
 
 function hostsOf(attempts: readonly Attempt[]): number {
   return new Set(attempts.map(hostOf)).size
-}
-
-function hostOf({ worker, network }: Attempt): string {
-  return network ?? worker
 }

@@ -5,7 +5,7 @@ import type { AttemptId } from '../../model/task.ts'
 import type { Reveal } from '../../protocol/control.ts'
 import { fromHex, hex } from '../../util/hex.ts'
 import { attestationIsValid, opensCommitment } from '../../verification/commitment.ts'
-import { attemptsIn, type CommittedAttempt, mayShowAtOnce, revealAttempt } from '../attempt.ts'
+import { attemptsIn, type CommittedAttempt, hostOf, mayShowAtOnce, revealAttempt } from '../attempt.ts'
 import { findAttempt, retryLater } from '../scheduling/attempts.ts'
 import { calibrate } from '../scheduling/estimates.ts'
 import { appLimits, attestationOf } from '../scheduling/task.ts'
@@ -82,8 +82,8 @@ function measure(turn: Turn, { job, attempt }: Found<CommittedAttempt>, reported
   const { leasedAt, ahead, commitment } = attempt
   const took = commitment.at - leasedAt
   const ranMs = Math.min(took, reportedMs)
-  job.durations.add(ranMs, attempt.network ?? attempt.worker)
-  job.hostMs.set(attempt.network ?? attempt.worker, ranMs)
+  job.durations.add(ranMs, hostOf(attempt))
+  job.hostMs.set(hostOf(attempt), ranMs)
   calibrate(turn, job, attempt, took, ranMs)
   const worker = turn.state.workers.get(attempt.worker)
   if (worker === undefined) return

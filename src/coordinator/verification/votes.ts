@@ -1,6 +1,6 @@
 import type { WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
-import { type Attempt, countedValue, openAttempts, revealedAttempts } from '../attempt.ts'
+import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
 import { canBeTaken } from '../scheduling/eligibility.ts'
 import { COALITION, independentAmong, isProven, weighedVote } from '../scheduling/trust.ts'
@@ -28,10 +28,7 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   )
   if (checks > 0 && areProven) return true
   // those that voted may have left, to make the hosts look few
-  const hosts = new Set([
-    ...workersThere(state, job).map(({ peer, network = peer }) => network),
-    ...voters.map(({ worker, network = worker }) => network)
-  ])
+  const hosts = new Set([...workersThere(state, job).map(hostOf), ...voters.map(hostOf)])
   if (checks >= checksOfNewcomers(job, hosts.size) && outvotes(state, job, chunk, value, now)) return true
   return !othersMayCome(state, job, chunk, now)
 }
