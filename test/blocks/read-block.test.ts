@@ -344,6 +344,13 @@ describe('the rest of a block', () => {
     await expect(reading).rejects.toThrow(`${packages} is asked about`)
   })
 
+  it('is read at once with a requirements.txt of a million empty lines', async () => {
+    const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
+    const dir = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'requirements.txt': '\n'.repeat(1e6) })
+    const refuse = (): Promise<void> => Promise.reject(new Error('there is nothing to fetch'))
+    expect((await readBlockWithPackages(dir, undefined, () => undefined, refuse)).dir).toBe(dir)
+  })
+
   it('has its schema and its template', async () => {
     const { block, template } = await readBlock(
       await folder({

@@ -40,7 +40,7 @@ export async function readBlockWithPackages(
   if (secrets !== undefined) say(`app/${secrets.path} goes to all machines that run the app: is there a secret in it?`)
   if (found.block.manifest.platform !== 'python-wasm') return found
   const requirements = await firstFile([join(dir, 'requirements.txt'), join(dir, 'app', 'requirements.txt')])
-  if (requirements === undefined || !/^\s*[^#\s]/m.test(requirements.text)) return found
+  if (requirements === undefined || !namesPackages(requirements.text)) return found
   const python = pythonVersion()
   const mark = createHash('sha256').update(`${python}\n${requirements.text}`).digest('hex')
   // pip gets no link: one through /proc/self that stays in the folder for this process leads anywhere for another
@@ -52,6 +52,11 @@ export async function readBlockWithPackages(
   const wheels = await install(requirements, folder, python)
   await writeFile(join(folder, RECORD), JSON.stringify({ for: mark, wheels } satisfies Fetched, undefined, 2))
   return await readBlock(dir, kind)
+}
+
+/** Line by line: one pattern for the whole text takes minutes where a stranger made it of empty lines. */
+function namesPackages(requirements: string): boolean {
+  return requirements.split(/[\r\n]+/).some(line => /^\s*[^#\s]/.test(line))
 }
 
 async function firstFile(paths: readonly string[]): Promise<{ path: string; text: string } | undefined> {
