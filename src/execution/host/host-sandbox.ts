@@ -98,10 +98,11 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
   const env = { ...environment(programs), ...folders.env }
   const needs = programs.flatMap(program => program.needs)
   // some keep the data of a service beside its program, such as in /opt
-  const hidden = run.hidden
-    .filter(path => existsSync(path))
-    .map(path => realpathSync(path))
-    .filter(path => isWithin(path, [...SYSTEM_FOLDERS, ...needs]))
+  const places = run.hidden.filter(path => existsSync(path)).map(path => realpathSync(path))
+  const hidden = [
+    ...places.filter(place => isWithin(place, SYSTEM_FOLDERS)),
+    ...needs.flatMap(need => namesBelow(need, places))
+  ]
   // outer folders first: what is mounted later covers what was there
   const shownAndHidden = [...needs.map(path => ['--ro-bind', path, path]), ...hidden.map(path => ['--tmpfs', path])]
     .sort((a, b) => (a.at(-1) ?? '').length - (b.at(-1) ?? '').length)
@@ -135,6 +136,12 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
     inside: env,
     filter: FILTER
   }
+}
+
+/** A folder is shown by its name, which may have a link: what the sandbox calls those of the real places in it. */
+function namesBelow(folder: string, places: readonly string[]): readonly string[] {
+  const real = realpathSync(folder)
+  return places.filter(place => isWithin(place, [real])).map(place => folder + place.slice(real.length))
 }
 
 /** On many systems /bin and others are links into /usr. */

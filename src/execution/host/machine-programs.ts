@@ -25,6 +25,9 @@ export const SYSTEM_FOLDERS: readonly string[] = [
   '/System'
 ]
 
+/** The home, and where programs keep data and keys in it. */
+const OF_USER = ['.', '.local', '.local/share', '.config', '.ssh']
+
 /** A program of this machine, and what a sandbox must show beside the system's folders for it to run. */
 export interface FoundProgram {
   readonly path: string
@@ -169,10 +172,11 @@ export class MachinePrograms {
 
   /** Never the home folder, what is above it, or the folders in which programs keep a user's data. */
   #mayShow(folder: string): boolean {
-    const real = realpathSync(folder)
-    return [folder, real].every(
-      path => !isWithin(this.#home, [path]) && path !== join(this.#home, '.local') && path !== '/' && path !== '/etc'
-    )
+    const named = ['/etc', ...OF_USER.map(name => join(this.#home, name))]
+    // each may be a link, as to a larger disk
+    const closed = [...named, ...named.filter(path => existsSync(path)).map(path => realpathSync(path))]
+    const names = [folder, realpathSync(folder)]
+    return !closed.some(path => isWithin(path, names))
   }
 }
 
