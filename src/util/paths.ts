@@ -1,4 +1,4 @@
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import envPaths from 'env-paths'
 
 const paths = envPaths('nightshift', { suffix: '' })
@@ -60,6 +60,15 @@ export function configFolder(): string {
 /** Where all nodes and commands of this user keep keys and data, unless told otherwise. */
 export function privateFolders(): readonly string[] {
   return [dataRoot(), configFolder()]
+}
+
+/** All folders with keys, by the variables that tell another process of them. */
+export function keyFolders(): Readonly<Record<string, string>> {
+  return {
+    NIGHTSHIFT_DATA: resolve(dataRoot()),
+    NIGHTSHIFT_CONFIG: resolve(configFolder()),
+    NIGHTSHIFT_CLUSTER: resolve(clusterFolder())
+  }
 }
 
 /** For files that can be made again at any time; all nodes of this user share it. */

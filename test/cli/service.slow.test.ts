@@ -22,6 +22,7 @@ const ANALYZE = '/usr/bin/systemd-analyze'
 const SPEC: ServiceSpec = {
   role: 'worker',
   command: [process.execPath, '/opt/night shift/main.js', 'worker', '--operator', 'a "b" 50% $X \\\n'],
+  env: { NIGHTSHIFT_DATA: '/opt/a & b' },
   memoryMax: '90%',
   stopSeconds: 55,
   namespaces: true,
@@ -97,6 +98,7 @@ describe('a systemd unit', () => {
 it('a launchd agent says the same', () => {
   const plist = launchdPlist({ ...SPEC, command: ['/node', 'a & <b>'] }, '/log')
   expect(plist).toContain('<string>a &amp; &lt;b&gt;</string>')
+  expect(plist).toContain('<key>NIGHTSHIFT_DATA</key><string>/opt/a &amp; b</string>')
   expect(plist).toMatch(/<key>KeepAlive<\/key><dict><key>SuccessfulExit<\/key><false\/>/)
   expect(plist.match(/<dict>/g)).toHaveLength(plist.match(/<\/dict>/g)?.length ?? 0)
 })
@@ -135,7 +137,16 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
       `"--config" "${join(process.cwd(), 'owner.json')}" "--network-key" "${join(process.cwd(), 'net.key')}" ` +
         `"--network-key=${join(process.cwd(), 'other.key')}" "--data" "/srv/night/worker"`
     )
-    expect(stdout).not.toMatch(/token|Environment/i)
+    expect(stdout).not.toMatch(/token/i)
+  })
+
+  it('tells the node of all folders with keys, which it hides from apps, and of no other variable', async () => {
+    const dir = await folder()
+    const names = ['DATA', 'CONFIG', 'CLUSTER'].map(
+      name => [`NIGHTSHIFT_${name}`, join(dir, `${name} $1 50%`)] as const
+    )
+    const { stdout } = await nightshift(Object.fromEntries(names), 'install', '--dry-run', 'worker')
+    expect(stdout.match(/^Environment=.*/gm)).toEqual(names.map(([name, path]) => `Environment="${name}=${path}%"`))
   })
 
   it('without a role installs what "up" or "join" has put to work, and says so where they have not', async () => {

@@ -6,6 +6,8 @@ export interface ServiceSpec {
   readonly role: ServiceRole
   /** program and arguments, with absolute paths */
   readonly command: readonly string[]
+  /** a service has none of the variables of the shell that installed it */
+  readonly env: Readonly<Record<string, string>>
   /** most memory of the node and its sandboxes, as systemd writes it, e.g. `90%` or `8G` */
   readonly memoryMax: string
   /** longest time a stop may take */
@@ -28,6 +30,7 @@ const RESTART_STEPS = 254
 export function systemdUnit({
   role,
   command,
+  env,
   memoryMax,
   stopSeconds,
   namespaces,
@@ -43,7 +46,9 @@ export function systemdUnit({
     ],
     Service: [
       'Type=exec',
-      `ExecStart=${command.map(quoted).join(' ')}`,
+      // only here a dollar sign would begin a variable
+      `ExecStart=${command.map(quoted).join(' ').replaceAll('$', '$$$$')}`,
+      ...Object.entries(env).map(([name, value]) => `Environment=${quoted(`${name}=${value}`)}`),
       'Restart=on-failure',
       ...(systemd >= RESTART_STEPS ? ['RestartSec=5', 'RestartSteps=6', 'RestartMaxDelaySec=300'] : ['RestartSec=30']),
       // a wrong command line stays wrong
@@ -85,14 +90,9 @@ function sections(all: Readonly<Record<string, readonly string[]>>): string {
     .join('\n')
 }
 
-/** Quotes a word for systemd.service(5), so that nothing in it is a variable or a specifier. */
+/** Quotes a word for systemd.service(5), so that nothing in it is a specifier. */
 function quoted(word: string): string {
-  const escaped = word
-    .replaceAll('\\', '\\\\')
-    .replaceAll('"', '\\"')
-    .replaceAll('%', '%%')
-    .replaceAll('$', '$$$$')
-    .replaceAll('\n', '\\n')
+  const escaped = word.replaceAll('\\', '\\\\').replaceAll('"', '\\"').replaceAll('%', '%%').replaceAll('\n', '\\n')
   return `"${escaped}"`
 }
 
@@ -108,11 +108,9 @@ export function commandInUnit(text: string): readonly string[] {
 }
 
 /** A launchd agent for macOS, which has no memory limit to set. */
-export function launchdPlist(
-  { role, command, stopSeconds }: Pick<ServiceSpec, 'role' | 'command' | 'stopSeconds'>,
-  log: string
-): string {
+export function launchdPlist({ role, command, env, stopSeconds }: ServiceSpec, log: string): string {
   const worker = role === 'worker'
+  const variables = Object.entries(env).map(([name, value]) => `<key>${name}</key><string>${escaped(value)}</string>`)
   return `<?xml version="1.0" encoding="UTF-8"?>
 <!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">
 <plist version="1.0">
@@ -122,6 +120,7 @@ export function launchdPlist(
   <array>
 ${command.map(word => `    <string>${escaped(word)}</string>`).join('\n')}
   </array>
+  <key>EnvironmentVariables</key><dict>${variables.join('')}</dict>
   <key>RunAtLoad</key><true/>
   <key>KeepAlive</key><dict><key>SuccessfulExit</key><false/></dict>
   <key>ThrottleInterval</key><integer>10</integer>
