@@ -123,11 +123,8 @@ export class ImageBuilder {
 
   /** Puts files out of packages into a folder. */
   async placeFiles(files: readonly PackageFile[], target: string): Promise<void> {
-    await placePackageFiles(files, target, {
-      ...this.#options,
-      apt: this.#apt,
-      python: async () => await this.#ownPython()
-    })
+    const sources = { ...this.#options, apt: this.#apt, python: async () => await this.#ownPython() }
+    await this.#making(async work => await placePackageFiles(files, target, work, sources))
   }
 
   async #steps({ debian, python, npm, files, models, script, texts, dir }: Recipe): Promise<readonly Step[]> {

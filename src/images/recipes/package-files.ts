@@ -19,22 +19,21 @@ interface Sources {
   readonly tell: Tell
 }
 
-/** Puts files out of packages below `target`. Each package is fetched once. */
+/**
+ * Puts files out of packages below `target`. Each package is fetched once.
+ * @param work an empty folder that is closed to other users
+ */
 export async function placePackageFiles(
   files: readonly PackageFile[],
   target: string,
+  work: string,
   sources: Sources
 ): Promise<void> {
-  const work = resolve(`${target}.packages`)
-  try {
-    for (const [i, from] of [...new Set(files.map(file => file.from))].entries()) {
-      sources.tell(`getting ${from.slice(from.indexOf(':') + 1)}`)
-      const dir = join(work, String(i))
-      await fetchPackage(from, dir, sources)
-      for (const file of files.filter(file => file.from === from)) await place(file, dir, target, sources.signal)
-    }
-  } finally {
-    await rm(work, { recursive: true, force: true })
+  for (const [i, from] of [...new Set(files.map(file => file.from))].entries()) {
+    sources.tell(`getting ${from.slice(from.indexOf(':') + 1)}`)
+    const dir = resolve(work, String(i))
+    await fetchPackage(from, dir, sources)
+    for (const file of files.filter(file => file.from === from)) await place(file, dir, target, sources.signal)
   }
 }
 
