@@ -6,6 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { ImageBuilder } from '../../src/images/recipes/image-builder.ts'
+import { installNpm } from '../../src/images/recipes/npm.ts'
 import { folder } from '../support/folder.ts'
 
 const FILES = [{ from: 'npm:plain@1.0.0', path: 'package/data.txt', to: 'data.txt' }]
@@ -44,5 +45,16 @@ describe.runIf(process.platform === 'linux')('files out of packages', () => {
     await new ImageBuilder({ ...OPTIONS, cacheDir: await folder() }).placeFiles(FILES, join(shared, 'new'))
     expect(readdirSync(elsewhere)).toEqual([])
     expect(readFileSync(join(shared, 'new/data.txt'), 'utf8')).toBe('right')
+  })
+
+  it('are fetched by no settings that lie above the cache', async () => {
+    const shared = await sharedFolder({
+      'package.json': { workspaces: ['**'] },
+      '.npmrc': `registry=${await registryWith('wrong')}`
+    })
+    await new ImageBuilder({ ...OPTIONS, cacheDir: join(shared, 'cache') }).placeFiles(FILES, join(shared, 'new'))
+    await installNpm(['plain@1.0.0'], join(shared, 'root'), OPTIONS)
+    for (const path of ['new/data.txt', 'root/node_modules/plain/data.txt'])
+      expect(readFileSync(join(shared, path), 'utf8')).toBe('right')
   })
 })

@@ -49,7 +49,8 @@ async function fetchPackage(from: string, dir: string, { apt, python, signal, te
     await mkdir(packed, { recursive: true })
     await runOrThrow('npm', ['pack', '--silent', '--ignore-scripts', '--pack-destination', packed, name], {
       signal,
-      cwd: packed,
+      // npm obeys the settings of any project above, and another user can make one of /tmp
+      cwd: '/',
       what: `getting ${name}`
     })
     const [archive = ''] = await readdir(packed)
