@@ -45,7 +45,7 @@ const INSTALL_MS = 15 * 60_000
 export async function installPart(part: EnginePart, signal: AbortSignal): Promise<string> {
   const { name, version, files, model } = ENGINE_PARTS[part]
   const target = partFolder(part)
-  await mkdir(dirname(target), { recursive: true })
+  await mkdir(dirname(target), { recursive: true, mode: 0o700 })
   const fresh = await mkdtemp(`${target}.new-`)
   try {
     const options = ['--no-audit', '--no-fund', '--ignore-scripts', '--loglevel=error', '--save-exact']

@@ -23,7 +23,7 @@ export async function ensureSnapshot(
   isolation: RunnerIsolation,
   signal: AbortSignal
 ): Promise<string> {
-  await mkdir(cacheDir, { recursive: true })
+  await mkdir(cacheDir, { recursive: true, mode: 0o700 })
   const path = join(cacheDir, `python-${snapshotKey()}.snapshot`)
   if (await isWhole(path)) return path
   const release = await lock(cacheDir, {
