@@ -16,6 +16,7 @@ import { archiveFolders, checkArchive, readJournalArchive } from '../../storage/
 import { checkMirror, mirroredValues } from '../../storage/mirror-files.ts'
 import { checkDatabase } from '../../storage/repair.ts'
 import { loadRecords } from '../../worker/coordinator-records.ts'
+import { checkOwnFolder } from '../../util/files/private-folder.ts'
 import { givenLines, givenText } from '../user-input.ts'
 import { EXIT, type Format, printResult, say } from '../output.ts'
 
@@ -83,6 +84,7 @@ export async function verifyFolder(folder: string, format: Format): Promise<numb
     throw new NightshiftError('NS_E_CONFIG', `the data in ${folder} has no mirror to check it with`, {
       remedy: 'start the node: it makes a new mirror from its database'
     })
+  await checkOwnFolder(folder)
   const { dir, mirrorDir } = storeFolders(folder)
   const database = await checkDatabase(dir)
   const { peerId } = await loadIdentity(folder)

@@ -11,6 +11,7 @@ import { repairFromMirror } from '../../storage/repair.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { confirmed } from '../consent.ts'
 import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
+import { checkOwnFolder } from '../../util/files/private-folder.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import { verifyFile, verifyFolder } from './ledger-verify.ts'
@@ -113,6 +114,7 @@ async function repair(command: ConfirmedCommand): Promise<number> {
   const folder = folderOf(command.data)
   const question = `The database in ${folder} is rebuilt from its mirror; the present one is kept beside it. Go on?`
   if (!(await confirmed(command, question))) return EXIT.error
+  await checkOwnFolder(folder)
   const { dir, mirrorDir } = storeFolders(folder)
   const { position, snapshot, batches, kept } = await repairFromMirror(dir, mirrorDir, say)
   const archiveFiles = await repairArchive(archiveFolders(folder), say)

@@ -13,19 +13,32 @@ import { checkOwner, folderContains, isFreeForAll } from './other-users.ts'
 export async function privateFolder(path: string): Promise<void> {
   await mkdir(path, { recursive: true, mode: 0o700 })
   if (process.platform === 'win32') return
-  const { uid, mode } = await stat(path)
-  if (uid !== process.getuid?.())
-    throw new NightshiftError('NS_E_CONFIG', `the folder ${path} belongs to another user`, {
-      remedy: 'choose another folder, or make it yours with "chown"'
-    })
-  await checkOwner(path)
-  if ((mode & 0o077) === 0) return
+  await checkOwnFolder(path)
+  if (((await stat(path)).mode & 0o077) === 0) return
   await chmod(path, 0o700).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `the folder ${path} cannot be closed to other users`, {
       remedy: 'choose a folder on a disk that knows the permissions of files',
       cause
     })
   })
+}
+
+/**
+ * To be called before the data of a node is opened: even to be read, a database writes to where links in it lead.
+ * @throws NS_E_CONFIG when it is missing or belongs to another user, and as `checkOwner`
+ */
+export async function checkOwnFolder(path: string): Promise<void> {
+  const { uid } = await stat(path).catch((cause: unknown) => {
+    throw new NightshiftError('NS_E_CONFIG', `there is no folder ${path} that you may read`, {
+      remedy: 'name the folder of a node with --data',
+      cause
+    })
+  })
+  if (uid !== (process.getuid?.() ?? uid))
+    throw new NightshiftError('NS_E_CONFIG', `the folder ${path} belongs to another user`, {
+      remedy: 'run the command as that user, choose another folder, or make it yours with "chown"'
+    })
+  await checkOwner(path)
 }
 
 /**
