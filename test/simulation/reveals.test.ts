@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { FileRef } from '../../src/model/files.ts'
-import { LOOSE } from '../../src/coordinator/tables.ts'
+import { LOOSE, RESULTS } from '../../src/coordinator/tables.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -52,6 +52,18 @@ describe('what a worker shows', () => {
       reason: { code: 'BAD_REVEAL', text: expect.stringMatching(/did not sign/) }
     })
     expect(network.coordinator.reputations.get('w1')?.strikes).toEqual([])
+  })
+  it('is kept in the order of its paths: another order has the same hash, and would pass every check', () => {
+    const network = new SimulatedNetwork(57)
+    const named = (paths: string) => (files: readonly FileRef[]) =>
+      files.flatMap(file => Array.from(paths, path => ({ ...file, path })))
+    network.addWorker('w1', { taskMs: 10, shows: named('abc') })
+    network.addWorker('hostile', { taskMs: 10, shows: named('cab') })
+    network.submit(simulatedJob(ID, { replicas: 2 }), 10)
+    network.run(600_000)
+    const results = network.written().filter(({ key }) => key.startsWith(RESULTS.key([ID])))
+    const orders = results.map(({ value }) => RESULTS.decode(value ?? '').map(({ path }) => path))
+    expect(orders).toEqual(Array(10).fill(['a', 'b', 'c']))
   })
   it('counts by itself when it was shown while the files of another result could not be had', () => {
     const network = new SimulatedNetwork(52, { fetchMs: 5000 })

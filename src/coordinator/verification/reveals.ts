@@ -1,5 +1,6 @@
 import { withLease } from '../../market/estimate.ts'
 import { fileListProblem, resultHash } from '../../model/files.ts'
+import { comparePaths } from '../../model/paths.ts'
 import { reason } from '../../model/reasons.ts'
 import type { AttemptId } from '../../model/task.ts'
 import type { Reveal } from '../../protocol/control.ts'
@@ -26,6 +27,8 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
     size: file.content?.size ?? 0,
     sha256: hex(file.content?.sha256 ?? new Uint8Array())
   }))
+  // the hash is the same in any order, so none of the worker's choice may reach an assembler
+  files.sort((a, b) => comparePaths(a.path, b.path))
   const value = resultHash({ exitCode: reveal.exitCode, files })
   const problem = fileListProblem(files, appLimits(job.record.spec))
   const fault = problem === undefined ? revealProblem(turn, found, reveal, value) : `its result ${problem}`
