@@ -175,8 +175,9 @@ function isOfRemovedJob(turn: Turn, event: CoordinatorEvent): boolean {
 function dropUnused(turn: Turn, id: Attempt | undefined, stored: readonly string[] = []): void {
   if (id === undefined || stored.length === 0) return
   const attempts = turn.state.jobs.get(id.jobId)?.chunks[id.chunk]?.attempts ?? []
-  if (attempts.some(({ epoch, result }) => epoch === id.epoch && result !== undefined)) return
-  turn.write(...stored.map(sha256 => LOOSE.put(sha256, 0)))
+  // its result may be that of another reveal, which came just before
+  const files = attempts.find(({ epoch }) => epoch === id.epoch)?.result?.files ?? []
+  for (const sha256 of stored) if (!files.some(file => file.sha256 === sha256)) turn.write(LOOSE.put(sha256, 0))
 }
 
 function handleMessage(turn: Turn, peer: string, message: Message): void {

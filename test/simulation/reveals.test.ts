@@ -87,6 +87,18 @@ describe('what a worker shows', () => {
     network.onCoordinator({ kind: 'reveal-lost', peer: 'w1', attempt, stored })
     expect(network.written()).toContainEqual({ key: LOOSE.key(stored), value: '0' })
   })
+  it('leaves none of the files of a second reveal, which comes while the first is the result of its attempt', () => {
+    const network = new SimulatedNetwork(58)
+    network.addWorker('w1', { taskMs: 10, sendsMs: 100_000 })
+    network.submit(simulatedJob(ID, { replicas: 1 }), 1)
+    network.run(5000)
+    const { epoch = 0, result } = network.coordinator.jobs.get(ID)?.chunks[0]?.attempts[0] ?? {}
+    const [own = '', other] = [result?.files?.[0]?.sha256, 'f'.repeat(64)]
+    const attempt = { jobId: ID, chunk: 0, epoch }
+    network.onCoordinator({ kind: 'reveal-lost', peer: 'w1', attempt, stored: [own, other] })
+    expect(network.written()).toContainEqual({ key: LOOSE.key(other), value: '0' })
+    expect(network.written()).not.toContainEqual({ key: LOOSE.key(own), value: '0' })
+  })
   it('is not waited for when its worker only says again and again that it has it', () => {
     const network = new SimulatedNetwork(55)
     network.addWorker('holder', { taskMs: 10, hides: true })
