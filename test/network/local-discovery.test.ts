@@ -13,7 +13,11 @@ const at = (port: number): string => `/ip4/192.168.0.2/tcp/${port}/p2p/${PEER}`
 const ROOT = Buffer.of(0)
 
 /** The service on loopback, with the ports of the peers that it has found. */
-async function listening(): Promise<{ found: number[]; send: (packet: Buffer) => void; heard: unknown[] }> {
+async function listening(): Promise<{
+  found: number[]
+  send: (packet: Buffer, to?: string) => void
+  heard: unknown[]
+}> {
   const free = createSocket('udp4').bind(0, '127.0.0.1')
   await once(free, 'listening')
   const { port } = free.address()
@@ -37,7 +41,7 @@ async function listening(): Promise<{ found: number[]; send: (packet: Buffer) =>
   const heard: unknown[] = []
   ;(service as unknown as { mdns: NodeJS.EventEmitter }).mdns.on('response', packet => heard.push(packet))
   await until(() => heard.length > 0, 2000)
-  return { found, send: packet => sender.send(packet, port, '127.0.0.1'), heard }
+  return { found, send: (packet, to = '127.0.0.1') => sender.send(packet, port, to), heard }
 }
 
 describe('discovery on the local network', () => {
@@ -70,6 +74,14 @@ describe('discovery on the local network', () => {
       return found.includes(3)
     }, 2000)
     expect(found.length).toBeLessThan(70)
+  })
+
+  it.runIf(process.platform === 'linux')('hears no packet to another address: its sender can be forged', async () => {
+    const { found, send } = await listening()
+    send(announcement(at(2)), '127.0.0.2')
+    send(announcement(at(3)))
+    await until(() => found.includes(3), 2000)
+    expect(found).toEqual([3])
   })
 
   it('believes no host of the internet', () => {

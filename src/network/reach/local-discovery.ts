@@ -10,6 +10,9 @@ import { HostRates } from '../limits/host-rates.ts'
 /** Packets of one host. A node answers each question of every other, and one answer now and then is enough. */
 const PACKETS = { perSecond: 10, atOnce: 32 } as const
 
+/** The address of mDNS. No router passes on what is sent there. */
+const GROUP = '224.0.0.251'
+
 /**
  * Finds nodes of the local network by mDNS. libp2p reports a peer only once; this reports it each time it is seen, so
  * that a lost one is found again.
@@ -25,7 +28,7 @@ export function localDiscovery(
     const start = service.start.bind(service)
     // the library shows nobody its socket, which it makes before it first waits
     service.start = () => {
-      const onSocket = (made: unknown): void => guard((made as { readonly socket: Socket }).socket)
+      const onSocket = (made: unknown): void => guard((made as { readonly socket: Socket }).socket, where?.ip)
       subscribe('udp.socket', onSocket)
       try {
         return start()
@@ -37,8 +40,12 @@ export function localDiscovery(
   }
 }
 
-/** Lets only packets of nodes nearby through to the library: the socket also hears what the internet sends to it. */
-function guard(socket: Socket): void {
+/** Lets only packets of nodes nearby through to the library: it would also hear what the internet sends to it. */
+function guard(socket: Socket, group = GROUP): void {
+  const bind = socket.bind.bind(socket)
+  // a sender's address can be forged. Other systems cannot send from a socket that hears only a group
+  if (process.platform === 'linux')
+    Object.assign(socket, { bind: (port: number, _all: unknown, done: () => void) => bind(port, group, done) })
   const packets = new HostRates(PACKETS)
   const isTaken = (packet: Buffer, { address }: RemoteInfo, now = performance.now()): boolean =>
     isOfNode(packet) && packets.of(address, now).tryTake(now) && isNearby(address)
