@@ -32,24 +32,37 @@ export function dialTargetOf(address: Multiaddr): string {
 /** Turns an IPv4 address that was written as IPv6, in either spelling, into plain IPv4. */
 export function plainIp(ip: string): string {
   const [, dotted, high, low] = /^::ffff:(?:(\d+\.\d+\.\d+\.\d+)|([0-9a-f]{1,4}):([0-9a-f]{1,4}))$/i.exec(ip) ?? []
-  if (high === undefined || low === undefined) return dotted ?? ip
-  return [high, low].flatMap(group => [parseInt(group, 16) >> 8, parseInt(group, 16) & 0xff]).join('.')
+  return high === undefined || low === undefined ? (dotted ?? ip) : ipv4Of([parseInt(high, 16), parseInt(low, 16)])
+}
+
+function ipv4Of(groups: readonly number[]): string {
+  return groups.flatMap(group => [group >> 8, group & 0xff]).join('.')
+}
+
+function groupsOf(ipv6: string): number[] {
+  const [head = '', tail = ''] = ipv6.split('::')
+  const [before, after] = [head, tail].map(part => (part === '' ? [] : part.split(':'))) as [string[], string[]]
+  const left = 8 - before.length - after.length - (tail.includes('.') ? 1 : 0)
+  return [...before, ...Array.from({ length: Math.max(0, left) }, () => '0'), ...after].map(it => parseInt(it, 16))
+}
+
+/** The IPv4 host behind an address of 6to4 or Teredo, else the address. Each can give itself any number of those. */
+function beforeTunnel(ip: string): string {
+  if (!/^200[12]:/.test(ip)) return ip
+  const groups = groupsOf(ip)
+  if (groups[0] === 0x2002) return ipv4Of(groups.slice(1, 3))
+  return groups[1] === 0 ? ipv4Of(groups.slice(6).map(group => group ^ 0xffff)) : ip
 }
 
 /**
  * The name of a host for limits per host. A host on IPv6 gets at least a prefix of 64 bits, so all of its 2^64
  * addresses count as one. So do the 2^24 that any user of this machine can come from.
  */
-export function hostNetwork(ip: string): string {
+export function hostNetwork(address: string): string {
+  const ip = beforeTunnel(address)
   if (isIPv4(ip)) return ip.replace(/^127\..*/, '127.0.0.1')
-  const [head = '', tail = ''] = ip.split('::')
-  const [before, after] = [head, tail].map(part => (part === '' ? [] : part.split(':'))) as [string[], string[]]
-  const left = 8 - before.length - after.length - (tail.includes('.') ? 1 : 0)
-  const groups = [...before, ...Array.from({ length: Math.max(0, left) }, () => '0'), ...after]
-  return `${groups
-    .slice(0, 4)
-    .map(group => parseInt(group, 16).toString(16))
-    .join(':')}::/64`
+  const prefix = groupsOf(ip).slice(0, 4)
+  return `${prefix.map(group => group.toString(16)).join(':')}::/64`
 }
 
 /**
@@ -103,7 +116,8 @@ export function multiaddrText({ ip, port }: DialAddress): string {
 
 export function scopeOf(ip: string): Scope {
   if (ip === '::1' || ip.startsWith('127.')) return 'loopback'
-  return isGlobalUnicast(ip) && isPrivateIp(ip) === false ? 'public' : 'private'
+  const host = beforeTunnel(ip)
+  return isGlobalUnicast(host) && isPrivateIp(host) === false ? 'public' : 'private'
 }
 
 /** libp2p's list of private ranges lacks multicast, and all of IPv6 that belongs to no host. */

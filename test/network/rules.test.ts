@@ -5,9 +5,10 @@ import type { PeerId } from '@libp2p/interface'
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { publicNetwork, sharedAddress, workerHost } from '../../src/network/addresses.ts'
+import { publicNetwork, scopeOf, sharedAddress, workerHost } from '../../src/network/addresses.ts'
 import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
 import { Dialer } from '../../src/network/dialer.ts'
+import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
 import { hostAt, HostRates, type Share } from '../../src/network/limits/host-rates.ts'
 import { Bans } from '../../src/network/peer-faults.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -362,3 +363,19 @@ it('counts all workers that come through relays as one host, and those of the lo
   const hosts = [relayed('11.22.33.44'), relayed('11.22.33.45'), ...direct].map(text => workerHost(multiaddr(text)))
   expect(hosts).toEqual(['relayed', 'relayed', '11.22.33.44', '10.0.0.2', undefined])
 })
+
+it.each([
+  ['6to4', '2002:b16:212c::1'],
+  ['6to4', '2002:b16:212c:9:8:7:6:5'],
+  ['Teredo', '2001:0:4136:e378:8000:63bf:f4e9:ded3'],
+  ['Teredo', '2001::8000:1:f4e9:ded3']
+])('counts a host as itself at the addresses on IPv6 that it can give itself by %s: %s', (_, ip) => {
+  const address = multiaddr(`/ip6/${ip}/tcp/1`)
+  expect([workerHost(address), publicNetwork(address), hostAt(address)]).toEqual(Array(3).fill('11.22.33.44'))
+  expect(new DialPolicy(false).mayDial(address)).toBe(true)
+})
+
+it.each(['2002:7f00:1::1', '2002:a00:2::1', '2001:0:4136:e378:8000:63bf:f5ff:fffd'])(
+  'takes %s neither for this machine nor for a host of the internet: it has an inner address in it',
+  ip => expect(scopeOf(ip)).toBe('private')
+)
