@@ -105,7 +105,8 @@ const headsOnly =
       onRequestStart: (...args) => handler.onRequestStart?.(...args),
       onResponseStart: (controller, status, ...more) => {
         handler.onResponseStart?.(controller, status, ...more)
-        if (isRead(status) || controller.aborted) return
+        // below 200 the answer is yet to come
+        if (status < 200 || isRead(status) || controller.aborted) return
         rest = {}
         handler.onResponseEnd?.(controller, {})
         // where all has come with the head, this does nothing and the connection is used again

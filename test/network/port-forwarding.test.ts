@@ -7,6 +7,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { PortForwarding } from '../../src/network/reach/port-forwarding.ts'
 import type { Logger } from '../../src/util/logger.ts'
+import { collectGarbage } from '../support/memory.ts'
 
 const SERVICE = 'urn:schemas-upnp-org:service:WANIPConnection:1'
 const DESCRIPTION = `<?xml version="1.0"?><root><device><serviceList>
@@ -73,7 +74,7 @@ describe('a router', () => {
     ['that talks without end', 'too long', (response: ServerResponse) => void endless(response)],
     [
       'that sends the node elsewhere',
-      'fetch failed',
+      'forwards no ports',
       (response: ServerResponse) => response.writeHead(302, { location: 'http://127.0.0.1:1/' }).end()
     ],
     [
@@ -85,6 +86,20 @@ describe('a router', () => {
     const { said } = await begin((_request, response) => answer(response))
     await vi.waitFor(() => expect(said).toHaveLength(1), 10_000)
     expect(said[0]?.about).toMatchObject({ why: expect.stringContaining(why) as string })
+  })
+
+  it.each<[string, (response: ServerResponse) => unknown]>([
+    ['does not end', response => response.write('<root>')],
+    ['is only announced', response => response.writeProcessing()]
+  ])('is given up when its answer %s, also after garbage was collected', async (_, answer) => {
+    const { said } = await begin((_request, response) => {
+      answer(response)
+      // else a node that waits for the rest would never stop
+      onTestFinished(() => void response.destroy())
+    })
+    const collect = setInterval(collectGarbage, 1000)
+    onTestFinished(() => clearInterval(collect))
+    await vi.waitFor(() => expect(said).toHaveLength(1), 15_000)
   })
 
   it('keeps no connection open by a refusal without an end', async () => {

@@ -16,7 +16,7 @@ export function heapBytes(): number {
   return process.memoryUsage().heapUsed
 }
 
-function collectGarbage(): void {
+export function collectGarbage(): void {
   setFlagsFromString('--expose-gc')
   runInNewContext('gc()')
 }

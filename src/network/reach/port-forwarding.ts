@@ -214,8 +214,10 @@ function bounded(signal: AbortSignal): RequestInit {
   // with 500 a router says why it refuses
   const isRead = (status: number): boolean => status === 200 || status === 500
   const dispatcher = boundedDispatcher({ pipelining: 0, connect: buildConnector({}), isRead })
+  // with "error", `fetch` forgets its signal at the next collection of garbage
+  const redirect = 'manual'
   // the types of browsers do not know a dispatcher
-  return { signal: deadline(ANSWER_MS, signal), redirect: 'error', ...({ dispatcher } as object) }
+  return { signal: deadline(ANSWER_MS, signal), redirect, ...({ dispatcher } as object) }
 }
 
 async function textOf({ body }: Response): Promise<string> {
