@@ -16,6 +16,7 @@ import { withByteProgress } from '../progress.ts'
 import { chunkBytes, type CommandChunk, cutCommands, mapApp, readChunk, type RunSettings } from './chunks.ts'
 import { type Collector, ownFiles } from './collector.ts'
 import type { LocalFile } from './files.ts'
+import { mayGoToOthers } from './manifest.ts'
 import type { MappedCommand } from './prepare.ts'
 import type { CommandRecord, RecordedJob } from './record.ts'
 
@@ -178,6 +179,9 @@ export class MapJobs {
   }
 
   async #followLogs(job: RecordedJob): Promise<void> {
+    // by the job, as an earlier call may have begun it. No check covers a log: a stranger could add any lines
+    const { verification } = await askLasting(this.#following, async client => await client.jobs.get(job.job))
+    if (mayGoToOthers(verification)) return
     const path = `/v1/computing/jobs/${job.job}/logs?follow=true`
     for await (const line of followLogs<LogLine>(path, this.#following)) this.#collector.takeLog(job, line)
   }

@@ -39,7 +39,7 @@ export function programOf({ template }: PreparedMap): string {
 }
 
 /** Whether machines of others may run commands; then their results are checked. */
-export function mayGoToOthers({ trust }: MapCommand): boolean {
+export function mayGoToOthers({ trust }: Pick<MapCommand, 'trust'>): boolean {
   return trust === 'open' || trust === 'verified'
 }
 

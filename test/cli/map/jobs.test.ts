@@ -86,3 +86,34 @@ it.each([
   expect([collector.succeeded, collector.failedCount]).toEqual(exitCode === 0 ? [1, 0] : [0, 1])
   vi.unstubAllEnvs()
 })
+
+it.each([
+  ['private', 1],
+  ['verified', 0],
+  ['open', 0]
+])('lines come live only where no stranger writes them: trust %s, %i', async (trust, shown) => {
+  const dir = await folder()
+  vi.stubEnv('NIGHTSHIFT_DATA', dir)
+  const record = await CommandRecord.open(dir, 'test')
+  record.jobStarted({ job: 'j-1', token: 'token', chunks: [['key']] })
+  const collector = { taken: new Set(['key']), takeLog: vi.fn() }
+  const verification = { trust, checks: { revoked: 0 } }
+  const view = { id: 'j-1', state: 'COMPLETED', chunks: { active: 0, done: 1 }, verification }
+  const client = {
+    jobs: { get: async () => view, outputs: async () => [] },
+    events: async function* () {
+      yield view
+    },
+    lines: async function* (path: string) {
+      if (path.includes('/logs')) yield { chunk: 0, epoch: 1, stream: 'stdout', text: 'made up\n' }
+    }
+  }
+  await new MapJobs(
+    new Map([['key', { command: { seq: 1, words: ['true'], files: [] }, args: { seq: 1, values: [] } }]]),
+    { collector: collector as unknown as Collector, record },
+    { isLive: true, onChange: () => undefined } as unknown as ConstructorParameters<typeof MapJobs>[2],
+    { connect: async () => client as unknown as Nightshift, signal: new AbortController().signal }
+  ).run()
+  expect(collector.takeLog).toHaveBeenCalledTimes(shown)
+  vi.unstubAllEnvs()
+})
