@@ -124,7 +124,7 @@ function wrong(why: string): NightshiftError {
   return new NightshiftError('NS_E_RECEIPT', `an acknowledgement does not fit: ${why}`)
 }
 
-/** Receipts that a payee keeps, the latest ones. They prove it when the payer signs another with the same number. */
+/** Most receipts that a payee keeps, the latest. They prove it when the payer signs another with the same number. */
 const KEPT_RECEIPTS = 16
 
 /** The payee's side of a channel. The highest receipt says how much it is owed in all. */
@@ -224,9 +224,17 @@ export function restoreFromAck(
   return advanced(channel, signed)
 }
 
+/** Holds that these receipts cover. One without any counts as one, because it takes room too. */
+export function coversOf(receipts: readonly SignedReceipt[]): number {
+  return receipts.reduce((sum, { receipt }) => sum + Math.max(1, receipt.covers.length), 0)
+}
+
 function advanced(channel: PayeeChannel, signed: SignedReceipt): PayeeChannel {
   const { seq, cumulative } = signed.receipt
-  return { ...channel, seq, cumulative, hash: signed.hash, kept: [...channel.kept, signed].slice(-KEPT_RECEIPTS) }
+  const kept = [...channel.kept, signed].slice(-KEPT_RECEIPTS)
+  // sixteen long ones take megabytes, and a stranger has any number of keys
+  while (coversOf(kept) > MAX_COVERS) kept.shift()
+  return { ...channel, seq, cumulative, hash: signed.hash, kept }
 }
 
 function refused(code: ReceiptRefusal, text: string): Taken {

@@ -1,6 +1,6 @@
 import { Collection, withBigints } from '../kernel/collection.ts'
 import type { Incarnation } from '../ledger/incarnation.ts'
-import { newPayeeChannel, type PayeeChannel } from '../ledger/payment-channel.ts'
+import { coversOf, newPayeeChannel, type PayeeChannel } from '../ledger/payment-channel.ts'
 import { type EquivocationProof, openReceipt } from '../ledger/payment-receipt.ts'
 import type { Signer, Store } from '../model/services.ts'
 import type { Work } from '../verification/commitment.ts'
@@ -89,6 +89,8 @@ export function saveRecord(turn: WorkerTurn, coordinator: string, change: Partia
 const MOST_UNEXPLAINED = 16
 /** So much of two receipts that contradict each other counts as one result: they are kept as well. */
 const PROOF_CHARS = 128
+/** No work explains a longer proof than of so many: each is written out again with every change of an account. */
+const MOST_IN_PROOF = 32
 
 /**
  * Forgets the first of too many coordinators that are away and whose receipts pay for more results than they accepted.
@@ -99,26 +101,32 @@ export function forgetUnexplained(turn: WorkerTurn): void {
   forgetFirst(turn, MOST_UNEXPLAINED, (peer, { channel, proof }) => {
     const inProof =
       proof === undefined ? 0 : Math.floor((proof.first.body.length + proof.second.body.length) / PROOF_CHARS)
-    const covered = channel.kept.reduce((sum, { receipt }) => sum + Math.max(1, receipt.covers.length), inProof)
     // a verdict may have been lost
-    return covered > 2 * (turn.state.earnings.get(peer)?.accepted ?? 0)
+    const explained = 2 * (turn.state.earnings.get(peer)?.accepted ?? 0)
+    return Number(inProof > MOST_IN_PROOF || coversOf(channel.kept) + inProof > explained)
   })
 }
 
-/** Forgets all but the latest of the coordinators of a kind that are away. */
+/**
+ * Forgets all but the latest of the coordinators of a kind that are away.
+ * @param most places that they have together
+ * @param placesOf how many of these one takes; 0 for one of another kind
+ */
 export function forgetFirst(
   turn: WorkerTurn,
   most: number,
-  isOfKind: (peer: string, record: CoordinatorRecord) => boolean
+  placesOf: (peer: string, record: CoordinatorRecord) => number
 ): void {
   const { records, coordinators } = turn.state
-  if (records.size <= most) return
-  const found = [...records].filter(([peer, record]) => !coordinators.has(peer) && isOfKind(peer, record))
-  for (const [peer, { channel }] of found.slice(0, -most)) {
+  let taken = 0
+  for (const [peer, record] of [...records].reverse()) {
+    const places = coordinators.has(peer) ? 0 : placesOf(peer, record)
+    taken += places
+    if (places === 0 || taken <= most) continue
     records.delete(peer)
     turn.state.earnings.delete(peer)
     turn.write(RECORDS.delete(peer), EARNINGS.delete(peer))
-    for (const { receipt } of channel.kept) turn.write(...forgetReceipt(peer, receipt.seq))
+    for (const { receipt } of record.channel.kept) turn.write(...forgetReceipt(peer, receipt.seq))
   }
 }
 

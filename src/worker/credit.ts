@@ -1,5 +1,5 @@
 import { Collection, withBigints } from '../kernel/collection.ts'
-import { beyondCredit, creditLimit } from '../ledger/payment-channel.ts'
+import { beyondCredit, coversOf, creditLimit } from '../ledger/payment-channel.ts'
 import { type AgreedPay, payFor } from '../market/pricing.ts'
 import { formatByc } from '../model/bytechip.ts'
 import { type Reason, reason } from '../model/reasons.ts'
@@ -148,15 +148,16 @@ export function isOwn({ config }: WorkerState, coordinator: string): boolean {
 
 /** New coordinators that are remembered while they are away, the latest ones: their keys cost nothing. */
 const MOST_REMEMBERED = 1000
+/** Receipts for so many results count as one more of them: a task of a moment costs next to nothing either. */
+const COVERS_AS_ONE = 128
 
 export function forgetNewcomers(turn: WorkerTurn): void {
   const { state } = turn
   const busy = new Set(turn.tally.parts.filter(part => part.live + part.results > 0).map(part => part.coordinator))
-  forgetFirst(
-    turn,
-    MOST_REMEMBERED,
-    peer => !busy.has(peer) && !isOwn(state, peer) && paidBy(state, peer) < state.config.creditLimit
-  )
+  forgetFirst(turn, MOST_REMEMBERED, (peer, { channel }) => {
+    const isSpared = busy.has(peer) || isOwn(state, peer) || paidBy(state, peer) >= state.config.creditLimit
+    return isSpared ? 0 : 1 + Math.floor(coversOf(channel.kept) / COVERS_AS_ONE)
+  })
 }
 
 /**

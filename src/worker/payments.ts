@@ -22,7 +22,7 @@ import {
   saveRecord
 } from './coordinator-records.ts'
 import { equivocationReason, rejectCoordinator } from './coordinator-session.ts'
-import { countEarnings, type Earnings, setOwedInSum, setPaid } from './credit.ts'
+import { countEarnings, type Earnings, forgetNewcomers, setOwedInSum, setPaid } from './credit.ts'
 import { noteDeed } from './coordinator-fairness.ts'
 import type { WorkerTurn } from './state.ts'
 
@@ -66,7 +66,11 @@ export function onReceipt(turn: WorkerTurn, peer: string, wire: Receipt): void {
           )
         )
       for (const { key, attempt } of paid) finishPaid(turn, key, attempt)
-      if (paid.length < Math.max(1, signed.receipt.covers.length)) forgetUnexplained(turn)
+      if (paid.length < Math.max(1, signed.receipt.covers.length)) {
+        forgetUnexplained(turn)
+        // such receipts need no greeting before them
+        forgetNewcomers(turn)
+      }
     }
     acknowledge(turn, peer)
   } catch (error) {

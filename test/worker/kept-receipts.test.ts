@@ -1,0 +1,80 @@
+import { describe, expect, it } from 'vitest'
+import { channelId, MAX_COVERS, receiptToWire, signReceipt } from '../../src/ledger/payment-receipt.ts'
+import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
+import { recordOf } from '../../src/worker/coordinator-records.ts'
+import { namedSigner } from '../support/signer.ts'
+import { Bench } from './bench.ts'
+
+/** A stranger comes with a new key, and has so many tasks of a moment done: hundreds take a second. */
+function meetAfterTasks(bench: Bench, peer: string, accepted: number, amount = 1n): void {
+  bench.peer = peer
+  bench.meet(0, '', '8.8.8.8')
+  bench.state.earnings.set(peer, { amount, accepted, rejected: 0 })
+}
+
+/** Sends the next receipt of the present coordinator, or another one of the last number. */
+function pay(bench: Bench, holds: number, { isAgain = false, units = 1n } = {}): void {
+  const payer = bench.peer
+  const { seq, hash, cumulative } = recordOf(bench.state, payer).channel
+  const receipt = {
+    payer,
+    payee: 'w',
+    channel: channelId(payer, 'w'),
+    seq: isAgain ? seq : seq + 1,
+    cumulative: cumulative + units,
+    prevHash: hash,
+    covers: Array.from({ length: holds }, (_, i) => (seq * MAX_COVERS + i).toString(16).padStart(32, '0')),
+    ledger: { seq: 1, hash }
+  }
+  bench.say({ receipt: receiptToWire(signReceipt(receipt, namedSigner(payer))) })
+}
+
+const leave = (bench: Bench) => bench.turn({ kind: 'peer-down', peer: bench.peer })
+const storedReceipts = ({ stored }: Bench): number => [...stored.keys()].filter(key => key.startsWith('receipt')).length
+
+describe('the receipts that a worker keeps', () => {
+  it('are the last 16 of a coordinator, and fewer where they are long', () => {
+    const bench = new Bench()
+    meetAfterTasks(bench, 'c', 100_000)
+    const kept = () => recordOf(bench.state, 'c').channel.kept.map(({ receipt }) => receipt.seq)
+    for (let i = 0; i < 20; i++) pay(bench, 10)
+    expect(kept()).toHaveLength(16)
+    for (let i = 0; i < 3; i++) pay(bench, MAX_COVERS / 2)
+    expect(kept()).toEqual([22, 23])
+    pay(bench, MAX_COVERS)
+    expect([kept(), storedReceipts(bench)]).toEqual([[24], 1])
+  })
+
+  it('are those of fewer new coordinators where they are long, and always of those that have paid', () => {
+    const bench = new Bench()
+    meetAfterTasks(bench, 'paid', MAX_COVERS, UNITS_PER_BYC)
+    pay(bench, MAX_COVERS, { units: UNITS_PER_BYC })
+    leave(bench)
+    const keys = Array.from({ length: 70 }, (_, i) => `stranger-${i}`)
+    for (const peer of keys) {
+      meetAfterTasks(bench, peer, MAX_COVERS)
+      leave(bench)
+    }
+    for (const peer of keys) {
+      bench.peer = peer
+      bench.turn({ kind: 'peer-up', peer, role: 'coordinator' })
+      pay(bench, MAX_COVERS)
+      leave(bench)
+    }
+    expect(storedReceipts(bench)).toBeLessThan(64)
+    expect([...bench.state.records.keys()]).toEqual(expect.arrayContaining(['paid', 'stranger-69']))
+  })
+
+  it('have few long proofs among them, whatever their coordinators have paid', () => {
+    const bench = new Bench()
+    for (let key = 0; key < 24; key++) {
+      meetAfterTasks(bench, `stranger-${key}`, 100_000, UNITS_PER_BYC)
+      const holds = key === 0 ? 10 : 200
+      pay(bench, holds, { units: UNITS_PER_BYC })
+      pay(bench, holds, { isAgain: true })
+      leave(bench)
+    }
+    expect(bench.state.records.size).toBeLessThan(20)
+    expect(recordOf(bench.state, 'stranger-0').proof).toBeDefined()
+  })
+})
