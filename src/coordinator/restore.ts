@@ -8,6 +8,7 @@ import { reason } from '../model/reasons.ts'
 import type { Signer, Store } from '../model/services.ts'
 import { jobEnded } from '../model/states.ts'
 import { attemptKey } from '../model/task.ts'
+import { BoundedMap } from '../util/bounded-map.ts'
 import { openAttempts } from './attempt.ts'
 import { dueReceipt } from './job-end.ts'
 import { indexChunks, newJob, restartPartition } from './jobs.ts'
@@ -105,6 +106,9 @@ async function loadRecords(store: Store, state: CoordinatorState, now: number): 
   }
 }
 
+/** Hosts of which it is remembered what their channels take, the latest ones. */
+const MOST_PAID_HOSTS = 10_000
+
 /** The state of a coordinator that has a ledger and nothing else. */
 export function freshState(
   { signer, bootId, chance = chanceOf(bootId) }: BootIdentity,
@@ -121,6 +125,7 @@ export function freshState(
     config,
     ledger,
     channels: new Map(),
+    channelsUntil: new BoundedMap(MOST_PAID_HOSTS),
     contributors: new Map(),
     spending: new Map(),
     ahead: new Map(),

@@ -153,6 +153,8 @@ export interface CoordinatorState {
   // pay, by worker
   readonly ledger: Ledger
   readonly channels: Map<string, PayerChannel>
+  /** by host: when it has all its room for channels again, see payment/channel-room.ts; milliseconds */
+  readonly channelsUntil: Map<string, number>
   /** the user who may spend here what a worker earns here */
   readonly contributors: Map<string, string>
   readonly spending: Map<string, Spending>

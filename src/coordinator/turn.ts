@@ -38,6 +38,8 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   readonly reveals = new Map<string, RevealGroup>()
   /** holds this turn posted, by worker */
   readonly posted = new Map<string, PostedHold[]>()
+  /** by worker that this turn pays: the host where it did the work, as it may have left */
+  readonly hostsPaid = new Map<string, string>()
   /** workers that may get a receipt at the end of the turn */
   readonly receiptsDue = new Set<string>()
   readonly #dirtyChunks = new Map<Chunk, Job>()

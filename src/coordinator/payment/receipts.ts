@@ -15,6 +15,7 @@ import { hex } from '../../util/hex.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { ACKED_RECEIPTS, CHANNELS, type StoredReceipt, UNACKED_RECEIPTS, UNKNOWN_RECEIPTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
+import { countChannel } from './channel-room.ts'
 
 /** Receipts that are not acknowledged are sent again after this long. */
 const SEND_AGAIN_MS = 10_000
@@ -102,6 +103,7 @@ function noteSent(turn: Turn, peer: string): void {
 }
 
 export function saveChannel(turn: Turn, channel: PayerChannel): void {
+  countChannel(turn, channel)
   turn.state.channels.set(channel.payee, channel)
   turn.receiptsDue.add(channel.payee)
   const { seq, cumulative, hash, owed } = channel

@@ -264,6 +264,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
       // its files are listed with the chunk
       if (attempt.result.value === chunk.value) delete attempt.result.files
       record.spent += attempt.price
+      if (attempt.network !== undefined) turn.hostsPaid.set(attempt.worker, attempt.network)
       if (attempt.own !== true) continue
       record.ownWork += attempt.price
       record.ownUncounted[attempt.worker] = (record.ownUncounted[attempt.worker] ?? 0n) + attempt.price

@@ -6,6 +6,7 @@ import { attemptIsOpen } from '../../model/states.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
 import { circuitOf, circuitReopensAt, isBanned } from '../../verification/worker-reputation.ts'
 import { type Attempt, isOfHost, isPaid, openAttempts } from '../attempt.ts'
+import { noRoomForChannel } from '../payment/channel-room.ts'
 import { behindReason } from '../payment/takeover.ts'
 import type { Chunk, Expiries, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
@@ -66,7 +67,8 @@ export function obstacles(state: CoordinatorState, job: Job, worker: WorkerView,
           '"nightshift up" puts this one to work, "nightshift join CODE" another'
       )
     ]
-  const paused = pausedBecause(job, worker.peer, now) ?? noLeaseLeft(state, job, worker, now)
+  const paused =
+    pausedBecause(job, worker.peer, now) ?? noLeaseLeft(state, job, worker, now) ?? noRoomForChannel(state, worker, now)
   if (paused !== undefined) return [paused]
   const untrusted = trustObstacle(state, job, worker.peer, now)
   if (untrusted !== undefined) return [untrusted]
