@@ -3,6 +3,7 @@ import type { FileRef } from '../model/files.ts'
 import type { BlobRef } from '../model/services.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { Median } from '../util/median.ts'
+import { TokenBucket } from '../util/token-bucket.ts'
 import { policyOf } from '../verification/worker-reputation.ts'
 import { attemptsIn, isPaid } from './attempt.ts'
 import { Awards } from './awards.ts'
@@ -21,7 +22,7 @@ import type { Turn } from './turn.ts'
 /**
  * Starts a job. It takes money when its chunks are leased. A job that is there already stays as it is, so that a
  * submitter may ask again after a break.
- * @throws NS_E_FUNDS when its user has none
+ * @throws NS_E_FUNDS when its user has none; NS_E_TOO_OFTEN
  */
 export function submitJob(turn: Turn, record: JobRecord): void {
   const { state } = turn
@@ -29,11 +30,26 @@ export function submitJob(turn: Turn, record: JobRecord): void {
   const job = newJob(record)
   learnFromEarlierJobs(state, job)
   checkFunds(turn, job)
+  countNewJob(turn, record.user)
   record.startedAt = turn.now
   state.jobs.set(record.id, job)
   state.openJobs.add(job)
   turn.write(JOB_SPECS.put(record.id, record.spec))
   startJob(turn, job)
+}
+
+/** Jobs that a member may begin. The account of each stays in the ledger, and so in memory, when it is removed. */
+const NEW_JOBS = { everySeconds: 4, atOnce: 20_000 } as const
+
+function countNewJob({ state, now }: Turn, user: string): void {
+  if (user === state.config.user) return
+  const { everySeconds, atOnce } = NEW_JOBS
+  const left = state.newJobs.get(user) ?? new TokenBucket(1 / everySeconds, atOnce, now)
+  state.newJobs.set(user, left)
+  if (left.tryTake(now)) return
+  throw new NightshiftError('NS_E_TOO_OFTEN', `a user may begin ${atOnce} jobs, and then one every ${everySeconds} s`, {
+    remedy: `wait ${everySeconds} seconds, or send more input with each job`
+  })
 }
 
 /** Begins with the input: it is fetched first where it is elsewhere. */

@@ -131,6 +131,7 @@ export function freshState(
     ahead: new Map(),
     jobs: new Map(),
     openJobs: new Set(),
+    newJobs: new Map(),
     tidiedAt: 0,
     workers: new Map(),
     ownMachines: new Set(config.own),

@@ -9,6 +9,7 @@ import type { MachineTools } from '../model/machine-tools.ts'
 import type { OfferView } from '../model/machine.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { Signer } from '../model/services.ts'
+import type { TokenBucket } from '../util/token-bucket.ts'
 import type { Evidence } from '../verification/evidence.ts'
 import type { WorkerReputation } from '../verification/worker-reputation.ts'
 import type { InFlight } from './in-flight.ts'
@@ -113,6 +114,8 @@ export interface CoordinatorState {
   readonly jobs: Map<string, Job>
   /** those of them that have not ended: thousands may be kept that have */
   readonly openJobs: Set<Job>
+  /** by member: how many jobs they may still begin */
+  readonly newJobs: Map<string, TokenBucket>
   /** when content that nothing needs was last looked for */
   tidiedAt: number
   /** whose chunks are leased next */
