@@ -39,8 +39,7 @@ for (const [address, bits] of [
 
 /**
  * True for loopback, private and link-local addresses, in every spelling: those of the coordinator's own network. Also
- * for the public ones of this machine, and on IPv6 for all of its network: what connects to them from here comes past
- * the firewall.
+ * for the public ones of this machine and its network: what connects to them from here comes past the firewall.
  */
 export function isInnerAddress(ip: string): boolean {
   const family = isIPv6(ip) ? 'ipv6' : 'ipv4'
@@ -50,10 +49,20 @@ export function isInnerAddress(ip: string): boolean {
 /** They may change at any time, and to ask for them takes no longer than looking a name up. */
 function ownNetworks(): BlockList {
   const own = new BlockList()
-  for (const { address, family, internal } of Object.values(networkInterfaces()).flatMap(found => found ?? []))
-    if (family === 'IPv6') own.addSubnet(address, internal ? 128 : 64, 'ipv6')
-    else own.addAddress(address)
+  for (const { address, bits, family } of publicNetworks()) own.addSubnet(address, bits, family)
   return own
+}
+
+/** The networks of this machine that have public addresses, as in a university. */
+export function publicNetworks(): readonly { address: string; bits: number; family: 'ipv4' | 'ipv6' }[] {
+  return Object.values(networkInterfaces())
+    .flatMap(found => found ?? [])
+    .map(({ address, family, cidr, internal }) =>
+      family === 'IPv6'
+        ? { address, bits: internal ? 128 : 64, family: 'ipv6' as const }
+        : { address, bits: Number(cidr?.split('/')[1] ?? 32), family: 'ipv4' as const }
+    )
+    .filter(({ address, family }) => !INNER.check(address, family))
 }
 
 function checkAddress(host: string, ip: string): void {

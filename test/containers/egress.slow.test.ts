@@ -16,13 +16,12 @@ const NO_NET =
 if (NO_NET !== undefined) console.warn(`egress tests are skipped: ${NO_NET}`)
 
 /**
- * Two hosts of the test's own, each in a namespace: one at an address of the internet, one at an address of a home
- * network.
+ * Two neighbours of the test's own, each in a namespace: one at a public address, as in a university, and one in a home
+ * network. The internet is behind the first.
  */
-const HOSTS = [
-  { name: `nsp${process.pid % 10_000}`, subnet: '198.51.100', public: true },
-  { name: `nsh${process.pid % 10_000}`, subnet: '10.213.77', public: false }
-]
+const PUBLIC = { name: `nsp${process.pid % 10_000}`, subnet: '198.51.100' }
+const HOSTS = [PUBLIC, { name: `nsh${process.pid % 10_000}`, subnet: '10.213.77' }]
+const INTERNET = '192.88.99.2'
 
 describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   let rig: Rig
@@ -58,6 +57,8 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       servers.push(server)
       await once(server.stdout as NodeJS.EventEmitter, 'data')
     }
+    ip('-n', PUBLIC.name, 'addr', 'add', `${INTERNET}/32`, 'dev', `${PUBLIC.name}n`)
+    ip('route', 'add', INTERNET, 'via', `${PUBLIC.subnet}.2`)
     here = createServer(socket => {
       socket.end('hello from the host\n')
     })
@@ -84,6 +85,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     const { outcome, log } = await rig.run(
       image,
       [
+        `nc -w 3 ${INTERNET} 8080 </dev/null || echo "internet: no"`,
         'nc -w 3 198.51.100.2 8080 </dev/null || echo "public: no"',
         'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"',
         `for host in 198.51.100.1 10.213.77.1 $(route -n 2>/dev/null | grep '^0.0.0.0' | tr ` +
@@ -94,6 +96,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     )
     expect(outcome.ok).toBe(true)
     expect(log).toContain('hello from 198.51.100')
+    expect(log).toContain('public: no')
     expect(log).toContain('neighbour: no')
     expect(log).toContain('metadata: no')
     expect(log).toContain('host: no')

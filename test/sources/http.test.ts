@@ -176,14 +176,17 @@ describe('files by HTTP', () => {
     ])
       expect(isInnerAddress(ip), ip).toBe(true)
     for (const ip of ['93.184.216.34', '2606:4700::1111', '::ffff:8.8.8.8']) expect(isInnerAddress(ip), ip).toBe(false)
-    // machines beside this one have public addresses on IPv6, and a firewall before them
+    // machines beside this one may have public addresses, and a firewall before them
     const [own] = os.networkInterfaces()['lo'] ?? Object.values(os.networkInterfaces())[0] ?? []
-    const eth0 = [{ ...own, address: '2606:4700::1', family: 'IPv6', internal: false }] as os.NetworkInterfaceInfo[]
+    const eth0 = [
+      { ...own, address: '2606:4700::1', family: 'IPv6', internal: false },
+      { ...own, address: '93.184.216.1', cidr: '93.184.216.1/24', family: 'IPv4', internal: false }
+    ] as os.NetworkInterfaceInfo[]
     vi.spyOn(os, 'networkInterfaces').mockReturnValue({ eth0 })
     syncBuiltinESMExports()
-    const found = ['2606:4700::1111', '2606:4700:0:1::1111'].map(isInnerAddress)
+    const found = ['2606:4700::1111', '2606:4700:0:1::1111', '93.184.216.34', '93.184.217.34'].map(isInnerAddress)
     vi.restoreAllMocks()
     syncBuiltinESMExports()
-    expect(found).toEqual([true, false])
+    expect(found).toEqual([true, false, true, false])
   })
 })

@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { errorMessage } from '../../model/errors.ts'
+import { publicNetworks } from '../../sources/network-guard.ts'
 import { type ContainerEngine, statusOf } from './engine.ts'
 
 const run = promisify(execFile)
@@ -45,8 +46,15 @@ export async function openEgress(engine: ContainerEngine, log: (message: string)
   }
 }
 
-/** Builds the firewall around the network, or what is missing of it: a node that closes may have taken rules away. */
+/** Public networks that this machine has been in: their rules go with the others. */
+const neighbours = new Set<string>()
+
+/**
+ * Builds the firewall around the network, or what is missing of it: a node that closes may have taken rules away, and
+ * this machine may be in another network.
+ */
 export async function raiseFence(): Promise<void> {
+  for (const { address, bits, family } of publicNetworks()) if (family === 'ipv4') neighbours.add(`${address}/${bits}`)
   for (const rule of firewallRules()) await ensureRule(rule)
 }
 
@@ -89,7 +97,10 @@ interface Rule {
 function firewallRules(): readonly Rule[] {
   return [
     { chain: 'INPUT', match: ['-i', BRIDGE, '-j', 'DROP'] },
-    ...BLOCKED.map(range => ({ chain: 'DOCKER-USER', match: ['-i', BRIDGE, '-d', range, '-j', 'REJECT'] })),
+    ...[...BLOCKED, ...neighbours].map(range => ({
+      chain: 'DOCKER-USER',
+      match: ['-i', BRIDGE, '-d', range, '-j', 'REJECT']
+    })),
     { chain: 'DOCKER-USER', match: ['-i', BRIDGE, '-d', AZURE_HOST, '-p', 'tcp', '-j', 'REJECT'] }
   ]
 }
