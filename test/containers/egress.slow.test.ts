@@ -2,7 +2,7 @@ import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { type AddressInfo, createServer, type Server } from 'node:net'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openRig, type Rig, SOCKET, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, type TestImage } from './support/image.ts'
 
@@ -49,7 +49,8 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
           name,
           process.execPath,
           '-e',
-          `require('net').createServer(s => s.end('hello from ${subnet}\\n` +
+          `require('net').createServer(s => s.resume()).listen(8081); ` +
+            `require('net').createServer(s => s.end('hello from ${subnet}\\n` +
             `')).listen(8080, '0.0.0.0', () => console.log('up'))`
         ],
         { stdio: ['ignore', 'pipe', 'inherit'] }
@@ -108,6 +109,13 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     execFileSync('iptables', ['-D', 'DOCKER-USER', '-i', 'nightshift0', '-d', '10.0.0.0/8', '-j', 'REJECT'])
     const script = 'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"'
     expect((await rig.run(image, script, { container: { network: 'egress' } })).log).toContain('neighbour: no')
+  })
+
+  it('has all its traffic counted, however soon it ends', async () => {
+    const before = rig.executor.trafficBytes
+    const script = `dd if=/dev/zero bs=1M count=4 | nc ${INTERNET} 8081`
+    await rig.run(image, script, { container: { network: 'egress' } })
+    await vi.waitFor(() => expect(rig.executor.trafficBytes - before).toBeGreaterThan(4 * 1024 ** 2), 10_000)
   })
 
   it("is refused where the owner does not allow it, unless the app is the owner's", async () => {

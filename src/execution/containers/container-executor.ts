@@ -114,10 +114,10 @@ export class ContainerExecutor implements Executor {
   get features(): ContainerFeatures | undefined {
     if (this.#direct !== undefined) return { runtimes: [], egress: false, architecture: imageArchitecture() }
     if (this.#workspace === undefined) return undefined
-    const { engine, egressNetwork } = this.#workspace
+    const { engine, egress } = this.#workspace
     return {
       runtimes: this.#runtimes(engine.info.runtimes),
-      egress: egressNetwork !== undefined,
+      egress: egress !== undefined,
       architecture: engine.info.architecture
     }
   }
@@ -194,6 +194,7 @@ export class ContainerExecutor implements Executor {
         rules,
         imageNames: this.#options.imageNames,
         egress: this.#options.egress === true,
+        onTraffic: bytes => (this.#used.trafficBytes += bytes),
         log: this.#log
       },
       signal

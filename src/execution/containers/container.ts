@@ -1,4 +1,3 @@
-import { readFile } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import type Docker from 'dockerode'
@@ -13,7 +12,7 @@ import { nanoCpus } from './container-spec.ts'
 import { engineGone, engineIsGone, statusOf } from './engine.ts'
 import type { Full, ResultArea } from '../result-area.ts'
 import type { SocketLimits } from './socket-limits.ts'
-import { interfaceBytes, type UsageReader } from './usage.ts'
+import type { UsageReader } from './usage.ts'
 
 interface RunBounds {
   readonly limits: Limits
@@ -21,9 +20,7 @@ interface RunBounds {
   readonly usage: UsageReader
   readonly sockets: Pick<SocketLimits, 'around'>
   /** sums over all containers */
-  readonly used: { cpuMs: number; trafficBytes: number }
-  /** whether there is traffic to measure */
-  readonly hasNetwork: boolean
+  readonly used: { cpuMs: number }
   readonly logs: LogCapture
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
@@ -122,7 +119,6 @@ class RunningContainer implements Watched {
   readonly #bounds: RunBounds
   readonly #deleted: DeletedFiles
   #firstProcess: number | undefined
-  #traffic = 0
   #cores: number
   peak = { cpuMs: 0, peakBytes: 0 }
 
@@ -135,15 +131,9 @@ class RunningContainer implements Watched {
   }
 
   async check(): Promise<Failure | undefined> {
-    const { usage, used, hasNetwork, limits } = this.#bounds
+    const { usage, used, limits } = this.#bounds
     await this.#limitCores()
-    const [sample, full, traffic] = await Promise.all([
-      usage.read(this.#container.id),
-      this.#fullness().catch(() => undefined),
-      hasNetwork ? this.#readTraffic() : 0
-    ])
-    used.trafficBytes += Math.max(0, traffic - this.#traffic)
-    this.#traffic = Math.max(traffic, this.#traffic)
+    const [sample, full] = await Promise.all([usage.read(this.#container.id), this.#fullness().catch(() => undefined)])
     used.cpuMs += Math.max(0, (sample?.cpuMs ?? 0) - this.peak.cpuMs)
     if (sample !== undefined)
       this.peak = {
@@ -175,16 +165,6 @@ class RunningContainer implements Watched {
     // no other user sees which files a container has open
     if (full !== undefined || process.getuid?.() !== 0) return full
     return (await this.#deleted.areTooMany(() => this.#findProcess())) ? 'bytes' : undefined
-  }
-
-  /** Bytes through the container's interfaces, which the kernel shows for each of its processes. */
-  async #readTraffic(): Promise<number> {
-    try {
-      return interfaceBytes(await readFile(`/proc/${await this.#findProcess()}/net/dev`, 'utf8'))
-    } catch {
-      // The container has ended, or the engine is away. The figure before this one counts.
-      return 0
-    }
   }
 
   async #findProcess(): Promise<number> {

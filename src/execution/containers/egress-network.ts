@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { errorMessage } from '../../model/errors.ts'
 import { publicNetworks } from '../../sources/network-guard.ts'
+import { EgressWatch } from './egress-watch.ts'
 import { type ContainerEngine, statusOf } from './engine.ts'
 
 const run = promisify(execFile)
@@ -27,11 +28,26 @@ const BLOCKED = [
 /** Azure tells a machine its secrets at this public address. It looks names up there too, by UDP. */
 const AZURE_HOST = '168.63.129.16/32'
 
+/** The network of tasks that may reach the internet. */
+export interface Egress {
+  /** the engine's name for it */
+  readonly network: string
+  readonly close: () => Promise<void>
+}
+
+interface EgressOptions {
+  readonly onTraffic: (bytes: number) => void
+  readonly log: (message: string) => void
+}
+
 /**
  * Makes a network for tasks that may reach the internet. A firewall keeps them from each other, from this machine and
  * from its neighbours. Returns undefined and logs the reason where it cannot be set up; no task gets a network then.
  */
-export async function openEgress(engine: ContainerEngine, log: (message: string) => void): Promise<string | undefined> {
+export async function openEgress(
+  engine: ContainerEngine,
+  { onTraffic, log }: EgressOptions
+): Promise<Egress | undefined> {
   if (engine.info.name !== 'docker' || engine.info.rootless || process.getuid?.() !== 0) {
     log('Tasks get no network: the fence around it needs Docker Engine and a node run by root')
     return undefined
@@ -39,7 +55,14 @@ export async function openEgress(engine: ContainerEngine, log: (message: string)
   try {
     await makeNetwork(engine)
     await raiseFence()
-    return NETWORK
+    const watch = new EgressWatch({ bridge: BRIDGE, onTraffic })
+    return {
+      network: NETWORK,
+      close: async () => {
+        watch.close()
+        await closeEgress(engine)
+      }
+    }
   } catch (error) {
     log(`Tasks get no network: the fence around it could not be built: ${errorMessage(error)}`)
     return undefined
@@ -59,7 +82,7 @@ export async function raiseFence(): Promise<void> {
 }
 
 /** Removes the network and its firewall rules, unless a task of another node still uses them. */
-export async function closeEgress(engine: ContainerEngine): Promise<void> {
+async function closeEgress(engine: ContainerEngine): Promise<void> {
   try {
     await engine.api.getNetwork(NETWORK).remove()
   } catch (error) {

@@ -31,7 +31,7 @@ export interface TaskHost {
   readonly runtime: string | undefined
   readonly init: boolean
   /** sums over all containers */
-  readonly used: { cpuMs: number; trafficBytes: number }
+  readonly used: { cpuMs: number }
   /** scheduling priority, 0 to 19 */
   readonly niceness: number
   readonly log: (message: string) => void
@@ -135,7 +135,6 @@ class ContainerRun {
                 usage: workspace.usage,
                 sockets: workspace.sockets,
                 used: host.used,
-                hasNetwork: container.network !== 'none' && container.isOwn !== true,
                 logs: this.#logs,
                 signal,
                 gate: io.gate,
@@ -177,7 +176,7 @@ class ContainerRun {
             user: workspace.user,
             cores: this.#cores(),
             labels: { ...labels, [LABEL.task]: task.id },
-            egressNetwork: workspace.egressNetwork,
+            egressNetwork: workspace.egress?.network,
             systemCalls: workspace.systemCalls,
             runtime: host.runtime ?? container.runtime,
             devices: devices.map(({ id }) => id),

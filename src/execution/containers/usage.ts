@@ -39,15 +39,9 @@ export class UsageReader {
   }
 }
 
-/** Bytes received and sent by all interfaces but loopback. `table` is `net/dev` of proc(5). */
-export function interfaceBytes(table: string): number {
-  return table
-    .split('\n')
-    .slice(2)
-    .reduce((sum, line) => {
-      const [name = '', figures = ''] = line.split(':')
-      if (figures === '' || name.trim() === 'lo') return sum
-      const fields = figures.trim().split(/\s+/)
-      return sum + Number(fields[0] ?? 0) + Number(fields[8] ?? 0)
-    }, 0)
+/** Bytes received and sent by an interface; 0 without it. `table` is `net/dev` of proc(5). */
+export function interfaceBytes(table: string, name: string): number {
+  const line = table.split('\n').find(line => line.trimStart().startsWith(`${name}:`))
+  const fields = line?.split(':')[1]?.trim().split(/\s+/) ?? []
+  return Number(fields[0] ?? 0) + Number(fields[8] ?? 0)
 }

@@ -8,7 +8,7 @@ import { seccompProfile } from '../sandbox/seccomp.ts'
 import { AppFolders, passableFolder } from '../task-folders.ts'
 import { EngineImageStore } from './engine-image-store.ts'
 import { connectEngine, type ContainerEngine, guardContainers, removeLeftovers } from './engine.ts'
-import { closeEgress, openEgress } from './egress-network.ts'
+import { type Egress, openEgress } from './egress-network.ts'
 import { IMAGES_FOLDER } from './folder-image-store.ts'
 import { NETWORK_FILES } from './image-setup.ts'
 import { SocketLimits } from './socket-limits.ts'
@@ -37,8 +37,8 @@ export interface Workspace {
   readonly sockets: SocketLimits
   /** `uid:gid` inside containers */
   readonly user: string
-  /** the network of tasks that may reach the internet; undefined when none may */
-  readonly egressNetwork: string | undefined
+  /** undefined when no task may reach the internet */
+  readonly egress: Egress | undefined
   /** a filter of system calls, or the file with it; undefined where the engine can have none */
   readonly systemCalls: string | undefined
   /** the file that containers without a network have as `/etc/hosts` */
@@ -56,6 +56,8 @@ interface WorkspaceOptions {
   readonly rules: ImageRules
   readonly imageNames: (() => OwnerRules['images'] | undefined) | undefined
   readonly egress: boolean
+  /** told of the bytes to and from the internet */
+  readonly onTraffic: (bytes: number) => void
   readonly log: (message: string) => void
 }
 
@@ -95,7 +97,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
     usage: new UsageReader(engine.info),
     sockets: new SocketLimits(engine.info),
     user,
-    egressNetwork: options.egress ? await openEgress(engine, log) : undefined,
+    egress: options.egress ? await openEgress(engine, options) : undefined,
     systemCalls: isInFile ? file : profile,
     hosts,
     unguard: guardContainers(options.socket, options.mark)
@@ -106,7 +108,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
 export async function closeWorkspace(workspace: Workspace): Promise<void> {
   workspace.images.close()
   workspace.unguard()
-  if (workspace.egressNetwork !== undefined) await closeEgress(workspace.engine).catch(() => undefined)
+  await workspace.egress?.close().catch(() => undefined)
 }
 
 const NOBODY: Owner = { uid: 65534, gid: 65534 }
