@@ -1,6 +1,6 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { type AddressInfo, createServer, type Server } from 'node:net'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openRig, type Rig, SOCKET, WHY_NOT } from './support/engine.ts'
@@ -23,13 +23,55 @@ const PUBLIC = { name: `nsp${process.pid % 10_000}`, subnet: '198.51.100' }
 const HOSTS = [PUBLIC, { name: `nsh${process.pid % 10_000}`, subnet: '10.213.77' }]
 const INTERNET = '192.88.99.2'
 
+/** The connections that this machine remembers of an address. */
+function remembered(from: string): number {
+  const options = { encoding: 'utf8', stdio: 'pipe', maxBuffer: Infinity } as const
+  return execFileSync('conntrack', ['-L', '-s', from], options).split('\n').length - 1
+}
+
+/** Has it remember some, as an app does that ends them without a word. */
+function remember(from: string, count: number): void {
+  const lines = Array.from(
+    { length: count },
+    (_, i) => `-I -p udp -s ${from} -d ${INTERNET} --sport ${1 + (i >> 8)} --dport ${1 + (i & 255)} -t 60\n`
+  )
+  // it opens its input by name, which takes a pipe
+  execFileSync('sh', ['-c', 'cat | conntrack -R -'], { input: lines.join(''), stdio: 'pipe' })
+}
+
 describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   let rig: Rig
   let image: TestImage
   let here: Server
+  /** an address in the network of tasks that has connections */
+  let other: string | undefined
   const servers: ChildProcess[] = []
   const ip = (...args: string[]): void => {
     execFileSync(IP ?? 'ip', args)
+  }
+
+  /** Runs JavaScript in the network of a task, for what busybox cannot do. */
+  const asTask = async <T>(code: string, then: (printed: string, address: string) => T): Promise<T> => {
+    const ending = new AbortController()
+    const onLog = vi.fn()
+    const ran = rig.run(image, 'sleep 2; echo up; sleep 60', {
+      container: { network: 'egress' },
+      limits: { wallMs: 60_000 },
+      signal: ending.signal,
+      onLog
+    })
+    try {
+      await vi.waitFor(() => expect(onLog).toHaveBeenCalled(), 60_000)
+      const { api } = await rig.engine()
+      const [listed] = await api.listContainers({ filters: { network: ['nightshift-egress'] } })
+      const { State, NetworkSettings } = await api.getContainer(listed?.Id ?? '').inspect()
+      const words = [`--net=/proc/${State.Pid}/ns/net`, process.execPath, '-e', code]
+      const address = NetworkSettings.Networks['nightshift-egress']?.IPAddress ?? ''
+      return then(execFileSync('nsenter', words, { encoding: 'utf8' }), address)
+    } finally {
+      ending.abort()
+      await ran
+    }
   }
 
   beforeAll(async () => {
@@ -118,6 +160,23 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     await vi.waitFor(() => expect(rig.executor.trafficBytes - before).toBeGreaterThan(4 * 1024 ** 2), 10_000)
   })
 
+  it("cannot fill this machine's table of connections, without which it can open none", async () => {
+    const flood =
+      `const socket = require('dgram').createSocket('udp4'); let port = 10_000; ` +
+      `const next = () => (++port > 30_000 ? socket.close() : socket.send('', port, '${INTERNET}', next)); next()`
+    const [count, address] = await asTask(flood, (_, address) => [remembered(address), address] as const)
+    expect(count).toBeGreaterThan(500)
+    expect(count).toBeLessThan(10_000)
+    // what it would open in some minutes
+    const table = (name: string): number => Number(readFileSync(`/proc/sys/net/netfilter/nf_conntrack_${name}`, 'utf8'))
+    const [most, before] = [Math.min(2 ** 18, table('max')), table('count')]
+    other = address.replace(/\d+$/, '200')
+    remember(other, 10)
+    remember(address, Math.floor(most * 0.4))
+    await vi.waitFor(() => expect(table('count') - before).toBeLessThan(most / 4), 40_000)
+    expect(remembered(other)).toBe(10)
+  })
+
   it("is refused where the owner does not allow it, unless the app is the owner's", async () => {
     const closed = await openRig()
     try {
@@ -146,5 +205,6 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     ).api.listNetworks({ filters: JSON.stringify({ label: ['nightshift.network'] }) })
     expect(networks).toEqual([])
     expect(execFileSync('iptables', ['-S'], { encoding: 'utf8' })).not.toContain('nightshift0')
+    if (other !== undefined) expect(remembered(other)).toBe(0)
   })
 })

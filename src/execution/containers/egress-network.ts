@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { errorMessage } from '../../model/errors.ts'
 import { publicNetworks } from '../../sources/network-guard.ts'
+import { ConnectionTable, forgetConnections } from './connection-table.ts'
 import { EgressWatch } from './egress-watch.ts'
 import { type ContainerEngine, statusOf } from './engine.ts'
 
@@ -28,6 +29,10 @@ const BLOCKED = [
 /** Azure tells a machine its secrets at this public address. It looks names up there too, by UDP. */
 const AZURE_HOST = '168.63.129.16/32'
 
+/** Of one task in a second. With more it could fill the `ConnectionTable` faster than that is trimmed. */
+const NEW_CONNECTIONS = 200
+const FIRST_PACKET = ['-m', 'conntrack', '!', '--ctstatus', 'CONFIRMED']
+
 /** The network of tasks that may reach the internet. */
 export interface Egress {
   /** the engine's name for it */
@@ -53,9 +58,11 @@ export async function openEgress(
     return undefined
   }
   try {
+    await run('conntrack', ['--count'], { timeout: COMMAND_MS })
     await makeNetwork(engine)
     await raiseFence()
-    const watch = new EgressWatch({ bridge: BRIDGE, onTraffic })
+    const connections = new ConnectionTable(async () => await subnetOf(engine))
+    const watch = new EgressWatch({ bridge: BRIDGE, connections, onTraffic })
     return {
       network: NETWORK,
       close: async () => {
@@ -64,7 +71,10 @@ export async function openEgress(
       }
     }
   } catch (error) {
-    log(`Tasks get no network: the fence around it could not be built: ${errorMessage(error)}`)
+    log(
+      `Tasks get no network: the fence around it could not be built: ${errorMessage(error)}. ` +
+        'It needs the packages "iptables" and "conntrack".'
+    )
     return undefined
   }
 }
@@ -84,7 +94,10 @@ export async function raiseFence(): Promise<void> {
 /** Removes the network and its firewall rules, unless a task of another node still uses them. */
 async function closeEgress(engine: ContainerEngine): Promise<void> {
   try {
+    const subnet = await subnetOf(engine)
     await engine.api.getNetwork(NETWORK).remove()
+    // the next network may have other addresses, and would not count these
+    await forgetConnections(subnet)
   } catch (error) {
     // 403 and 409: it is in use; 404: another node has removed it
     const status = statusOf(error)
@@ -93,6 +106,13 @@ async function closeEgress(engine: ContainerEngine): Promise<void> {
   }
   for (const { chain, match } of firewallRules())
     await run('iptables', ['--wait', '5', '-D', chain, ...match], { timeout: COMMAND_MS }).catch(() => undefined)
+}
+
+async function subnetOf(engine: ContainerEngine): Promise<string> {
+  const { IPAM } = await engine.api.getNetwork(NETWORK).inspect()
+  const subnet = IPAM?.Config?.[0]?.Subnet
+  if (subnet === undefined) throw new Error(`the network ${NETWORK} has no addresses`)
+  return subnet
 }
 
 async function makeNetwork(engine: ContainerEngine): Promise<void> {
@@ -120,11 +140,20 @@ interface Rule {
 function firewallRules(): readonly Rule[] {
   return [
     { chain: 'INPUT', match: ['-i', BRIDGE, '-j', 'DROP'] },
+    { chain: 'DOCKER-USER', match: ['-i', BRIDGE, ...FIRST_PACKET, ...dropAbove(NEW_CONNECTIONS)] },
     ...[...BLOCKED, ...neighbours].map(range => ({
       chain: 'DOCKER-USER',
       match: ['-i', BRIDGE, '-d', range, '-j', 'REJECT']
     })),
     { chain: 'DOCKER-USER', match: ['-i', BRIDGE, '-d', AZURE_HOST, '-p', 'tcp', '-j', 'REJECT'] }
+  ]
+}
+
+/** Drops what comes from one address beyond so many packets a second, after a first thousand. */
+function dropAbove(perSecond: number): readonly string[] {
+  return [
+    ...['-m', 'hashlimit', '--hashlimit-name', 'nightshift', '--hashlimit-mode', 'srcip'],
+    ...['--hashlimit-above', `${perSecond}/second`, '--hashlimit-burst', '1000', '-j', 'DROP']
   ]
 }
 

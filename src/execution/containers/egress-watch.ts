@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs'
+import type { ConnectionTable } from './connection-table.ts'
 import { interfaceBytes } from './usage.ts'
 
 const LOOK_MS = 1000
@@ -6,6 +7,7 @@ const LOOK_MS = 1000
 interface WatchOptions {
   /** the interface of this machine that all these tasks are behind */
   readonly bridge: string
+  readonly connections: ConnectionTable
   readonly onTraffic: (bytes: number) => void
 }
 
@@ -17,6 +19,7 @@ export class EgressWatch {
   readonly #options: WatchOptions
   readonly #timer = setInterval(() => this.#look(), LOOK_MS).unref()
   #bytes: number
+  #isTrimming = false
 
   constructor(options: WatchOptions) {
     this.#options = options
@@ -30,6 +33,13 @@ export class EgressWatch {
 
   #look(): void {
     this.#countTraffic()
+    if (this.#isTrimming) return
+    this.#isTrimming = true
+    void this.#options.connections
+      .trim()
+      // the next look tries again
+      .catch(() => undefined)
+      .then(() => (this.#isTrimming = false))
   }
 
   #countTraffic(): void {

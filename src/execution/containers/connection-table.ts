@@ -1,0 +1,68 @@
+import { execFile } from 'node:child_process'
+import { readFile } from 'node:fs/promises'
+import { promisify } from 'node:util'
+import { errorMessage } from '../../model/errors.ts'
+
+const run = promisify(execFile)
+const OPTIONS = { timeout: 60_000, maxBuffer: 128 * 1024 * 1024 }
+/** The usual size of the table. Tasks get no more of a larger one, as their part is listed in memory. */
+const USUAL_SIZE = 2 ** 18
+/** The part of it that all tasks may have, and by how much it grows before that is looked at. */
+const SHARE = 1 / 4
+const STEP = 1 / 8
+const MOST_TRIES = 20
+
+/**
+ * The connections that the kernel remembers for its firewall. While the table is full the machine can open none, not
+ * even to itself, and one that an app has ended without a word stays there for five days. A limit in the firewall would
+ * not do: what one app left would count against the next.
+ */
+export class ConnectionTable {
+  readonly #subnet: () => Promise<string>
+  /** the fewest that it had since tasks were last found within their share */
+  #least = 0
+
+  /** @param subnet tells the addresses of tasks */
+  constructor(subnet: () => Promise<string>) {
+    this.#subnet = subnet
+  }
+
+  /** Where tasks have more than their share, those lose their connections that have most. */
+  async trim(): Promise<void> {
+    const [count, size] = [await setting('count'), Math.min(USUAL_SIZE, await setting('max'))]
+    this.#least = Math.min(this.#least, count)
+    if (count < this.#least + size * STEP) return
+    const addresses = await this.#list()
+    if (addresses.length <= size * SHARE) this.#least = count
+    const counts = new Map<string, number>()
+    for (const address of addresses) counts.set(address, (counts.get(address) ?? 0) + 1)
+    let left = addresses.length
+    for (const [address, own] of [...counts].sort(([, a], [, b]) => b - a)) {
+      if (left <= size * SHARE) return
+      await forgetConnections(address)
+      left -= own
+    }
+  }
+
+  /** The address of the task for each connection. */
+  async #list(): Promise<readonly string[]> {
+    const { stdout } = await run('conntrack', ['-L', '-s', await this.#subnet()], OPTIONS)
+    return Array.from(stdout.matchAll(/^.*? src=(\S+)/gm), ([, address = '']) => address)
+  }
+}
+
+/** @param from an address or a subnet */
+export async function forgetConnections(from: string): Promise<void> {
+  for (let left = MOST_TRIES; left > 0; left--) {
+    // it gives up at one that ends meanwhile, and also fails where there are none
+    const isDone = await run('conntrack', ['-D', '-s', from], OPTIONS).then(
+      () => true,
+      (error: unknown) => errorMessage(error).includes(' 0 flow entries')
+    )
+    if (isDone) return
+  }
+}
+
+async function setting(name: 'count' | 'max'): Promise<number> {
+  return Number(await readFile(`/proc/sys/net/netfilter/nf_conntrack_${name}`, 'utf8'))
+}
