@@ -177,6 +177,16 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(remembered(other)).toBe(10)
   })
 
+  it("gets few connections to the engine's server of names, as each takes memory of the engine", async () => {
+    const flood =
+      `let count = 0; const next = () => require('net').connect(53, '127.0.0.11').on('error', end).setTimeout(900, end)` +
+      `.on('connect', function () { this.setTimeout(0); if (++count < 3000) next(); else end() }); ` +
+      `function end() { console.log(count); process.exit() } next()`
+    const count = await asTask(flood, Number)
+    expect(count).toBeGreaterThan(100)
+    expect(count).toBeLessThan(3000)
+  })
+
   it("is refused where the owner does not allow it, unless the app is the owner's", async () => {
     const closed = await openRig()
     try {

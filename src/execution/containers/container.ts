@@ -1,9 +1,10 @@
 import type { Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import type Docker from 'dockerode'
+import { errorMessage } from '../../model/errors.ts'
 import type { Limits, LogStream, RunGate } from '../../model/task.ts'
 import { deadline } from '../../util/deadline.ts'
-import { areaFull, cancelledFailure, type Failure, TaskFailure } from '../failures.ts'
+import { areaFull, cancelledFailure, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
 import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
@@ -21,6 +22,8 @@ interface RunBounds {
   readonly sockets: Pick<SocketLimits, 'around'>
   /** sums over all containers */
   readonly used: { cpuMs: number }
+  /** gets its first process once it runs; it must not go on where this fails */
+  readonly fence?: ((pid: number) => Promise<void>) | undefined
   readonly logs: LogCapture
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
@@ -61,6 +64,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     watch = new RunWatch(bounds, running)
     // a short one has ended before the watch looks
     void running.check()
+    const fenced = running.fence()
     const end = await Promise.race([container.wait() as Promise<{ StatusCode: number }>, watch.lost])
     if (end === undefined) throw new TaskFailure(engineGone())
     const wallMs = watch.ranMs
@@ -70,7 +74,8 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     const missing = missingProgram(end.StatusCode, logs)
     if (missing !== undefined) throw new ProgramMissing(missing, wallMs)
     const { cpuMs, peakBytes } = running.peak
-    const { stopped } = watch
+    const unfenced = await fenced
+    const stopped = watch.stopped ?? (end.StatusCode === 137 ? unfenced : undefined)
     const isFull = peakBytes >= limits.memoryMiB * 1024 * 1024 * 0.98
     return {
       exitCode: end.StatusCode,
@@ -141,6 +146,17 @@ class RunningContainer implements Watched {
         peakBytes: Math.max(this.peak.peakBytes, sample.peakBytes)
       }
     return full === undefined ? undefined : areaFull(full, limits)
+  }
+
+  /** Kills it where it cannot be fenced, and says why. That also happens to one that has ended, and changes nothing. */
+  async fence(): Promise<Failure | undefined> {
+    try {
+      await this.#bounds.fence?.(await this.#findProcess())
+      return undefined
+    } catch (error) {
+      await this.kill()
+      return sandboxFailure(`its network could not be fenced: ${errorMessage(error)}`)
+    }
   }
 
   /** Its end is told by the wait for it, and an engine that cannot change a container leaves it as it was made. */

@@ -33,6 +33,10 @@ const AZURE_HOST = '168.63.129.16/32'
 const NEW_CONNECTIONS = 200
 const FIRST_PACKET = ['-m', 'conntrack', '!', '--ctstatus', 'CONFIRMED']
 
+/** The engine answers there, inside the network of each task, and keeps 64 KiB for each connection for some seconds. */
+const NAME_SERVER = '127.0.0.11'
+const NAME_PACKETS = 100
+
 /** The network of tasks that may reach the internet. */
 export interface Egress {
   /** the engine's name for it */
@@ -58,7 +62,7 @@ export async function openEgress(
     return undefined
   }
   try {
-    await run('conntrack', ['--count'], { timeout: COMMAND_MS })
+    for (const program of ['conntrack', 'nsenter']) await run(program, ['--version'], { timeout: COMMAND_MS })
     await makeNetwork(engine)
     await raiseFence()
     const connections = new ConnectionTable(async () => await subnetOf(engine))
@@ -89,6 +93,16 @@ const neighbours = new Set<string>()
 export async function raiseFence(): Promise<void> {
   for (const { address, bits, family } of publicNetworks()) if (family === 'ipv4') neighbours.add(`${address}/${bits}`)
   for (const rule of firewallRules()) await ensureRule(rule)
+}
+
+/**
+ * Holds a task to a share of the engine, whose memory and open files count for no container. Its network is there only
+ * once it runs.
+ * @param pid of its first process
+ */
+export async function fenceNameServer(pid: number): Promise<void> {
+  const rule = ['-I', 'INPUT', '-d', NAME_SERVER, ...dropAbove(NAME_PACKETS, 'dstip')]
+  await run('nsenter', [`--net=/proc/${pid}/ns/net`, 'iptables', '--wait', '5', ...rule], { timeout: COMMAND_MS })
 }
 
 /** Removes the network and its firewall rules, unless a task of another node still uses them. */
@@ -140,7 +154,7 @@ interface Rule {
 function firewallRules(): readonly Rule[] {
   return [
     { chain: 'INPUT', match: ['-i', BRIDGE, '-j', 'DROP'] },
-    { chain: 'DOCKER-USER', match: ['-i', BRIDGE, ...FIRST_PACKET, ...dropAbove(NEW_CONNECTIONS)] },
+    { chain: 'DOCKER-USER', match: ['-i', BRIDGE, ...FIRST_PACKET, ...dropAbove(NEW_CONNECTIONS, 'srcip')] },
     ...[...BLOCKED, ...neighbours].map(range => ({
       chain: 'DOCKER-USER',
       match: ['-i', BRIDGE, '-d', range, '-j', 'REJECT']
@@ -149,10 +163,10 @@ function firewallRules(): readonly Rule[] {
   ]
 }
 
-/** Drops what comes from one address beyond so many packets a second, after a first thousand. */
-function dropAbove(perSecond: number): readonly string[] {
+/** Drops what comes from or goes to one address beyond so many packets a second, after a first thousand. */
+function dropAbove(perSecond: number, address: 'srcip' | 'dstip'): readonly string[] {
   return [
-    ...['-m', 'hashlimit', '--hashlimit-name', 'nightshift', '--hashlimit-mode', 'srcip'],
+    ...['-m', 'hashlimit', '--hashlimit-name', 'nightshift', '--hashlimit-mode', address],
     ...['--hashlimit-above', `${perSecond}/second`, '--hashlimit-burst', '1000', '-j', 'DROP']
   ]
 }

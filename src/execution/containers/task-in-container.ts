@@ -11,7 +11,7 @@ import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'
 import type { ReadyImage } from './image-store.ts'
 import { failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
-import { raiseFence } from './egress-network.ts'
+import { fenceNameServer, raiseFence } from './egress-network.ts'
 import type { GpuDevice, GpuPool } from './gpu-pool.ts'
 import type { KernelWatch } from './kernel-watch.ts'
 import type { Workspace } from './workspace.ts'
@@ -67,6 +67,10 @@ export async function runInContainer(
 
 /** Somebody removed the image from the engine. The task has not run. */
 export class ImageGone extends Error {}
+
+function isFenced({ network, isOwn }: ContainerTask): boolean {
+  return network !== 'none' && isOwn !== true
+}
 
 interface RunInput {
   readonly host: TaskHost
@@ -135,6 +139,7 @@ class ContainerRun {
                 usage: workspace.usage,
                 sockets: workspace.sockets,
                 used: host.used,
+                fence: isFenced(container) ? fenceNameServer : undefined,
                 logs: this.#logs,
                 signal,
                 gate: io.gate,
@@ -158,8 +163,7 @@ class ContainerRun {
   async #create(command: readonly string[]): Promise<Docker.Container> {
     const { host, task, image, container, folders, devices } = this.#input
     const { workspace, labels, init } = host
-    const isFenced = container.network !== 'none' && container.isOwn !== true
-    if (isFenced) await raiseFence()
+    if (isFenced(container)) await raiseFence()
     const hosts = container.network === 'none' ? [{ host: workspace.hosts, target: '/etc/hosts', writable: false }] : []
     try {
       return await workspace.engine.api.createContainer(
