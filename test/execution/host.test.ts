@@ -334,13 +334,14 @@ print(os.fstat(file).st_size)`
     const script = `
 import fcntl, os
 file = os.open(os.environ['TASK_DIR'] + '/data.bin', os.O_RDONLY)
-for lease in (fcntl.F_WRLCK, fcntl.F_RDLCK):
+F_SETDELEG = 1040
+for request in ((fcntl.F_SETLEASE, fcntl.F_WRLCK), (fcntl.F_SETLEASE, fcntl.F_RDLCK), (F_SETDELEG, bytes(8))):
     try:
-        fcntl.fcntl(file, fcntl.F_SETLEASE, lease)
+        fcntl.fcntl(file, *request)
     except OSError as error:
         print(error.strerror)`
     const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
-    expect(outcome.logs.stdout).toBe('Operation not permitted\n'.repeat(2))
+    expect(outcome.logs.stdout).toBe('Operation not permitted\n'.repeat(3))
   })
 
   test('cannot make user namespaces, in which it would have rights', async () => {

@@ -138,10 +138,11 @@ const FILE_SYSTEM_REQUESTS = { xfs: 0x5800, ext: 0x6600, btrfs: 0x9400 } as cons
 const REQUEST_KIND = 0xff00
 
 /**
- * A request of `fcntl`. While an app has a lease on a file, each program that opens it waits for up to 45 seconds. The
+ * Requests of `fcntl`. While an app has a lease on a file, each program that opens it waits for up to 45 seconds. The
  * kernel gives one to programs of the file's owner, even where they may only read, as apps may their input and image.
+ * Since Linux 6.19 a delegation does the same, also to those who link or remove the file.
  */
-const SET_LEASE = 1024
+const LEASES = { lease: 1024, delegation: 1040 } as const
 
 /**
  * Options of sockets, by level and number. With these the kernel keeps a closed socket and all that waits in it for as
@@ -259,7 +260,7 @@ const REFUSALS: readonly Refusal[] = [
   ...LOCKING.map((call): Refusal => [call, EINVAL]),
   ...[...HOLDING, ...STEPPING_BACK].map((call): Refusal => [call, NO_ERROR]),
   [['mmap', 9, 222], EPERM, is(3, MAP_LOCKED, MAP_LOCKED)],
-  [['fcntl', 72, 25], EPERM, is(1, SET_LEASE)],
+  ...Object.values(LEASES).map((request): Refusal => [['fcntl', 72, 25], EPERM, is(1, request)]),
   ...Object.values(FILE_SYSTEM_REQUESTS).map((kind): Refusal => [
     ['ioctl', 16, 29],
     EOPNOTSUPP,
