@@ -2,7 +2,7 @@ import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { type AddressInfo, createServer, type Server } from 'node:net'
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { openRig, type Rig, SOCKET, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, type TestImage } from './support/image.ts'
 
@@ -148,9 +148,21 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   })
 
   it('is fenced again where a node that closed has taken a rule away', async () => {
-    execFileSync('iptables', ['-D', 'DOCKER-USER', '-i', 'nightshift0', '-d', '10.0.0.0/8', '-j', 'REJECT'])
+    execFileSync('iptables', '-t mangle -D FORWARD -i nightshift0 -d 10.0.0.0/8 -j DROP'.split(' '))
     const script = 'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"'
     expect((await rig.run(image, script, { container: { network: 'egress' } })).log).toContain('neighbour: no')
+  })
+
+  it('stays fenced where another program lets all pass that goes to its network, as Tailscale does', async () => {
+    const { port } = here.address() as AddressInfo
+    for (const rule of ['FORWARD -d 10.213.77.2 -j ACCEPT', `INPUT -p tcp --dport ${port} -j ACCEPT`]) {
+      execFileSync('iptables', ['-I', ...rule.split(' ')])
+      onTestFinished(() => void execFileSync('iptables', ['-D', ...rule.split(' ')]))
+    }
+    const script = `nc -w 2 10.213.77.2 8080 </dev/null; nc -w 2 10.213.77.1 ${port} </dev/null; echo end`
+    const { log } = await rig.run(image, script, { container: { network: 'egress' } })
+    expect(log).toContain('end')
+    expect(log).not.toContain('hello')
   })
 
   it('has all its traffic counted, however soon it ends', async () => {
@@ -214,7 +226,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       await own.engine()
     ).api.listNetworks({ filters: JSON.stringify({ label: ['nightshift.network'] }) })
     expect(networks).toEqual([])
-    expect(execFileSync('iptables', ['-S'], { encoding: 'utf8' })).not.toContain('nightshift0')
+    expect(execFileSync('iptables', ['-t', 'mangle', '-S'], { encoding: 'utf8' })).not.toContain('nightshift0')
     if (other !== undefined) expect(remembered(other)).toBe(0)
   })
 })

@@ -1,4 +1,5 @@
 import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { errorMessage } from '../../model/errors.ts'
 import { publicNetworks } from '../../sources/network-guard.ts'
@@ -64,6 +65,9 @@ export async function openEgress(
   try {
     for (const program of ['conntrack', 'nsenter']) await run(program, ['--version'], { timeout: COMMAND_MS })
     await makeNetwork(engine)
+    // an engine in a virtual machine, or outside of this node's container, is behind another firewall
+    if (!existsSync(`/proc/sys/net/ipv4/conf/${BRIDGE}`))
+      throw new Error('the engine has another network than this node')
     await raiseFence()
     const connections = new ConnectionTable(async () => await subnetOf(engine))
     const watch = new EgressWatch({ bridge: BRIDGE, connections, onTraffic })
@@ -118,8 +122,7 @@ async function closeEgress(engine: ContainerEngine): Promise<void> {
     if (status === 403 || status === 409) return
     if (status !== 404) throw error
   }
-  for (const { chain, match } of firewallRules())
-    await run('iptables', ['--wait', '5', '-D', chain, ...match], { timeout: COMMAND_MS }).catch(() => undefined)
+  for (const rule of firewallRules()) await iptables('-D', rule).catch(() => undefined)
 }
 
 async function subnetOf(engine: ContainerEngine): Promise<string> {
@@ -154,12 +157,12 @@ interface Rule {
 function firewallRules(): readonly Rule[] {
   return [
     { chain: 'INPUT', match: ['-i', BRIDGE, '-j', 'DROP'] },
-    { chain: 'DOCKER-USER', match: ['-i', BRIDGE, ...FIRST_PACKET, ...dropAbove(NEW_CONNECTIONS, 'srcip')] },
+    { chain: 'FORWARD', match: ['-i', BRIDGE, ...FIRST_PACKET, ...dropAbove(NEW_CONNECTIONS, 'srcip')] },
     ...[...BLOCKED, ...neighbours].map(range => ({
-      chain: 'DOCKER-USER',
-      match: ['-i', BRIDGE, '-d', range, '-j', 'REJECT']
+      chain: 'FORWARD',
+      match: ['-i', BRIDGE, '-d', range, '-j', 'DROP']
     })),
-    { chain: 'DOCKER-USER', match: ['-i', BRIDGE, '-d', AZURE_HOST, '-p', 'tcp', '-j', 'REJECT'] }
+    { chain: 'FORWARD', match: ['-i', BRIDGE, '-d', AZURE_HOST, '-p', 'tcp', '-j', 'DROP'] }
   ]
 }
 
@@ -171,10 +174,11 @@ function dropAbove(perSecond: number, address: 'srcip' | 'dstip'): readonly stri
   ]
 }
 
-async function ensureRule({ chain, match }: Rule): Promise<void> {
-  const present = await run('iptables', ['--wait', '5', '-C', chain, ...match], { timeout: COMMAND_MS }).then(
-    () => true,
-    () => false
-  )
-  if (!present) await run('iptables', ['--wait', '5', '-I', chain, ...match], { timeout: COMMAND_MS })
+async function ensureRule(rule: Rule): Promise<void> {
+  await iptables('-C', rule).catch(async () => await iptables('-I', rule))
+}
+
+/** In the usual table other programs put rules before these, and what those let pass would never get here. */
+async function iptables(command: '-C' | '-I' | '-D', { chain, match }: Rule): Promise<void> {
+  await run('iptables', ['--wait', '5', '-t', 'mangle', command, chain, ...match], { timeout: COMMAND_MS })
 }
