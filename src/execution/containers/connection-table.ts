@@ -10,6 +10,8 @@ const USUAL_SIZE = 2 ** 18
 /** The part of it that all tasks may have, and by how much it grows before that is looked at. */
 const SHARE = 1 / 4
 const STEP = 1 / 8
+/** Each takes a pass through the whole table, so dozens of tasks would fill it faster. Beyond this all go at once. */
+const MOST_SINGLY = 8
 const MOST_TRIES = 20
 
 /**
@@ -37,11 +39,12 @@ export class ConnectionTable {
     const counts = new Map<string, number>()
     for (const address of addresses) counts.set(address, (counts.get(address) ?? 0) + 1)
     let left = addresses.length
+    const largest: string[] = []
     for (const [address, own] of [...counts].sort(([, a], [, b]) => b - a)) {
-      if (left <= size * SHARE) return
-      await forgetConnections(address)
+      if (left > size * SHARE) largest.push(address)
       left -= own
     }
+    for (const from of largest.length > MOST_SINGLY ? [await this.#subnet()] : largest) await forgetConnections(from)
   }
 
   /** The address of the task for each connection. */
