@@ -8,7 +8,7 @@ import { readAll, RegistryClient } from '../../src/images/registry.ts'
 import { deadline } from '../../src/util/deadline.ts'
 
 /** The address is one for documents: nothing has it. */
-const IMAGE = { registry: '192.0.2.1', repository: 'app', tag: '1' }
+const IMAGE = { registry: '203.0.113.1', repository: 'app', tag: '1' }
 
 describe('a hostile registry', () => {
   let server: Server | undefined
@@ -40,7 +40,7 @@ describe('a hostile registry', () => {
     })
     const manifest = new RegistryClient(IMAGE.registry).manifest(IMAGE, '1', deadline(5000))
     await expect(manifest).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
-    expect(asked).toEqual(['https://192.0.2.1/v2/app/manifests/1'])
+    expect(asked).toEqual(['https://203.0.113.1/v2/app/manifests/1'])
   })
 
   it('cannot name a login service in the network of this machine', async () => {
@@ -52,7 +52,7 @@ describe('a hostile registry', () => {
     })
     const manifest = new RegistryClient(IMAGE.registry).manifest(IMAGE, '1', deadline(5000))
     await expect(manifest).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
-    expect(asked).toEqual(['https://192.0.2.1/v2/app/manifests/1'])
+    expect(asked).toEqual(['https://203.0.113.1/v2/app/manifests/1'])
   })
 
   /** Lets a name server give each name these addresses, one after the other. */
@@ -63,7 +63,7 @@ describe('a hostile registry', () => {
   }
 
   it('cannot lead into the network of this machine by moving its own name there', async () => {
-    answerNames({ 'evil.example': ['192.0.2.1', '10.0.0.1'], 'inner.example': ['10.0.0.2'] })
+    answerNames({ 'evil.example': ['203.0.113.1', '10.0.0.1'], 'inner.example': ['10.0.0.2'] })
     const asked: string[] = []
     vi.stubGlobal('fetch', (url: URL) => {
       asked.push(url.host)
