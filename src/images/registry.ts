@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
-import { buildConnector } from 'undici'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { IDLE_MS, isInnerAddress } from '../sources/network-guard.ts'
 import { gather } from '../util/byte-queue.ts'
 import { boundedDispatcher } from '../util/http-client.ts'
 import { addressesOfName } from '../util/name-lookup.ts'
+import { connectorInTurns } from '../util/tls-turns.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
 
@@ -38,7 +38,7 @@ export class RegistryClient {
   readonly #addresses = new Map<string, Promise<LookupAddress[]>>()
   readonly #dispatcher = boundedDispatcher({
     keepAliveMaxTimeout: IDLE_MS,
-    connect: buildConnector({
+    connect: connectorInTurns({
       autoSelectFamily: true,
       lookup: (host, _options, done) => {
         this.#addressesOf(host).then(

@@ -2,10 +2,12 @@ import { type ClientRequest, Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import { BlockList, isIP, isIPv6, type LookupFunction, Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { buildConnector, type Dispatcher } from 'undici'
+import type { TLSSocket } from 'node:tls'
+import type { Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
 import { boundedDispatcher } from '../util/http-client.ts'
 import { addressesOfName } from '../util/name-lookup.ts'
+import { connectInTurns, connectorInTurns } from '../util/tls-turns.ts'
 
 const INNER = new BlockList()
 for (const [address, bits] of [
@@ -132,7 +134,7 @@ export function openConnections(allowInner: boolean): Connections {
   const lookup = guardedLookup(allowInner)
   // users take turns elsewhere: in a line for sockets Node would keep requests that were stopped, with their data
   const options = { keepAlive: true, timeout: IDLE_MS, lookup }
-  const dial = buildConnector({ lookup })
+  const dial = connectorInTurns({ lookup })
   const dispatcher = boundedDispatcher({
     bodyTimeout: SILENCE_MS,
     headersTimeout: SILENCE_MS,
@@ -149,6 +151,7 @@ export function openConnections(allowInner: boolean): Connections {
   })
   const httpAgent = new HttpAgent(options)
   const httpsAgent = new HttpsAgent(options)
+  shakeHandsInTurns(httpsAgent, lookup)
   for (const agent of [httpAgent, httpsAgent]) {
     refuseUpgrades(agent)
     requireIdleSilence(agent)
@@ -165,6 +168,14 @@ export function openConnections(allowInner: boolean): Connections {
       await dispatcher.destroy()
     }
   }
+}
+
+function shakeHandsInTurns(agent: HttpsAgent, lookup: LookupFunction): void {
+  const dial = agent.createConnection.bind(agent) as (options: object) => TLSSocket
+  agent.createConnection = options =>
+    connectInTurns({ host: options.host ?? '', port: Number(options.port), lookup }, socket =>
+      dial({ ...options, socket })
+    )
 }
 
 function checkConnections(agent: HttpAgent): void {

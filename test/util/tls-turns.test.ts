@@ -1,0 +1,115 @@
+import { execFileSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { Agent, createServer as createHttpsServer, get } from 'node:https'
+import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
+import { buffer } from 'node:stream/consumers'
+import { setImmediate } from 'node:timers/promises'
+import { connect, createServer as createTlsServer, type TLSSocket } from 'node:tls'
+import { fetch } from 'undici'
+import { beforeAll, expect, it, onTestFinished } from 'vitest'
+import { RegistryClient } from '../../src/images/registry.ts'
+import { parseReference } from '../../src/images/references.ts'
+import { type Connections, openConnections } from '../../src/sources/network-guard.ts'
+import { deadline } from '../../src/util/deadline.ts'
+import { connectInTurns } from '../../src/util/tls-turns.ts'
+
+/** a key and its certificate */
+let pem = ''
+beforeAll(() => {
+  const kind = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes', '-keyout', '-']
+  const subject = ['-subj', '/CN=nightshift', '-addext', 'subjectAltName=IP:127.0.0.1']
+  pem = execFileSync('openssl', ['req', '-x509', ...kind, ...subject], { stdio: 'pipe' }).toString()
+})
+
+async function listen(server: Server, host = '127.0.0.1'): Promise<number> {
+  const sockets: Socket[] = []
+  server.on('connection', socket => sockets.push(socket.on('error', () => undefined)))
+  onTestFinished(() => {
+    for (const socket of sockets) socket.destroy()
+    server.close()
+  })
+  await once(server.listen(0, host), 'listening')
+  return (server.address() as AddressInfo).port
+}
+
+const AT_ONCE = 20
+
+/** Answers all greetings at once, with what is no TLS: each connection fails when its bytes are looked at. */
+function answeringTogether(onAnswer = (): void => undefined): Server {
+  const greeted: Socket[] = []
+  return createServer(socket =>
+    socket.once('data', () => {
+      if (greeted.push(socket) < AT_ONCE) return
+      for (const one of greeted) one.write('no certificates')
+      onAnswer()
+    })
+  )
+}
+
+function connections(): Connections {
+  const opened = openConnections(true)
+  onTestFinished(opened.close)
+  return opened
+}
+
+const ASKERS: Readonly<Record<string, (port: number, by: Connections) => Promise<unknown>>> = {
+  'an address or a webhook': async (port, { dispatcher }) => await fetch(`https://127.0.0.1:${port}`, { dispatcher }),
+  'a bucket': async (port, { httpsAgent: agent }) => await once(get({ host: '127.0.0.1', port, agent }), 'response'),
+  // by another name of loopback: it would be asked without TLS
+  'a registry': async port =>
+    await new RegistryClient(`[::ffff:7f00:1]:${port}`).manifest(parseReference('a'), 'latest', deadline(60_000))
+}
+
+it.each(Object.entries(ASKERS))('other work runs between two handshakes with %s', async (_, ask) => {
+  const [port, by] = [await listen(answeringTogether()), connections()]
+  let [turn, isOver] = [0, false]
+  void (async () => {
+    for (; !isOver; turn++) await setImmediate()
+  })()
+  const turns = await Promise.all(Array.from({ length: AT_ONCE }, async () => await ask(port, by).catch(() => turn)))
+  isOver = true
+  expect(new Set(turns).size).toBe(AT_ONCE)
+})
+
+const trusting = (port: number): TLSSocket =>
+  connectInTurns({ host: '127.0.0.1', port }, socket => connect({ socket, host: '127.0.0.1', ca: pem }))
+
+it('a server at another address does not wait for all connections of one', async () => {
+  let other: Socket | undefined
+  const port = await listen(answeringTogether(() => other?.write('no certificates')))
+  const alone = createServer()
+  const ended: string[] = []
+  const end = async (host: string, port: number): Promise<unknown> =>
+    await once(
+      connectInTurns({ host, port }, socket => connect({ socket })),
+      'error'
+    ).then(() => ended.push(host))
+  const ends = [end('127.0.0.2', await listen(alone, '127.0.0.2'))]
+  ;[other] = (await once(alone, 'connection')) as [Socket]
+  await Promise.all([...ends, ...Array.from({ length: AT_ONCE }, async () => await end('127.0.0.1', port))])
+  expect(ended.indexOf('127.0.0.2')).toBeLessThan(AT_ONCE / 2)
+})
+
+it('a server cannot begin a second handshake, which would take no turn', async () => {
+  const server = createTlsServer({ key: pem, cert: pem, maxVersion: 'TLSv1.2' }, socket =>
+    socket.on('error', () => undefined).once('data', () => socket.renegotiate({}, () => socket.end()))
+  )
+  const socket = trusting(await listen(server))
+  socket.write('hello')
+  await expect(buffer(socket)).rejects.toThrow('a second time')
+})
+
+it.each(['TLSv1.2', 'TLSv1.3'] as const)('a long answer by %s comes whole', async maxVersion => {
+  const sent = randomBytes(3_000_000)
+  const port = await listen(createHttpsServer({ key: pem, cert: pem, maxVersion }, (_, answer) => answer.end(sent)))
+  const agent = Object.assign(new Agent(), { createConnection: () => trusting(port) })
+  const [answer] = await once(get({ host: '127.0.0.1', port, agent }), 'response')
+  expect((await buffer(answer)).equals(sent)).toBe(true)
+})
+
+it('a certificate that no authority has signed is refused', async () => {
+  const port = await listen(createHttpsServer({ key: pem, cert: pem }, (_, answer) => answer.end()))
+  for (const ask of Object.values(ASKERS))
+    expect(String(await ask(port, connections()).catch((error: Error) => error.cause ?? error))).toMatch('self-signed')
+})
