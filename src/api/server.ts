@@ -31,6 +31,15 @@ const LIMITS = {
   ServerResponse: CountedAnswer
 }
 
+/**
+ * How the keys of a connection are agreed on. Many builds of Node would take large groups of Diffie-Hellman too, for
+ * which a stranger's greeting of a kilobyte stops the process for up to a third of a second.
+ */
+const CURVES = [
+  ...(process.versions.openssl.localeCompare('3.5', 'en', { numeric: true }) < 0 ? [] : ['X25519MLKEM768']),
+  'X25519:P-256:P-384'
+].join(':')
+
 export interface RunningServer {
   readonly url: string
   readonly close: () => Promise<void>
@@ -78,7 +87,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     http: LIMITS,
     // the schemas of the routes bound their ids, which have up to 256 characters of two code units each
     routerOptions: { maxParamLength: 512 },
-    ...(tls === undefined ? {} : { https: { ...tls, ...LIMITS } }),
+    ...(tls === undefined ? {} : { https: { ...tls, ...LIMITS, ecdhCurve: CURVES } }),
     ...(proxy === undefined ? {} : { trustProxy: proxy }),
     schemaErrorFormatter: (errors, part) =>
       new NightshiftError(

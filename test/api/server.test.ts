@@ -3,6 +3,7 @@ import { get, type IncomingMessage } from 'node:http'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
+import tls from 'node:tls'
 import { Type } from '@sinclair/typebox'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { tolerantInput } from '../../src/api/tolerant-input.ts'
@@ -10,6 +11,7 @@ import { readEndpoint } from '../../src/api/endpoint.ts'
 import { processMetrics, serveMetrics } from '../../src/api/metrics.ts'
 import { createServer as createApi, listenAtHost } from '../../src/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
+import { ownCertificate } from '../support/certificate.ts'
 import { isKept } from '../support/memory.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { SLOW } from '../support/full.ts'
@@ -215,4 +217,19 @@ it('a stranger who never begins with TLS keeps no server from closing', async ()
   await once(server.server, 'connection')
   await server.close()
   expect(server.server.listening).toBe(false)
+})
+
+it('takes no large groups of Diffie-Hellman, for which one greeting costs up to a third of a second', async () => {
+  // what Node offers depends on its build
+  const usual = tls.DEFAULT_ECDH_CURVE
+  onTestFinished(() => void Object.assign(tls, { DEFAULT_ECDH_CURVE: usual }))
+  Object.assign(tls, { DEFAULT_ECDH_CURVE: 'X25519:ffdhe8192' })
+  const pem = ownCertificate()
+  const server = createApi('coordinator', createLogger('error', {}), { tls: { cert: pem, key: pem } })
+  onTestFinished(async () => await server.close())
+  const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
+  const greet = async (ecdhCurve: string): Promise<unknown> =>
+    await once(tls.connect({ host: '127.0.0.1', port: Number(port), ca: pem, ecdhCurve }), 'secureConnect')
+  await expect(greet('ffdhe8192')).rejects.toThrow('handshake failure')
+  for (const curve of ['X25519', 'P-256', 'P-384']) await greet(curve)
 })

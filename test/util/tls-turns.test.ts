@@ -1,4 +1,3 @@
-import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { Agent, createServer as createHttpsServer, get } from 'node:https'
@@ -7,20 +6,15 @@ import { buffer } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
 import { connect, createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import { fetch } from 'undici'
-import { beforeAll, expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { RegistryClient } from '../../src/images/registry.ts'
 import { parseReference } from '../../src/images/references.ts'
 import { type Connections, openConnections } from '../../src/sources/network-guard.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { connectInTurns } from '../../src/util/tls-turns.ts'
+import { ownCertificate } from '../support/certificate.ts'
 
-/** a key and its certificate */
-let pem = ''
-beforeAll(() => {
-  const kind = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes', '-keyout', '-']
-  const subject = ['-subj', '/CN=nightshift', '-addext', 'subjectAltName=IP:127.0.0.1']
-  pem = execFileSync('openssl', ['req', '-x509', ...kind, ...subject], { stdio: 'pipe' }).toString()
-})
+const pem = ownCertificate()
 
 async function listen(server: Server, host = '127.0.0.1'): Promise<number> {
   const sockets: Socket[] = []
