@@ -12,52 +12,62 @@ const nameOf = ({ remoteAddress, remotePort, localAddress, localPort }: Ends): s
   [remoteAddress, remotePort, localAddress, localPort].join()
 
 /**
- * Limits the connections of a server. When there are too many, the oldest one closes that has not shown a valid token.
- * So a stranger can fill the server, but can keep out other strangers only. One user gets at most half of the
- * connections.
+ * Limits the connections of a server. When there are too many, the oldest one closes whose last request has shown no
+ * valid token. So a stranger can fill the server, but can keep out other strangers only. One user gets at most half of
+ * the connections.
  */
 export class ConnectionLimit {
-  readonly #strangers = new Map<string, Socket>()
+  /** by name, each with those among which it counts */
+  readonly #open = new Map<string, { readonly socket: Socket; among: Set<Socket> }>()
+  readonly #strangers = new Set<Socket>()
   readonly #known = new Map<string, Set<Socket>>()
-  #open = 0
+  #count = 0
   #most = MOST
 
   constructor(server: Server) {
     server.on('connection', socket => this.#add(socket))
   }
 
-  /** Call this when a request on a connection had a valid token, with the id of its user. */
-  know(ends: Ends, who: string): void {
-    const name = nameOf(ends)
-    const socket = this.#strangers.get(name)
-    if (socket === undefined) return
-    this.#strangers.delete(name)
-    const own = this.#known.get(who) ?? new Set()
-    this.#known.set(who, own.add(socket))
-    socket.once('close', () => own.delete(socket))
-    const [oldest] = own
-    if (oldest === undefined || own.size <= MOST_OF_ONE) return
-    // its event comes later, and hundreds of requests can come before it
-    own.delete(oldest)
-    oldest.destroy()
+  /**
+   * Says who asks on a connection now. A proxy uses one for many, and a stranger would get the places of users.
+   * @param who the id of a user; undefined until the request has shown a valid token
+   */
+  know(ends: Ends, who: string | undefined): void {
+    const connection = this.#open.get(nameOf(ends))
+    if (connection === undefined || connection.socket.destroyed) return
+    const own = who === undefined ? this.#strangers : (this.#known.get(who) ?? new Set<Socket>())
+    // a stranger gets no younger by asking
+    if (own === connection.among) return
+    connection.among.delete(connection.socket)
+    connection.among = own.add(connection.socket)
+    if (who === undefined) return
+    this.#known.set(who, own)
+    if (own.size > MOST_OF_ONE) endOldest(own)
   }
 
   /** For a server that closes: it would wait for connections that have not begun with TLS, which it does not know. */
   endStrangers(): void {
     this.#most = 0
-    for (const socket of this.#strangers.values()) socket.destroy()
+    for (const socket of this.#strangers) socket.destroy()
   }
 
   #add(socket: Socket): void {
     const name = nameOf(socket)
-    this.#strangers.set(name, socket)
-    this.#open++
+    const connection = { socket, among: this.#strangers.add(socket) }
+    this.#open.set(name, connection)
     socket.once('close', () => {
-      this.#open--
-      if (this.#strangers.get(name) === socket) this.#strangers.delete(name)
+      this.#count--
+      connection.among.delete(socket)
+      if (this.#open.get(name) === connection) this.#open.delete(name)
     })
-    if (this.#open <= this.#most) return
-    const [oldest] = this.#strangers.values()
-    oldest?.destroy()
+    if (++this.#count > this.#most) endOldest(this.#strangers)
   }
+}
+
+function endOldest(sockets: Set<Socket>): void {
+  const [oldest] = sockets
+  if (oldest === undefined) return
+  // its event comes later, and hundreds of requests can come before it
+  sockets.delete(oldest)
+  oldest.destroy()
 }

@@ -102,6 +102,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   const connections = new ConnectionLimit(server.server)
   server.addHook('preClose', async () => connections.endStrangers())
   server.addHook('onRequest', answerInOrder)
+  server.addHook('onRequest', async ({ raw }) => connections.know(raw.socket, undefined))
   server.addHook('onRequest', endSilentBody)
   server.addHook('onSend', endWithHead)
   // a request that comes this far has passed the hooks that ask for a token

@@ -1,6 +1,9 @@
-import { Server, Socket } from 'node:net'
-import { expect, it } from 'vitest'
+import { once } from 'node:events'
+import { connect, Server, Socket } from 'node:net'
+import { expect, it, onTestFinished } from 'vitest'
 import { ConnectionLimit } from '../../src/api/connection-limit.ts'
+import { createServer } from '../../src/api/server.ts'
+import { createLogger } from '../../src/util/logger.ts'
 
 it('one user gets half of the connections, also when all of them show the token in the same moment', () => {
   const server = new Server()
@@ -11,4 +14,27 @@ it('one user gets half of the connections, also when all of them show the token 
   for (const socket of sockets) server.emit('connection', socket)
   for (const socket of sockets) limit.know(socket, 'eve')
   expect(sockets.filter(socket => !socket.destroyed)).toHaveLength(256)
+})
+
+it('a stranger behind a proxy keeps no user out with the connections that users had before', async () => {
+  const server = createServer('coordinator', createLogger('error', {}))
+  onTestFinished(async () => await server.close())
+  server.addHook('onRequest', async request => void Object.assign(request, { user: { id: request.headers.from } }))
+  server.get('/', async () => 'for users')
+  server.get('/open', { config: { isPublic: true } }, async (_, { raw }) => {
+    raw.write('it takes long')
+    await once(raw, 'close')
+  })
+  const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
+  const ask = async (socket: Socket, path: string, who = ''): Promise<string> => {
+    socket.write(`GET ${path} HTTP/1.1\r\nHost: localhost\r\nFrom: ${who}\r\n\r\n`)
+    return String(await new Promise(resolve => socket.once('data', resolve).once('close', resolve)))
+  }
+  const open = (): Socket => connect(Number(port), '127.0.0.1').on('error', () => undefined)
+  for (let n = 0; n < 512; n++) {
+    const socket = open()
+    await ask(socket, '/', n % 2 === 0 ? 'ana' : 'bob')
+    await ask(socket, '/open')
+  }
+  expect(await ask(open(), '/', 'ana')).toContain('for users')
 })
