@@ -6,6 +6,10 @@ import { turnToParse } from './breaks.ts'
 
 /** Longest time until a connection is encrypted, milliseconds. */
 const HANDSHAKE_MS = 10_000
+/** A piece that TLS takes longer for is costly, milliseconds. One of content takes a tenth of that. */
+const COSTLY_MS = 5
+/** Until then all pieces take turns: the next connection may have a costly one too. */
+let calmAt = 0
 
 type Lookup = Pick<TcpNetConnectOpts, 'lookup' | 'autoSelectFamily'>
 
@@ -24,15 +28,20 @@ export function connectorInTurns(options: Lookup): buildConnector.connector {
 /**
  * Connects to a server of others with TLS. Node checks all certificates that come, in this thread and also when none is
  * trusted: made-up ones take seconds, and many connections would stop the process for the sum of their times. So TLS
- * gets its bytes from here, in turns until it has begun.
+ * gets its bytes from here, in turns until it has begun. Later it can be sent keys and tickets without end, which take
+ * 3 seconds a megabyte: then the turns come back.
  * @param secure begins TLS on a stream
  */
 export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Duplex) => TLSSocket): TLSSocket {
+  /** a piece that waits for its turn; all else comes behind it */
+  let waiting: Promise<void> | undefined
   const tcp = new Socket({ allowHalfOpen: true }).setNoDelay().pause()
   const stream = new Duplex({
     // TLS may have more for its reader after both ends
     autoDestroy: false,
-    read: () => tcp.resume(),
+    // a piece that waited in it would be worked on outside of its turn
+    readableHighWaterMark: 0,
+    read: () => waiting === undefined && tcp.resume(),
     write: (bytes: Buffer, _, done) => tcp.write(bytes, done),
     final: done => tcp.end(done)
   })
@@ -44,15 +53,21 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
   const late = setTimeout(() => fail(new Error('its server did not begin with TLS in time')), HANDSHAKE_MS).unref()
   const hasHandshake = recordReader()
   let isSecure = false
-  /** what waits for its turn; the end of the connection comes behind it */
-  let waiting: Promise<unknown> = Promise.resolve()
+  const pass = (piece: Buffer): void => {
+    waiting = undefined
+    const start = performance.now()
+    stream.push(piece)
+    const ms = performance.now() - start
+    if (ms > COSTLY_MS) calmAt = start + 2 * ms
+  }
   tcp.on('data', (piece: Buffer) => {
     // a second handshake would bring certificates again
     if (hasHandshake(piece) && isSecure) return fail(new Error('its server begins with TLS a second time'))
-    if (!isSecure) waiting = turnOf(tcp.remoteAddress ?? '', closed.signal).then(() => stream.push(piece), fail)
-    if (!isSecure || !stream.push(piece)) tcp.pause()
+    if (isSecure && performance.now() > calmAt) pass(piece)
+    else waiting = turnOf(tcp.remoteAddress ?? '', closed.signal).then(() => pass(piece), fail)
+    if (waiting !== undefined || stream.isPaused()) tcp.pause()
   })
-  tcp.on('end', () => void waiting.then(() => stream.push(null))).on('error', fail)
+  tcp.on('end', () => void Promise.resolve(waiting).then(() => stream.push(null))).on('error', fail)
   socket.once('secureConnect', () => {
     isSecure = true
     clearTimeout(late)

@@ -6,7 +6,7 @@ import { buffer } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
 import { connect, createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import { fetch } from 'undici'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { RegistryClient } from '../../src/images/registry.ts'
 import { parseReference } from '../../src/images/references.ts'
 import { type Connections, openConnections } from '../../src/sources/network-guard.ts'
@@ -41,6 +41,16 @@ function answeringTogether(onAnswer = (): void => undefined): Server {
   )
 }
 
+/** Says how many turns other work has had since now. */
+function countTurns(): () => number {
+  let [turn, isOver] = [0, false]
+  onTestFinished(() => void (isOver = true))
+  void (async () => {
+    for (; !isOver; turn++) await setImmediate()
+  })()
+  return () => turn
+}
+
 function connections(): Connections {
   const opened = openConnections(true)
   onTestFinished(opened.close)
@@ -57,12 +67,8 @@ const ASKERS: Readonly<Record<string, (port: number, by: Connections) => Promise
 
 it.each(Object.entries(ASKERS))('other work runs between two handshakes with %s', async (_, ask) => {
   const [port, by] = [await listen(answeringTogether()), connections()]
-  let [turn, isOver] = [0, false]
-  void (async () => {
-    for (; !isOver; turn++) await setImmediate()
-  })()
-  const turns = await Promise.all(Array.from({ length: AT_ONCE }, async () => await ask(port, by).catch(() => turn)))
-  isOver = true
+  const turn = countTurns()
+  const turns = await Promise.all(Array.from({ length: AT_ONCE }, async () => await ask(port, by).catch(turn)))
   expect(new Set(turns).size).toBe(AT_ONCE)
 })
 
@@ -92,6 +98,28 @@ it('a server cannot begin a second handshake, which would take no turn', async (
   const socket = trusting(await listen(server))
   socket.write('hello')
   await expect(buffer(socket)).rejects.toThrow('a second time')
+})
+
+it('other work runs between pieces that are costly for TLS, on whichever connections they come', async () => {
+  const served: TLSSocket[] = []
+  const port = await listen(
+    createTlsServer({ key: pem, cert: pem }, socket => served.push(socket.on('error', () => undefined)))
+  )
+  const sockets = Array.from({ length: AT_ONCE }, () => trusting(port))
+  await vi.waitFor(() => expect(served).toHaveLength(AT_ONCE), 30_000)
+  const turn = countTurns()
+  const turns = sockets.map(
+    async socket =>
+      await new Promise(resolve =>
+        socket.once('data', () => {
+          // in place of thousands of tickets, which no server of Node sends
+          for (const start = performance.now(); performance.now() - start < 20;);
+          resolve(turn())
+        })
+      )
+  )
+  for (const socket of served) socket.write('costly')
+  expect(new Set(await Promise.all(turns)).size).toBeGreaterThan(AT_ONCE / 2)
 })
 
 it.each(['TLSv1.2', 'TLSv1.3'] as const)('a long answer by %s comes whole', async maxVersion => {
