@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { Agent, createServer as createHttpsServer, get } from 'node:https'
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
+import type { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
 import { connect, createServer as createTlsServer, type TLSSocket } from 'node:tls'
@@ -57,9 +58,12 @@ function connections(): Connections {
   return opened
 }
 
+const answerBy = async (agent: Agent, port: number): Promise<Readable> =>
+  await new Promise((resolve, reject) => get({ host: '127.0.0.1', port, agent }, resolve).on('error', reject))
+
 const ASKERS: Readonly<Record<string, (port: number, by: Connections) => Promise<unknown>>> = {
   'an address or a webhook': async (port, { dispatcher }) => await fetch(`https://127.0.0.1:${port}`, { dispatcher }),
-  'a bucket': async (port, { httpsAgent: agent }) => await once(get({ host: '127.0.0.1', port, agent }), 'response'),
+  'a bucket': async (port, { httpsAgent: agent }) => await answerBy(agent, port),
   // by another name of loopback: it would be asked without TLS
   'a registry': async port =>
     await new RegistryClient(`[::ffff:7f00:1]:${port}`).manifest(parseReference('a'), 'latest', deadline(60_000))
@@ -76,8 +80,6 @@ const trusting = (port: number): TLSSocket =>
   connectInTurns({ host: '127.0.0.1', port }, socket => connect({ socket, host: '127.0.0.1', ca: pem }))
 
 it('a server at another address does not wait for all connections of one', async () => {
-  let other: Socket | undefined
-  const port = await listen(answeringTogether(() => other?.write('no certificates')))
   const alone = createServer()
   const ended: string[] = []
   const end = async (host: string, port: number): Promise<unknown> =>
@@ -86,7 +88,8 @@ it('a server at another address does not wait for all connections of one', async
       'error'
     ).then(() => ended.push(host))
   const ends = [end('127.0.0.2', await listen(alone, '127.0.0.2'))]
-  ;[other] = (await once(alone, 'connection')) as [Socket]
+  const [other] = (await once(alone, 'connection')) as [Socket]
+  const port = await listen(answeringTogether(() => void other.write('no certificates')))
   await Promise.all([...ends, ...Array.from({ length: AT_ONCE }, async () => await end('127.0.0.1', port))])
   expect(ended.indexOf('127.0.0.2')).toBeLessThan(AT_ONCE / 2)
 })
@@ -126,8 +129,7 @@ it.each(['TLSv1.2', 'TLSv1.3'] as const)('a long answer by %s comes whole', asyn
   const sent = randomBytes(3_000_000)
   const port = await listen(createHttpsServer({ key: pem, cert: pem, maxVersion }, (_, answer) => answer.end(sent)))
   const agent = Object.assign(new Agent(), { createConnection: () => trusting(port) })
-  const [answer] = await once(get({ host: '127.0.0.1', port, agent }), 'response')
-  expect((await buffer(answer)).equals(sent)).toBe(true)
+  expect((await buffer(await answerBy(agent, port))).equals(sent)).toBe(true)
 })
 
 it('a certificate that no authority has signed is refused', async () => {
