@@ -1,7 +1,10 @@
-import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
+import { type ChildProcess, execFile, execFileSync, spawn } from 'node:child_process'
+import { createSocket } from 'node:dgram'
+import { Resolver } from 'node:dns'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { type AddressInfo, createServer, type Server } from 'node:net'
+import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { openRig, type Rig, SOCKET, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, type TestImage } from './support/image.ts'
@@ -67,7 +70,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       const { State, NetworkSettings } = await api.getContainer(listed?.Id ?? '').inspect()
       const words = [`--net=/proc/${State.Pid}/ns/net`, process.execPath, '-e', code]
       const address = NetworkSettings.Networks['nightshift-egress']?.IPAddress ?? ''
-      return then(execFileSync('nsenter', words, { encoding: 'utf8' }), address)
+      return then((await promisify(execFile)('nsenter', words)).stdout, address)
     } finally {
       ending.abort()
       await ran
@@ -91,7 +94,9 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
           name,
           process.execPath,
           '-e',
-          `require('net').createServer(s => s.resume()).listen(8081); ` +
+          `for (const port of [53, 54]) { const s = require('dgram').createSocket('udp4').bind(port); ` +
+            `s.on('message', (text, from) => s.send(text, from.port, from.address)) } ` +
+            `for (const port of [53, 8081]) require('net').createServer(s => s.resume()).listen(port); ` +
             `require('net').createServer(s => s.end('hello from ${subnet}\\n` +
             `')).listen(8080, '0.0.0.0', () => console.log('up'))`
         ],
@@ -147,11 +152,49 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(log).not.toContain('hello from 10.')
   })
 
-  it('is fenced again where a node that closed has taken a rule away', async () => {
-    execFileSync('iptables', '-t mangle -D FORWARD -i nightshift0 -d 10.0.0.0/8 -j DROP'.split(' '))
-    const script = 'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"'
-    expect((await rig.run(image, script, { container: { network: 'egress' } })).log).toContain('neighbour: no')
+  /** Has the machine's settings name these servers. */
+  const useNameServers = (...addresses: string[]): void => {
+    const spy = vi.spyOn(Resolver.prototype, 'getServers').mockReturnValue(addresses)
+    onTestFinished(() => spy.mockRestore())
+  }
+
+  it("reaches the machine's name servers by UDP at port 53, and nothing else of them", async () => {
+    useNameServers('127.0.0.53', 'fd00::53', '10.213.77.2', '10.213.77.1')
+    const own = createSocket({ type: 'udp4', reuseAddr: true }).bind(53, '10.213.77.1')
+    own.on('message', (text, from) => own.send(text, from.port, from.address))
+    onTestFinished(() => void own.close())
+    const ask =
+      `const socket = require('dgram').createSocket('udp4').on('message', text => console.log(String(text))); ` +
+      `for (const host of ['10.213.77.1', '10.213.77.2', '198.51.100.2']) { ` +
+      `for (const port of [53, 54]) socket.send(host + ':' + port, port, host); ` +
+      `require('net').connect(53, host, () => console.log('tcp', host)) } setTimeout(process.exit, 3000)`
+    const answers = async (): Promise<string[]> => await asTask(ask, printed => printed.trim().split('\n').sort())
+    expect(await answers()).toEqual(['10.213.77.1:53', '10.213.77.2:53'])
+    // the machine has moved, and a rule that comes later must be put back
+    useNameServers('198.51.100.2')
+    execFileSync('iptables', '-t mangle -D NIGHTSHIFT-FORWARD -d 198.51.100.0/24 -j DROP'.split(' '))
+    expect(await answers()).toEqual(['198.51.100.2:53'])
   })
+
+  it('opens no more connections to a name server than to others', async () => {
+    useNameServers('10.213.77.2')
+    const flood =
+      `let port = 10_000; const next = () => { const socket = require('dgram').createSocket('udp4').bind(port); ` +
+      `socket.send('', 53, '10.213.77.2', () => socket.close(++port < 20_000 ? next : undefined)) }; next()`
+    const began = performance.now()
+    const count = await asTask(flood, (_, address) => remembered(address))
+    expect(count).toBeGreaterThan(500)
+    expect(count).toBeLessThan(1100 + (performance.now() - began) / 5)
+  })
+
+  it.each(['-D FORWARD -i nightshift0 -j NIGHTSHIFT-FORWARD', '-F NIGHTSHIFT-FORWARD'])(
+    'is fenced again after %s',
+    async change => {
+      execFileSync('iptables', ['-t', 'mangle', ...change.split(' ')])
+      const script = 'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"'
+      expect((await rig.run(image, script, { container: { network: 'egress' } })).log).toContain('neighbour: no')
+    }
+  )
 
   it('stays fenced where another program lets all pass that goes to its network, as Tailscale does', async () => {
     const { port } = here.address() as AddressInfo
@@ -226,7 +269,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       await own.engine()
     ).api.listNetworks({ filters: JSON.stringify({ label: ['nightshift.network'] }) })
     expect(networks).toEqual([])
-    expect(execFileSync('iptables', ['-t', 'mangle', '-S'], { encoding: 'utf8' })).not.toContain('nightshift0')
+    expect(execFileSync('iptables', ['-t', 'mangle', '-S'], { encoding: 'utf8' })).not.toMatch(/nightshift/i)
     if (other !== undefined) expect(remembered(other)).toBe(0)
   })
 })

@@ -1,5 +1,7 @@
 import { execFile } from 'node:child_process'
+import { Resolver } from 'node:dns'
 import { existsSync } from 'node:fs'
+import { isIPv4 } from 'node:net'
 import { promisify } from 'node:util'
 import { errorMessage } from '../../model/errors.ts'
 import { publicNetworks } from '../../sources/network-guard.ts'
@@ -11,6 +13,11 @@ const run = promisify(execFile)
 const NETWORK = 'nightshift-egress'
 const BRIDGE = 'nightshift0'
 const COMMAND_MS = 10_000
+/** In the usual table other programs put rules before ours, and what those let pass would never get there. */
+const TABLE = 'mangle'
+/** Each of these chains of the firewall hands what tasks send to one of ours. */
+const HOOKS = ['INPUT', 'FORWARD'] as const
+type Hook = (typeof HOOKS)[number]
 
 /** Blocked addresses: this machine, its neighbours, and the metadata services of clouds. */
 const BLOCKED = [
@@ -32,7 +39,6 @@ const AZURE_HOST = '168.63.129.16/32'
 
 /** Of one task in a second. With more it could fill the `ConnectionTable` faster than that is trimmed. */
 const NEW_CONNECTIONS = 200
-const FIRST_PACKET = ['-m', 'conntrack', '!', '--ctstatus', 'CONFIRMED']
 
 /** The engine answers there, inside the network of each task, and keeps 64 KiB for each connection for some seconds. */
 const NAME_SERVER = '127.0.0.11'
@@ -52,7 +58,8 @@ interface EgressOptions {
 
 /**
  * Makes a network for tasks that may reach the internet. A firewall keeps them from each other, from this machine and
- * from its neighbours. Returns undefined and logs the reason where it cannot be set up; no task gets a network then.
+ * from its neighbours, but for questions to its name servers. Returns undefined and logs the reason where it cannot be
+ * set up; no task gets a network then.
  */
 export async function openEgress(
   engine: ContainerEngine,
@@ -87,16 +94,14 @@ export async function openEgress(
   }
 }
 
-/** Public networks that this machine has been in: their rules go with the others. */
-const neighbours = new Set<string>()
-
 /**
- * Builds the firewall around the network, or what is missing of it: a node that closes may have taken rules away, and
- * this machine may be in another network.
+ * Builds the firewall around the network, or builds it again: a node that closes may have taken it away, and this
+ * machine may be in another network. All rules are replaced in one step, so their order is always the same.
  */
 export async function raiseFence(): Promise<void> {
-  for (const { address, bits, family } of publicNetworks()) if (family === 'ipv4') neighbours.add(`${address}/${bits}`)
-  for (const rule of firewallRules()) await ensureRule(rule)
+  const lines = HOOKS.flatMap(hook => rulesOf(hook).map(rule => `-A ${chainOf(hook)} ${rule}`))
+  for (const hook of HOOKS) if (!(await hasJump(hook))) lines.push(`-I ${jumpOf(hook)}`)
+  await replaceChains(lines)
 }
 
 /**
@@ -105,7 +110,7 @@ export async function raiseFence(): Promise<void> {
  * @param pid of its first process
  */
 export async function fenceNameServer(pid: number): Promise<void> {
-  const rule = ['-I', 'INPUT', '-d', NAME_SERVER, ...dropAbove(NAME_PACKETS, 'dstip')]
+  const rule = ['-I', 'INPUT', '-d', NAME_SERVER, ...dropAbove(NAME_PACKETS, 'dstip').split(' ')]
   await run('nsenter', [`--net=/proc/${pid}/ns/net`, 'iptables', '--wait', '5', ...rule], { timeout: COMMAND_MS })
 }
 
@@ -122,7 +127,13 @@ async function closeEgress(engine: ContainerEngine): Promise<void> {
     if (status === 403 || status === 409) return
     if (status !== 404) throw error
   }
-  for (const rule of firewallRules()) await iptables('-D', rule).catch(() => undefined)
+  await removeFence()
+}
+
+async function removeFence(): Promise<void> {
+  // nodes that began at the same time have each made one
+  for (const hook of HOOKS) while (await hasJump(hook)) await iptables(`-D ${jumpOf(hook)}`)
+  await replaceChains(HOOKS.map(hook => `-X ${chainOf(hook)}`))
 }
 
 async function subnetOf(engine: ContainerEngine): Promise<string> {
@@ -148,37 +159,58 @@ async function makeNetwork(engine: ContainerEngine): Promise<void> {
   }
 }
 
-interface Rule {
-  readonly chain: string
-  readonly match: readonly string[]
+/** The first that fits a packet decides. */
+function rulesOf(hook: Hook): readonly string[] {
+  const neighbours = publicNetworks().flatMap(({ address, bits, family }) =>
+    family === 'ipv4' ? [`${address}/${bits}`] : []
+  )
+  const closed = hook === 'INPUT' ? ['0.0.0.0/0'] : [...BLOCKED, ...neighbours]
+  return [
+    `-m conntrack ! --ctstatus CONFIRMED ${dropAbove(NEW_CONNECTIONS, 'srcip')}`,
+    ...nameServers().map(server => `-d ${server} -p udp --dport 53 -j RETURN`),
+    ...closed.map(range => `-d ${range} -j DROP`),
+    `-d ${AZURE_HOST} -p tcp -j DROP`
+  ]
 }
 
-/** Each rule is inserted at the top, so the kernel applies the last one first. */
-function firewallRules(): readonly Rule[] {
-  return [
-    { chain: 'INPUT', match: ['-i', BRIDGE, '-j', 'DROP'] },
-    { chain: 'FORWARD', match: ['-i', BRIDGE, ...FIRST_PACKET, ...dropAbove(NEW_CONNECTIONS, 'srcip')] },
-    ...[...BLOCKED, ...neighbours].map(range => ({
-      chain: 'FORWARD',
-      match: ['-i', BRIDGE, '-d', range, '-j', 'DROP']
-    })),
-    { chain: 'FORWARD', match: ['-i', BRIDGE, '-d', AZURE_HOST, '-p', 'tcp', '-j', 'DROP'] }
-  ]
+/** The engine asks these from inside the network of a task, and those on loopback from outside. */
+function nameServers(): readonly string[] {
+  // only a new resolver reads the settings again
+  return new Resolver().getServers().filter(server => isIPv4(server) && !server.startsWith('127.'))
 }
 
 /** Drops what comes from or goes to one address beyond so many packets a second, after a first thousand. */
-function dropAbove(perSecond: number, address: 'srcip' | 'dstip'): readonly string[] {
-  return [
-    ...['-m', 'hashlimit', '--hashlimit-name', 'nightshift', '--hashlimit-mode', address],
-    ...['--hashlimit-above', `${perSecond}/second`, '--hashlimit-burst', '1000', '-j', 'DROP']
-  ]
+function dropAbove(perSecond: number, address: 'srcip' | 'dstip'): string {
+  return (
+    `-m hashlimit --hashlimit-name nightshift --hashlimit-mode ${address} ` +
+    `--hashlimit-above ${perSecond}/second --hashlimit-burst 1000 -j DROP`
+  )
 }
 
-async function ensureRule(rule: Rule): Promise<void> {
-  await iptables('-C', rule).catch(async () => await iptables('-I', rule))
+function chainOf(hook: Hook): string {
+  return `NIGHTSHIFT-${hook}`
 }
 
-/** In the usual table other programs put rules before these, and what those let pass would never get here. */
-async function iptables(command: '-C' | '-I' | '-D', { chain, match }: Rule): Promise<void> {
-  await run('iptables', ['--wait', '5', '-t', 'mangle', command, chain, ...match], { timeout: COMMAND_MS })
+function jumpOf(hook: Hook): string {
+  return `${hook} -i ${BRIDGE} -j ${chainOf(hook)}`
+}
+
+async function hasJump(hook: Hook): Promise<boolean> {
+  return await iptables(`-C ${jumpOf(hook)}`).then(
+    () => true,
+    () => false
+  )
+}
+
+async function iptables(command: string): Promise<void> {
+  await run('iptables', ['--wait', '5', '-t', TABLE, ...command.split(' ')], { timeout: COMMAND_MS })
+}
+
+/** Makes or empties our chains and carries out the lines, all or nothing. */
+async function replaceChains(lines: readonly string[]): Promise<void> {
+  const running = run('iptables-restore', ['--wait', '5', '--noflush'], { timeout: COMMAND_MS })
+  const script = [`*${TABLE}`, ...HOOKS.map(hook => `:${chainOf(hook)} - [0:0]`), ...lines, 'COMMIT\n']
+  // where it does not read them, its end tells why
+  running.child.stdin?.on('error', () => undefined).end(script.join('\n'))
+  await running
 }
