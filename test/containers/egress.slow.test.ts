@@ -2,10 +2,12 @@ import { type ChildProcess, execFile, execFileSync, spawn } from 'node:child_pro
 import { createSocket } from 'node:dgram'
 import { Resolver } from 'node:dns'
 import { once } from 'node:events'
-import { existsSync, readFileSync } from 'node:fs'
+import { chmodSync, existsSync, readFileSync } from 'node:fs'
 import { type AddressInfo, createServer, type Server } from 'node:net'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { folder } from '../support/folder.ts'
 import { openRig, type Rig, SOCKET, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, type TestImage } from './support/image.ts'
 
@@ -40,6 +42,14 @@ function remember(from: string, count: number): void {
   )
   // it opens its input by name, which takes a pipe
   execFileSync('sh', ['-c', 'cat | conntrack -R -'], { input: lines.join(''), stdio: 'pipe' })
+}
+
+/** For the rest of a test, a program can only tell its version. */
+async function breakProgram(name: string): Promise<void> {
+  const dir = await folder({ [name]: '#!/bin/sh\n[ "$1" = --version ] || { echo broken >&2; exit 1; }\n' })
+  chmodSync(join(dir, name), 0o755)
+  vi.stubEnv('PATH', `${dir}:${process.env['PATH'] ?? ''}`)
+  onTestFinished(() => void vi.unstubAllEnvs())
 }
 
 describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
@@ -206,6 +216,19 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     const { log } = await rig.run(image, script, { container: { network: 'egress' } })
     expect(log).toContain('end')
     expect(log).not.toContain('hello')
+  })
+
+  it('is not taken for a fault of the node where it ends before it is fenced', async () => {
+    for (let i = 0; i < 5; i++) {
+      const { outcome } = await rig.run(image, 'exit 137', { container: { network: 'egress' } })
+      expect(outcome).toMatchObject({ ok: false, failureClass: expect.not.stringMatching('node') as string })
+    }
+  })
+
+  it('does not go on where it cannot be fenced', async () => {
+    await breakProgram('nsenter')
+    const { outcome } = await rig.run(image, 'sleep 60', { container: { network: 'egress' } })
+    expect(outcome).toMatchObject({ failureClass: 'node', message: expect.stringContaining('broken') as string })
   })
 
   it('has all its traffic counted, however soon it ends', async () => {

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import type Docker from 'dockerode'
@@ -10,7 +11,7 @@ import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { nanoCpus } from './container-spec.ts'
-import { engineGone, engineIsGone, statusOf } from './engine.ts'
+import { abortable, engineGone, engineIsGone, statusOf } from './engine.ts'
 import type { Full, ResultArea } from '../result-area.ts'
 import type { SocketLimits } from './socket-limits.ts'
 import type { UsageReader } from './usage.ts'
@@ -117,6 +118,8 @@ function missingProgram(exitCode: number, logs: LogCapture): string | undefined 
   return stdout === '' ? INIT_FAILURE.exec(stderr)?.[1] : undefined
 }
 
+const END_KNOWN_MS = 10_000
+
 /** A container that is measured by the kernel's files. */
 class RunningContainer implements Watched {
   readonly folder: string
@@ -148,15 +151,25 @@ class RunningContainer implements Watched {
     return full === undefined ? undefined : areaFull(full, limits)
   }
 
-  /** Kills it where it cannot be fenced, and says why. That also happens to one that has ended, and changes nothing. */
+  /** Kills it where it cannot be fenced, and says why. */
   async fence(): Promise<Failure | undefined> {
     try {
       await this.#bounds.fence?.(await this.#findProcess())
       return undefined
     } catch (error) {
+      if (await this.#hasEnded()) return undefined
       await this.kill()
       return sandboxFailure(`its network could not be fenced: ${errorMessage(error)}`)
     }
+  }
+
+  /** The engine knows it a little later than the kernel, which may also hide the process from this node. */
+  async #hasEnded(): Promise<boolean> {
+    if (existsSync(`/proc/${this.#firstProcess ?? 0}/ns/net`)) return false
+    return await abortable(this.#container.wait(), deadline(END_KNOWN_MS)).then(
+      () => true,
+      () => false
+    )
   }
 
   /** Its end is told by the wait for it, and an engine that cannot change a container leaves it as it was made. */
