@@ -231,6 +231,13 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(outcome).toMatchObject({ failureClass: 'node', message: expect.stringContaining('broken') as string })
   })
 
+  it('runs after another node of this machine has closed', async () => {
+    await (await openRig({ egress: true })).close()
+    const script = `nc -w 3 ${INTERNET} 8080 </dev/null; nc -w 1 10.213.77.2 8080 </dev/null`
+    const both = [1, 2].map(async () => await rig.run(image, script, { container: { network: 'egress' } }))
+    for (const { log } of await Promise.all(both)) expect(log.match(/hello.*/g)).toEqual(['hello from 198.51.100'])
+  })
+
   it('has all its traffic counted, however soon it ends', async () => {
     const before = rig.executor.trafficBytes
     const script = `dd if=/dev/zero bs=1M count=4 | nc ${INTERNET} 8081`

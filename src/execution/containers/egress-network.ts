@@ -3,6 +3,7 @@ import { Resolver } from 'node:dns'
 import { existsSync } from 'node:fs'
 import { isIPv4 } from 'node:net'
 import { promisify } from 'node:util'
+import pLimit from 'p-limit'
 import { errorMessage } from '../../model/errors.ts'
 import { publicNetworks } from '../../sources/network-guard.ts'
 import { ConnectionTable, forgetConnections } from './connection-table.ts'
@@ -48,6 +49,8 @@ const NAME_PACKETS = 100
 export interface Egress {
   /** the engine's name for it */
   readonly network: string
+  /** to be called before each task: a node that closes takes away what no task uses, and this machine may have moved */
+  readonly prepare: () => Promise<void>
   readonly close: () => Promise<void>
 }
 
@@ -71,15 +74,15 @@ export async function openEgress(
   }
   try {
     for (const program of ['conntrack', 'nsenter']) await run(program, ['--version'], { timeout: COMMAND_MS })
-    await makeNetwork(engine)
-    // an engine in a virtual machine, or outside of this node's container, is behind another firewall
-    if (!existsSync(`/proc/sys/net/ipv4/conf/${BRIDGE}`))
-      throw new Error('the engine has another network than this node')
-    await raiseFence()
+    // two at once would both make the network
+    const inTurn = pLimit(1)
+    const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine)
+    await prepare()
     const connections = new ConnectionTable(async () => await subnetOf(engine))
     const watch = new EgressWatch({ bridge: BRIDGE, connections, onTraffic })
     return {
       network: NETWORK,
+      prepare,
       close: async () => {
         watch.close()
         await closeEgress(engine)
@@ -94,11 +97,15 @@ export async function openEgress(
   }
 }
 
-/**
- * Builds the firewall around the network, or builds it again: a node that closes may have taken it away, and this
- * machine may be in another network. All rules are replaced in one step, so their order is always the same.
- */
-export async function raiseFence(): Promise<void> {
+async function prepareEgress(engine: ContainerEngine): Promise<void> {
+  await makeNetwork(engine)
+  // an engine in a virtual machine, or outside of this node's container, is behind another firewall
+  if (!existsSync(`/proc/sys/net/ipv4/conf/${BRIDGE}`)) throw new Error('the engine has another network than this node')
+  await raiseFence()
+}
+
+/** All rules are replaced in one step, so their order is always the same. */
+async function raiseFence(): Promise<void> {
   const lines = HOOKS.flatMap(hook => rulesOf(hook).map(rule => `-A ${chainOf(hook)} ${rule}`))
   for (const hook of HOOKS) if (!(await hasJump(hook))) lines.push(`-I ${jumpOf(hook)}`)
   await replaceChains(lines)

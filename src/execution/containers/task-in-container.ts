@@ -11,7 +11,7 @@ import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'
 import type { ReadyImage } from './image-store.ts'
 import { failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
-import { fenceNameServer, raiseFence } from './egress-network.ts'
+import { fenceNameServer } from './egress-network.ts'
 import type { GpuDevice, GpuPool } from './gpu-pool.ts'
 import type { KernelWatch } from './kernel-watch.ts'
 import type { Workspace } from './workspace.ts'
@@ -163,7 +163,7 @@ class ContainerRun {
   async #create(command: readonly string[]): Promise<Docker.Container> {
     const { host, task, image, container, folders, devices } = this.#input
     const { workspace, labels, init } = host
-    if (isFenced(container)) await raiseFence()
+    if (isFenced(container)) await workspace.egress?.prepare()
     const hosts = container.network === 'none' ? [{ host: workspace.hosts, target: '/etc/hosts', writable: false }] : []
     try {
       return await workspace.engine.api.createContainer(
