@@ -44,6 +44,10 @@ function remember(from: string, count: number): void {
   execFileSync('sh', ['-c', 'cat | conntrack -R -'], { input: lines.join(''), stdio: 'pipe' })
 }
 
+function mangleRules(): string {
+  return execFileSync('iptables', ['-t', 'mangle', '-S'], { encoding: 'utf8' })
+}
+
 /** For the rest of a test, a program can only tell its version. */
 async function breakProgram(name: string): Promise<void> {
   const dir = await folder({ [name]: '#!/bin/sh\n[ "$1" = --version ] || { echo broken >&2; exit 1; }\n' })
@@ -299,7 +303,16 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       await own.engine()
     ).api.listNetworks({ filters: JSON.stringify({ label: ['nightshift.network'] }) })
     expect(networks).toEqual([])
-    expect(execFileSync('iptables', ['-t', 'mangle', '-S'], { encoding: 'utf8' })).not.toMatch(/nightshift/i)
+    expect(mangleRules()).not.toMatch(/nightshift/i)
     if (other !== undefined) expect(remembered(other)).toBe(0)
+  })
+
+  it('leaves no rules behind where its connections cannot be forgotten, and says so', async () => {
+    await rig.executor.close()
+    const own = await openRig({ egress: true })
+    await breakProgram('conntrack')
+    await own.close()
+    expect(own.notes).toEqual([expect.stringMatching(/could not be cleared away.*broken/s)])
+    expect(mangleRules()).not.toMatch(/nightshift/i)
   })
 })

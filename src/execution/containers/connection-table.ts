@@ -56,13 +56,15 @@ export class ConnectionTable {
 
 /** @param from an address or a subnet */
 export async function forgetConnections(from: string): Promise<void> {
-  for (let left = MOST_TRIES; left > 0; left--) {
-    // it gives up at one that ends meanwhile, and also fails where there are none
-    const isDone = await run('conntrack', ['-D', '-s', from], OPTIONS).then(
-      () => true,
-      (error: unknown) => errorMessage(error).includes(' 0 flow entries')
-    )
-    if (isDone) return
+  for (let left = MOST_TRIES; ; left--) {
+    try {
+      await run('conntrack', ['-D', '-s', from], OPTIONS)
+      return
+    } catch (error) {
+      // it fails where there are none, and gives up at one that ends meanwhile
+      if (errorMessage(error).includes(' 0 flow entries')) return
+      if (left === 1) throw error
+    }
   }
 }
 

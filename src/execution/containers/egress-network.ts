@@ -79,13 +79,13 @@ export async function openEgress(
     const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine)
     await prepare()
     const connections = new ConnectionTable(async () => await subnetOf(engine))
-    const watch = new EgressWatch({ bridge: BRIDGE, connections, onTraffic })
+    const watch = new EgressWatch({ bridge: BRIDGE, connections, onTraffic, log })
     return {
       network: NETWORK,
       prepare,
       close: async () => {
         watch.close()
-        await closeEgress(engine)
+        await closeEgress(engine, log)
       }
     }
   } catch (error) {
@@ -100,7 +100,7 @@ export async function openEgress(
 async function prepareEgress(engine: ContainerEngine): Promise<void> {
   await makeNetwork(engine)
   // an engine in a virtual machine, or outside of this node's container, is behind another firewall
-  if (!existsSync(`/proc/sys/net/ipv4/conf/${BRIDGE}`)) throw new Error('the engine has another network than this node')
+  if (!hasBridge()) throw new Error('the engine has another network than this node')
   await raiseFence()
 }
 
@@ -121,20 +121,40 @@ export async function fenceNameServer(pid: number): Promise<void> {
   await run('nsenter', [`--net=/proc/${pid}/ns/net`, 'iptables', '--wait', '5', ...rule], { timeout: COMMAND_MS })
 }
 
-/** Removes the network and its firewall rules, unless a task of another node still uses them. */
-async function closeEgress(engine: ContainerEngine): Promise<void> {
+/**
+ * Removes the network and its firewall rules, unless a task of another node still uses them. An engine that is away
+ * keeps them until a node finds it again.
+ */
+async function closeEgress(engine: ContainerEngine, log: EgressOptions['log']): Promise<void> {
+  try {
+    const subnet = await removeNetwork(engine)
+    await removeFence().finally(async () => {
+      // another node has made the network again meanwhile
+      if (hasBridge()) await raiseFence()
+    })
+    // the next network may have other addresses, and would not count these
+    if (subnet !== undefined) await forgetConnections(subnet)
+  } catch (error) {
+    // 403 and 409: it is in use
+    if (statusOf(error) === 403 || statusOf(error) === 409) return
+    log(`The network of tasks could not be cleared away: ${errorMessage(error)}`)
+  }
+}
+
+/** Returns its addresses, or undefined where another node has removed it. */
+async function removeNetwork(engine: ContainerEngine): Promise<string | undefined> {
   try {
     const subnet = await subnetOf(engine)
     await engine.api.getNetwork(NETWORK).remove()
-    // the next network may have other addresses, and would not count these
-    await forgetConnections(subnet)
+    return subnet
   } catch (error) {
-    // 403 and 409: it is in use; 404: another node has removed it
-    const status = statusOf(error)
-    if (status === 403 || status === 409) return
-    if (status !== 404) throw error
+    if (statusOf(error) !== 404) throw error
+    return undefined
   }
-  await removeFence()
+}
+
+function hasBridge(): boolean {
+  return existsSync(`/proc/sys/net/ipv4/conf/${BRIDGE}`)
 }
 
 async function removeFence(): Promise<void> {

@@ -104,11 +104,11 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
   }
 }
 
-/** Releases the machine's resources. An engine that is away keeps its network until a node finds it again. */
+/** Releases the machine's resources. */
 export async function closeWorkspace(workspace: Workspace): Promise<void> {
   workspace.images.close()
   workspace.unguard()
-  await workspace.egress?.close().catch(() => undefined)
+  await workspace.egress?.close()
 }
 
 const NOBODY: Owner = { uid: 65534, gid: 65534 }
