@@ -307,6 +307,15 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     if (other !== undefined) expect(remembered(other)).toBe(0)
   })
 
+  it('leaves no network behind where the fence cannot be built, and names the packages for it', async () => {
+    await rig.executor.close()
+    await breakProgram('iptables-restore')
+    const own = await openRig({ egress: true })
+    await own.close()
+    expect(own.notes[0]).toMatch(/Tasks get no network.*broken.*util-linux/s)
+    expect(existsSync('/sys/class/net/nightshift0')).toBe(false)
+  })
+
   it('leaves no rules behind where its connections cannot be forgotten, and says so', async () => {
     await rig.executor.close()
     const own = await openRig({ egress: true })

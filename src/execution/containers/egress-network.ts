@@ -13,6 +13,7 @@ import { type ContainerEngine, statusOf } from './engine.ts'
 const run = promisify(execFile)
 const NETWORK = 'nightshift-egress'
 const BRIDGE = 'nightshift0'
+const PROGRAMS = ['iptables', 'conntrack', 'nsenter']
 const COMMAND_MS = 10_000
 /** In the usual table other programs put rules before ours, and what those let pass would never get there. */
 const TABLE = 'mangle'
@@ -72,8 +73,10 @@ export async function openEgress(
     log('Tasks get no network: the fence around it needs Docker Engine and a node run by root')
     return undefined
   }
+  let hasBegun = false
   try {
-    for (const program of ['conntrack', 'nsenter']) await run(program, ['--version'], { timeout: COMMAND_MS })
+    for (const program of PROGRAMS) await run(program, ['--version'], { timeout: COMMAND_MS })
+    hasBegun = true
     // two at once would both make the network
     const inTurn = pLimit(1)
     const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine)
@@ -91,8 +94,9 @@ export async function openEgress(
   } catch (error) {
     log(
       `Tasks get no network: the fence around it could not be built: ${errorMessage(error)}. ` +
-        'It needs the packages "iptables" and "conntrack".'
+        'It needs the packages "iptables", "conntrack" and "util-linux".'
     )
+    if (hasBegun) await closeEgress(engine, log)
     return undefined
   }
 }
