@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { IDLE_MS, isInnerAddress } from '../sources/network-guard.ts'
+import { IDLE_MS, isInnerAddress, isPublicNeighbour } from '../sources/network-guard.ts'
 import { gather } from '../util/byte-queue.ts'
 import { boundedDispatcher } from '../util/http-client.ts'
 import { addressesOfName } from '../util/name-lookup.ts'
@@ -205,13 +205,15 @@ export class RegistryClient {
 
   /**
    * Checks an address that a registry names: it must have TLS, or be on this machine as the registry is, and no
-   * registry may make this machine ask its own network but one that is part of it.
+   * registry may make this machine ask its own network but one that is part of it. A neighbour with a public address
+   * may be a stranger's, and leads only to others like it.
    */
   async #checkAddress(url: URL): Promise<void> {
     if (isLoopback(this.#host) && isLoopback(url.host)) return
-    const isInner =
-      (await this.#addressesOf(url.hostname)).some(isInnerOne) && !(await this.#ownAddresses()).every(isInnerOne)
-    if (url.protocol === 'https:' && !isInner) return
+    const inner = (await this.#addressesOf(url.hostname)).filter(isInnerOne)
+    const own = inner.length === 0 ? [] : await this.#ownAddresses()
+    const mayLead = own.every(isInnerOne) && (!own.some(isNeighbour) || inner.every(isNeighbour))
+    if (url.protocol === 'https:' && mayLead) return
     throw new NightshiftError(
       'NS_E_IMAGE',
       `the registry ${this.#host} leads to ${url.origin}, which is not a public address with TLS`,
@@ -232,6 +234,7 @@ export class RegistryClient {
 }
 
 const isInnerOne = ({ address }: LookupAddress): boolean => isInnerAddress(address)
+const isNeighbour = ({ address }: LookupAddress): boolean => isPublicNeighbour(address)
 
 /** The token from a login service; undefined when a header cannot carry it. */
 function tokenOf(answer: string): string | undefined {

@@ -48,10 +48,16 @@ export function isInnerAddress(ip: string): boolean {
   return INNER.check(ip, family) || ownNetworks().check(ip, family)
 }
 
+/** True for public IPv4 addresses of the machine's network. At a provider of servers, anybody can rent one. */
+export function isPublicNeighbour(ip: string): boolean {
+  return ownNetworks('ipv4').check(ip, isIPv6(ip) ? 'ipv6' : 'ipv4')
+}
+
 /** They may change at any time, and to ask for them takes no longer than looking a name up. */
-function ownNetworks(): BlockList {
+function ownNetworks(only?: 'ipv4'): BlockList {
   const own = new BlockList()
-  for (const { address, bits, family } of publicNetworks()) own.addSubnet(address, bits, family)
+  for (const { address, bits, family } of publicNetworks())
+    if (family === (only ?? family)) own.addSubnet(address, bits, family)
   return own
 }
 

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { createServer, type RequestListener, type Server } from 'node:http'
 import { syncBuiltinESMExports } from 'node:module'
 import type { AddressInfo } from 'node:net'
+import os from 'node:os'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { readAll, RegistryClient } from '../../src/images/registry.ts'
 import { deadline } from '../../src/util/deadline.ts'
@@ -73,6 +74,24 @@ describe('a hostile registry', () => {
     expect(await client.isInner()).toBe(false)
     await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(asked).toEqual(['evil.example'])
+  })
+
+  it.each([
+    ['203.0.113.1', '10.0.0.2', ['near.example']],
+    ['::ffff:203.0.113.1', '10.0.0.2', ['near.example']],
+    ['203.0.113.1', '203.0.113.2', ['near.example', 'files.example']],
+    ['10.0.0.1', '10.0.0.2', ['near.example', 'files.example']]
+  ])('leads to private addresses only from one, and not as a neighbour: %s to %s', async (from, to, expected) => {
+    const eth0 = [{ address: '203.0.113.9', cidr: '203.0.113.9/24', family: 'IPv4' }] as os.NetworkInterfaceInfo[]
+    vi.spyOn(os, 'networkInterfaces').mockReturnValue({ eth0 })
+    answerNames({ 'near.example': [from], 'files.example': [to] })
+    const asked: string[] = []
+    vi.stubGlobal('fetch', (url: URL) => {
+      const status = asked.push(url.host) === 1 ? 307 : 404
+      return Promise.resolve(new Response(null, { status, headers: { location: 'https://files.example/' } }))
+    })
+    await expect(new RegistryClient('near.example').manifest(IMAGE, '1', deadline(5000))).rejects.toThrow()
+    expect(asked).toEqual(expected)
   })
 
   it('is asked at the address that was checked', async () => {
