@@ -61,6 +61,9 @@ function ownNetworks(only?: 'ipv4'): BlockList {
   return own
 }
 
+/** No IPv4 network is wider. A tunnel that says so means the internet behind it. */
+const FEWEST_BITS = 8
+
 /** The networks of this machine that have public addresses, as in a university. */
 export function publicNetworks(): readonly { address: string; bits: number; family: 'ipv4' | 'ipv6' }[] {
   return Object.values(networkInterfaces())
@@ -68,7 +71,7 @@ export function publicNetworks(): readonly { address: string; bits: number; fami
     .map(({ address, family, cidr, internal }) =>
       family === 'IPv6'
         ? { address, bits: internal ? 128 : 64, family: 'ipv6' as const }
-        : { address, bits: Number(cidr?.split('/')[1] ?? 32), family: 'ipv4' as const }
+        : { address, bits: Math.max(FEWEST_BITS, Number(cidr?.split('/')[1] ?? 32)), family: 'ipv4' as const }
     )
     .filter(({ address, family }) => !INNER.check(address, family))
 }

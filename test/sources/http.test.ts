@@ -189,4 +189,14 @@ describe('files by HTTP', () => {
     syncBuiltinESMExports()
     expect(found).toEqual([true, false, true, false])
   })
+
+  it('are read from the internet where a tunnel calls all of it its network', () => {
+    const tun0 = [{ address: '25.1.2.3', cidr: '25.1.2.3/0', family: 'IPv4' }] as os.NetworkInterfaceInfo[]
+    vi.spyOn(os, 'networkInterfaces').mockReturnValue({ tun0 })
+    syncBuiltinESMExports()
+    const found = ['25.200.0.1', '93.184.216.34'].map(isInnerAddress)
+    vi.restoreAllMocks()
+    syncBuiltinESMExports()
+    expect(found).toEqual([true, false])
+  })
 })
