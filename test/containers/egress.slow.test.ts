@@ -1,4 +1,4 @@
-import { type ChildProcess, execFile, execFileSync, spawn } from 'node:child_process'
+import { type ChildProcess, execFile, execFileSync, spawn, spawnSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { Resolver } from 'node:dns'
 import { once } from 'node:events'
@@ -13,8 +13,8 @@ import { busyboxLayer, makeImage, type TestImage } from './support/image.ts'
 
 const IP = ['/sbin/ip', '/usr/sbin/ip', '/bin/ip'].find(path => existsSync(path))
 const NO_NET =
-  process.getuid?.() !== 0 || IP === undefined
-    ? 'network namespaces need root and iproute2'
+  process.getuid?.() !== 0 || IP === undefined || spawnSync('conntrack', ['--version']).status !== 0
+    ? 'they need root, iproute2 and conntrack'
     : SOCKET?.includes('podman') === true
       ? 'Podman gives no egress'
       : undefined
@@ -71,7 +71,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   const asTask = async <T>(code: string, then: (printed: string, address: string) => T): Promise<T> => {
     const ending = new AbortController()
     const onLog = vi.fn()
-    const ran = rig.run(image, 'sleep 2; echo up; sleep 60', {
+    const ran = rig.run(image, 'echo up; sleep 60', {
       container: { network: 'egress' },
       limits: { wallMs: 60_000 },
       signal: ending.signal,
@@ -82,9 +82,11 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       const { api } = await rig.engine()
       const [listed] = await api.listContainers({ filters: { network: ['nightshift-egress'] } })
       const { State, NetworkSettings } = await api.getContainer(listed?.Id ?? '').inspect()
-      const words = [`--net=/proc/${State.Pid}/ns/net`, process.execPath, '-e', code]
+      const inside = async (...words: string[]): Promise<string> =>
+        (await promisify(execFile)('nsenter', [`--net=/proc/${State.Pid}/ns/net`, ...words])).stdout
+      await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)
       const address = NetworkSettings.Networks['nightshift-egress']?.IPAddress ?? ''
-      return then((await promisify(execFile)('nsenter', words)).stdout, address)
+      return then(await inside(process.execPath, '-e', code), address)
     } finally {
       ending.abort()
       await ran
@@ -132,14 +134,14 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   }, 60_000)
 
   afterAll(async () => {
-    await rig.close()
-    here.close()
-    for (const server of servers) {
-      const gone = once(server, 'exit')
-      server.kill('SIGKILL')
-      await gone
+    // first what would stay on the machine, also where the start has failed half way
+    for (const server of servers) server.kill('SIGKILL')
+    for (const { name } of HOSTS) {
+      spawnSync(IP ?? 'ip', ['link', 'del', `${name}h`])
+      spawnSync(IP ?? 'ip', ['netns', 'del', name])
     }
-    for (const { name } of HOSTS) ip('netns', 'del', name)
+    here.close()
+    await rig.close()
   })
 
   it('reaches the internet, and neither this machine nor its neighbours nor the metadata service', async () => {
