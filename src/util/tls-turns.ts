@@ -1,8 +1,9 @@
 import { Socket, type TcpNetConnectOpts } from 'node:net'
 import { Duplex } from 'node:stream'
+import { setImmediate } from 'node:timers/promises'
 import type { TLSSocket } from 'node:tls'
 import { buildConnector } from 'undici'
-import { turnToParse } from './breaks.ts'
+import { rest } from './breaks.ts'
 
 /** Longest time until a connection is encrypted, milliseconds. */
 const HANDSHAKE_MS = 10_000
@@ -33,63 +34,86 @@ export function connectorInTurns(options: Lookup): buildConnector.connector {
  * @param secure begins TLS on a stream
  */
 export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Duplex) => TLSSocket): TLSSocket {
-  /** a piece that waits for its turn; all else comes behind it */
-  let waiting: Promise<void> | undefined
+  /** takes the piece that waits for its turn out of the line; all else comes behind it */
+  let leaveLine: (() => void) | undefined
   const tcp = new Socket({ allowHalfOpen: true }).setNoDelay().pause()
   const stream = new Duplex({
     // TLS may have more for its reader after both ends
     autoDestroy: false,
     // a piece that waited in it would be worked on outside of its turn
     readableHighWaterMark: 0,
-    read: () => waiting === undefined && tcp.resume(),
+    read: () => leaveLine === undefined && tcp.resume(),
     write: (bytes: Buffer, _, done) => tcp.write(bytes, done),
     final: done => tcp.end(done)
   })
   stream.cork()
   const socket = secure(stream)
   tcp.connect(address, () => stream.uncork())
-  const closed = new AbortController()
   const fail = (error: Error): void => void socket.destroy(error)
   const late = setTimeout(() => fail(new Error('its server did not begin with TLS in time')), HANDSHAKE_MS).unref()
   const hasHandshake = recordReader()
   let isSecure = false
   const pass = (piece: Buffer): void => {
-    waiting = undefined
+    leaveLine = undefined
     const start = performance.now()
     stream.push(piece)
     const ms = performance.now() - start
     if (ms > COSTLY_MS) calmAt = start + 2 * ms
+    if (tcp.readableEnded) stream.push(null)
   }
   tcp.on('data', (piece: Buffer) => {
     // a second handshake would bring certificates again
     if (hasHandshake(piece) && isSecure) return fail(new Error('its server begins with TLS a second time'))
     if (isSecure && performance.now() > calmAt) pass(piece)
-    else waiting = turnOf(tcp.remoteAddress ?? '', closed.signal).then(() => pass(piece), fail)
-    if (waiting !== undefined || stream.isPaused()) tcp.pause()
+    else leaveLine = inTurn(tcp.remoteAddress ?? '', () => pass(piece))
+    if (leaveLine !== undefined || stream.isPaused()) tcp.pause()
   })
-  tcp.on('end', () => void Promise.resolve(waiting).then(() => stream.push(null))).on('error', fail)
+  tcp.on('end', () => leaveLine === undefined && stream.push(null)).on('error', fail)
   socket.once('secureConnect', () => {
     isSecure = true
     clearTimeout(late)
   })
   socket.once('close', () => {
     clearTimeout(late)
-    closed.abort()
+    leaveLine?.()
     tcp.destroy()
   })
   // a connection that is not in use keeps no command from ending
   return Object.assign(socket, { ref: () => tcp.ref() && socket, unref: () => tcp.unref() && socket })
 }
 
-const lastTurns = new Map<string, Promise<void>>()
-
+/** Pieces share a turn until it has taken so long, milliseconds: on a busy node, turns are too few for one each. */
+const TURN_MS = 20
 /** An address, or a site on IPv6, has one place in the line: other servers need not wait for all its connections. */
-async function turnOf(ip: string, signal: AbortSignal): Promise<void> {
+const line = new Map<string, Set<() => void>>()
+let isServing = false
+
+/** Returns what takes the work out of the line. */
+function inTurn(ip: string, work: () => void): () => void {
   const site = ip.split(':', 3).join()
-  const take = async (): Promise<void> => await turnToParse(Infinity, signal)
-  const turn = lastTurns.get(site)?.then(take, take) ?? take()
-  lastTurns.set(site, turn)
-  await turn.finally(() => lastTurns.get(site) === turn && lastTurns.delete(site))
+  const ofSite = line.get(site) ?? new Set()
+  line.set(site, ofSite.add(work))
+  if (!isServing) void serveLine()
+  return () => ofSite.delete(work)
+}
+
+async function serveLine(): Promise<void> {
+  isServing = true
+  await setImmediate()
+  while (line.size > 0) {
+    const start = performance.now()
+    for (const [site, ofSite] of line) {
+      const [work] = ofSite
+      line.delete(site)
+      if (work === undefined) continue
+      ofSite.delete(work)
+      line.set(site, ofSite)
+      work()
+      if (performance.now() - start > TURN_MS) break
+    }
+    await rest(performance.now() - start)
+  }
+  isServing = false
 }
 
 /** A record of TLS begins with its type, two bytes of version and two of length. */

@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { Agent, createServer as createHttpsServer, get } from 'node:https'
-import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
-import type { Readable } from 'node:stream'
+import { type AddressInfo, createServer, type Server, Socket } from 'node:net'
+import { Duplex, type Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
 import { connect, createServer as createTlsServer, type TLSSocket } from 'node:tls'
@@ -42,6 +42,21 @@ function answeringTogether(onAnswer = (): void => undefined): Server {
   )
 }
 
+/** In place of made-up certificates, or thousands of tickets, which no server of Node sends. */
+function takeLong(): void {
+  for (const start = performance.now(); performance.now() - start < 25;);
+}
+
+/** All that TLS is given takes long. */
+function makeCostly(): void {
+  const { push } = Duplex.prototype as { push: (this: Duplex, piece: unknown) => boolean }
+  const spy = vi.spyOn(Duplex.prototype, 'push').mockImplementation(function (this: Duplex, piece) {
+    if (!(this instanceof Socket)) takeLong()
+    return push.call(this, piece)
+  })
+  onTestFinished(() => spy.mockRestore())
+}
+
 /** Says how many turns other work has had since now. */
 function countTurns(): () => number {
   let [turn, isOver] = [0, false]
@@ -69,7 +84,8 @@ const ASKERS: Readonly<Record<string, (port: number, by: Connections) => Promise
     await new RegistryClient(`[::ffff:7f00:1]:${port}`).manifest(parseReference('a'), 'latest', deadline(60_000))
 }
 
-it.each(Object.entries(ASKERS))('other work runs between two handshakes with %s', async (_, ask) => {
+it.each(Object.entries(ASKERS))('other work runs between costly handshakes with %s', async (_, ask) => {
+  makeCostly()
   const [port, by] = [await listen(answeringTogether()), connections()]
   const turn = countTurns()
   const turns = await Promise.all(Array.from({ length: AT_ONCE }, async () => await ask(port, by).catch(turn)))
@@ -78,6 +94,13 @@ it.each(Object.entries(ASKERS))('other work runs between two handshakes with %s'
 
 const trusting = (port: number): TLSSocket =>
   connectInTurns({ host: '127.0.0.1', port }, socket => connect({ socket, host: '127.0.0.1', ca: pem }))
+
+it('cheap handshakes share turns, of which a busy node has few', async () => {
+  const port = await listen(answeringTogether())
+  const turn = countTurns()
+  const turns = Array.from({ length: AT_ONCE }, async () => await once(trusting(port), 'error').then(turn))
+  expect(new Set(await Promise.all(turns)).size).toBeLessThan(AT_ONCE / 2)
+})
 
 it('a server at another address does not wait for all connections of one', async () => {
   const alone = createServer()
@@ -115,8 +138,7 @@ it('other work runs between pieces that are costly for TLS, on whichever connect
     async socket =>
       await new Promise(resolve =>
         socket.once('data', () => {
-          // in place of thousands of tickets, which no server of Node sends
-          for (const start = performance.now(); performance.now() - start < 20;);
+          takeLong()
           resolve(turn())
         })
       )
