@@ -50,7 +50,10 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
   const socket = secure(stream)
   tcp.connect(address, () => stream.uncork())
   const fail = (error: Error): void => void socket.destroy(error)
-  const late = setTimeout(() => fail(new Error('its server did not begin with TLS in time')), HANDSHAKE_MS).unref()
+  const late = setTimeout(() => {
+    // the libraries for buckets try again after this code
+    fail(Object.assign(new Error(`${address.host ?? 'its server'} did not answer in time`), { code: 'ETIMEDOUT' }))
+  }, HANDSHAKE_MS).unref()
   const hasHandshake = recordReader()
   let isSecure = false
   const pass = (piece: Buffer): void => {

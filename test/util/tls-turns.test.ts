@@ -117,6 +117,14 @@ it('a server at another address does not wait for all connections of one', async
   expect(ended.indexOf('127.0.0.2')).toBeLessThan(AT_ONCE / 2)
 })
 
+it('a server that stays silent fails with the code on which the libraries for buckets try again', async () => {
+  const port = await listen(createServer())
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  const failed = once(trusting(port), 'error')
+  vi.advanceTimersByTime(10_000).useRealTimers()
+  expect(await failed).toMatchObject([{ code: 'ETIMEDOUT', message: '127.0.0.1 did not answer in time' }])
+})
+
 it('a server cannot begin a second handshake, which would take no turn', async () => {
   const server = createTlsServer({ key: pem, cert: pem, maxVersion: 'TLSv1.2' }, socket =>
     socket.on('error', () => undefined).once('data', () => socket.renegotiate({}, () => socket.end()))
