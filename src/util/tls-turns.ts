@@ -48,6 +48,8 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
   })
   stream.cork()
   const socket = secure(stream)
+  // it takes this from the stream: once its server had ended it, it would stay in the pool for the next request
+  socket.allowHalfOpen = false
   tcp.connect(address, () => stream.uncork())
   const fail = (error: Error): void => void socket.destroy(error)
   const late = setTimeout(() => {

@@ -162,6 +162,16 @@ it.each(['TLSv1.2', 'TLSv1.3'] as const)('a long answer by %s comes whole', asyn
   expect((await buffer(await answerBy(agent, port))).equals(sent)).toBe(true)
 })
 
+it('a connection that its server ends while it is not in use is closed, and gets no further request', async () => {
+  const server = createHttpsServer({ key: pem, cert: pem }, (_, answer) => answer.end('here'))
+  const port = await listen(server)
+  const socket = trusting(port)
+  const agent = Object.assign(new Agent({ keepAlive: true }), { createConnection: () => socket })
+  await Promise.all([once(agent, 'free'), answerBy(agent, port).then(buffer)])
+  server.closeIdleConnections()
+  await vi.waitFor(() => expect(Object.keys(agent.freeSockets)).toEqual([]), 3000)
+})
+
 it('a certificate that no authority has signed is refused', async () => {
   const port = await listen(createHttpsServer({ key: pem, cert: pem }, (_, answer) => answer.end()))
   for (const ask of Object.values(ASKERS))
