@@ -157,12 +157,19 @@ export class MapJobs {
     const logs = this.#options.isLive ? this.#followLogs(job) : undefined
     // its error is thrown below
     logs?.catch(() => undefined)
-    const take = async (result: ChunkResult, isAgain: boolean): Promise<void> => {
+    const take: OnChunk = async (result, before, isOfOutput) => {
+      // a stranger can give a folder of the output any name
+      if (job.chunks[result.chunk] === undefined) return
       const client = await this.#following.connect()
-      // files also differ where the worker of another chunk wrote into this one's folder
-      const attempts = isAgain ? (await client.jobs.chunk(job.job, result.chunk)).attempts : []
-      if (attempts.some(({ state }) => state === 'REVOKED' || state === 'REJECTED'))
-        this.#collector.revoke(job, result.chunk)
+      // the worker of another chunk may have written into this one's folder: only the chunk's hash says what counts
+      const isDoubted = isOfOutput && job.byOthers === true
+      const view = before !== undefined || isDoubted ? await client.jobs.chunk(job.job, result.chunk) : undefined
+      const value = view?.attempts[0]?.result
+      if (before !== undefined && !hasHash(before, value)) this.#collector.revoke(job, result.chunk)
+      if (isDoubted && !hasHash(result, value)) {
+        if (value !== undefined) unusable.set(result.chunk, 'the machine of another command wrote among its files')
+        return
+      }
       await this.#collector.take(client, job, result, this.#following.signal).catch((error: unknown) => {
         if (!UNUSABLE.has((error as NodeJS.ErrnoException).code)) throw error
         unusable.set(result.chunk, errorMessage(error))
@@ -284,28 +291,40 @@ async function submitChunks(
 const CHUNKS_AT_ONCE = 4
 
 /**
+ * @param before the result that was handed over for this chunk last
+ * @param isOfOutput the files are those in the chunk's folder of the job's output
+ */
+type OnChunk = (result: ChunkResult, before: ChunkResult | undefined, isOfOutput: boolean) => Promise<void>
+
+/** In an output all names are composed, also those that a Mac gave apart. */
+function hasHash({ files }: ChunkResult, hash: string | undefined): boolean {
+  const apart = files.map(file => ({ ...file, path: file.path.normalize('NFD') }))
+  return [files, apart].some(spelt => resultHash({ exitCode: 0, files: spelt }) === hash)
+}
+
+/**
  * Hands over the results of a job as they come, until it has ended.
  * @param onChunk called for every chunk with a result, and again when another result takes its place
  */
 async function followChunks(
   id: string,
   following: MapFollowing,
-  onChunk: (result: ChunkResult, isAgain: boolean) => Promise<void>,
+  onChunk: OnChunk,
   onChange: (job: JobView) => void
 ): Promise<JobView> {
-  const handled = new Map<number, { readonly value: string; readonly done: Promise<void> }>()
+  const handled = new Map<number, { readonly result: ChunkResult; readonly done: Promise<void> }>()
   const limit = pLimit(CHUNKS_AT_ONCE)
-  const handle = (result: ChunkResult): void => {
-    const value = resultHash({ exitCode: 0, files: ownFiles(result) })
+  const valueOf = (result: ChunkResult): string => resultHash({ exitCode: 0, files: ownFiles(result) })
+  const handle = (result: ChunkResult, isOfOutput = false): void => {
     const before = handled.get(result.chunk)
-    if (before?.value === value) return
+    if (before !== undefined && valueOf(before.result) === valueOf(result)) return
     const done = limit(async () => {
       await before?.done
-      await onChunk(result, before !== undefined)
+      await onChunk(result, before?.result, isOfOutput)
     })
     // its error is thrown below; until then it must not count as unhandled
     done.catch(() => undefined)
-    handled.set(result.chunk, { value, done })
+    handled.set(result.chunk, { result, done })
   }
   const results = (async () => {
     for await (const result of followItems<ChunkResult>(`/v1/computing/jobs/${id}/chunk-results`, following))
@@ -319,12 +338,10 @@ async function followChunks(
   const client = await following.connect()
   // what was accepted last may be assembled already when it is asked for
   const last = resultsIn(await client.jobs.outputs(id))
-  for (const result of last) handle(result)
-  if ((job?.verification?.checks.revoked ?? 0) > 0) {
-    // a chunk may have lost its result and got no other
-    const kept = new Set(last.map(({ chunk }) => chunk))
-    for (const chunk of handled.keys()) if (!kept.has(chunk)) handle({ chunk, files: [] })
-  }
+  for (const result of last) handle(result, true)
+  // a chunk may have lost its result and got no other
+  const kept = new Set(last.map(({ chunk }) => chunk))
+  for (const chunk of handled.keys()) if (!kept.has(chunk)) handle({ chunk, files: [] }, true)
   await Promise.all([...handled.values()].map(async ({ done }) => await done))
   return job ?? (await client.jobs.get(id))
 }

@@ -5,6 +5,7 @@ import { MapJobs } from '../../../src/cli/map/jobs.ts'
 import { OutputFiles } from '../../../src/cli/map/output-files.ts'
 import { Printer } from '../../../src/cli/map/printing.ts'
 import { CommandRecord, PlacedFiles, type RecordedJob } from '../../../src/cli/map/record.ts'
+import { resultHash } from '../../../src/model/files.ts'
 import { folder } from '../../support/folder.ts'
 
 it('a coordinator elsewhere does not pass for that of this machine, where a job was begun', async () => {
@@ -20,8 +21,10 @@ it('a coordinator elsewhere does not pass for that of this machine, where a job 
     }
   }
   const view = { id: 'j-1', state: 'COMPLETED', chunks: { active: 0, done: 1 } }
+  const files = [{ path: '0/Makefile', size: 1, sha256: 'a' }]
+  const attempts = [{ result: resultHash({ exitCode: 0, files }) }]
   const elsewhere = {
-    jobs: { get: async () => view, outputs: async () => [{ path: '0/Makefile', size: 1, sha256: 'a' }] },
+    jobs: { get: async () => view, outputs: async () => files, chunk: async () => ({ attempts }) },
     events: async function* () {
       yield view
     },
@@ -38,11 +41,15 @@ it('a coordinator elsewhere does not pass for that of this machine, where a job 
   vi.unstubAllEnvs()
 })
 
+// the hashes of the files: as they came while the job ran, in its output, and as they count in the end
 it.each([
-  ['fails when its result was revoked after it was taken', 'REVOKED', 255, 'bb'],
-  ['fails when its result was revoked, and no other came', 'REVOKED', 255, undefined],
-  ['stands when only another chunk wrote into its folder', 'SETTLED', 0, 'bb']
-])('a command %s', async (_, state, exitCode, last) => {
+  ['fails when its result was revoked after it was taken', 'aa', 'bb', 'bb', 255],
+  ['fails when its result was revoked, and no other came', 'aa', undefined, undefined, 255],
+  ['stands when only another chunk wrote into its folder', 'aa', 'bb', 'aa', 0],
+  ['is taken from the output of its job', undefined, 'aa', 'aa', 0],
+  ['is not taken from there when another chunk wrote into its folder', undefined, 'bb', 'aa', undefined],
+  ['is not taken from there when another chunk made its folder', undefined, 'bb', undefined, undefined]
+])('a command %s', async (_, first, last, counts, exitCode) => {
   const dir = await folder()
   vi.stubEnv('NIGHTSHIFT_DATA', dir)
   const record = await CommandRecord.open(dir, 'test')
@@ -53,37 +60,32 @@ it.each([
   const collector = new Collector(commands, { record, outputs, printer }, { onEnded: () => undefined })
   const notes = (sha256: string) =>
     ['out', 'err', 'ends'].map(name => ({ path: `0/.nightshift/${name}`, size: 0, sha256 }))
-  const view = {
-    id: 'j-1',
-    state: 'COMPLETED',
-    chunks: { active: 0, done: 1 },
-    verification: { checks: { revoked: 1 } }
-  }
+  const view = { id: 'j-1', state: 'COMPLETED', chunks: { active: 0, done: 1 } }
+  const result = counts === undefined ? undefined : resultHash({ exitCode: 0, files: notes(counts) })
   const client = {
     jobs: {
       get: async () => view,
       outputs: async () => (last === undefined ? [] : notes(last)),
-      chunk: async () => ({ attempts: [{ state }] })
+      // a liar that has itself banned in time is only recalled
+      chunk: async () => ({ attempts: [{ state: 'RECALLED', result }] })
     },
     events: async function* () {
       yield view
     },
     lines: async function* () {
-      yield { chunk: 0, files: notes('aa') }
+      if (first !== undefined) yield { chunk: 0, files: notes(first) }
     },
     download: async function* ({ path }: { readonly path: string }) {
       if (path.endsWith('ends')) yield Buffer.from('1 0 1 0 5\n')
     }
   }
-  await new MapJobs(
-    commands,
-    { collector, record },
-    { byOthers: true, onChange: () => undefined } as unknown as ConstructorParameters<typeof MapJobs>[2],
-    { connect: async () => client as unknown as Nightshift, signal: new AbortController().signal }
-  ).run()
+  const following = { connect: async () => client as unknown as Nightshift, signal: new AbortController().signal }
+  const options = { byOthers: true, onChange: () => undefined } as unknown as ConstructorParameters<typeof MapJobs>[2]
+  // without commands of its own it only goes on with the open job, and starts none for what is left
+  await new MapJobs(new Map(), { collector, record }, options, following).run()
   await printer.done()
   expect(record.exitCodeOf('key')).toBe(exitCode)
-  expect([collector.succeeded, collector.failedCount]).toEqual(exitCode === 0 ? [1, 0] : [0, 1])
+  expect([collector.succeeded, collector.failedCount]).toEqual([Number(exitCode === 0), Number(exitCode === 255)])
   vi.unstubAllEnvs()
 })
 
