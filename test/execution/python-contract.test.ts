@@ -33,6 +33,16 @@ describe('the contract of a Python task', () => {
     expect(outcome.ok).toBe(true)
   })
 
+  it('lists and hands over files of any name: a checker must see all that an assembler gets', async () => {
+    const source = `import os
+print(sorted(os.listdir(os.environ['RESULT_DIR'])), os.listdir(os.environ['RESULT_DIR'] + '/a'))
+open(os.environ['TASK_RESULTS_DIR'] + '/__proto__', 'w').write('x')`
+    const extraInputs = { RESULT_DIR: [inMemory('__proto__/x.json', '1'), inMemory('a/__proto__', '2')] }
+    const { outcome, files } = await run(executor, pythonTask(source, { extraInputs }))
+    expect(outcome.logs.stdout).toBe("['__proto__', 'a'] ['__proto__']\n")
+    expect([...files.keys()]).toEqual(['__proto__'])
+  })
+
   it.each([
     ['import sys\nsys.exit(3)', 3, 'exited with code 3', ''],
     ['import sys\nsys.exit("no good")', 1, 'exited with code 1: no good', 'no good\n'],

@@ -31,6 +31,7 @@ export interface EmscriptenFs {
 }
 
 interface Memfs {
+  createNode: (parent: FsNode, name: string, mode: number, device: number) => FsNode
   expandFileStorage: (node: FsNode, capacity: number) => void
   resizeFileStorage: (node: FsNode, size: number) => void
   stream_ops: StreamOps
@@ -41,6 +42,19 @@ const ENOSPC = 51
 const KIND = 0o170000
 const DIRECTORY = 0o040000
 const REGULAR = 0o100000
+
+/**
+ * Lets folders that are made from now on list files of any name. Their entries are in a plain object, which would hide
+ * `__proto__` from a result checker.
+ */
+export function listAnyName({ filesystems: { MEMFS: memfs } }: EmscriptenFs): void {
+  const { createNode } = memfs
+  memfs.createNode = (parent, name, mode, device) => {
+    const node = createNode(parent, name, mode, device)
+    if ((mode & KIND) === DIRECTORY) Object.setPrototypeOf(node.contents, null)
+    return node
+  }
+}
 
 /**
  * Enforces the limits of a task's files while they grow. Files count as memory, together with that of the interpreter.

@@ -3,7 +3,7 @@ import { Channel, logWriter } from './channel.ts'
 import { lockDown } from './lockdown.ts'
 import { type DoneReport, FRAME, FRAME_MAX, type TaskHeader } from './messages.ts'
 import { process } from './own-process.ts'
-import { FileQuota, resultFiles } from './python-files.ts'
+import { FileQuota, listAnyName, resultFiles } from './python-files.ts'
 import { type Interpreter, startInterpreter, takeSnapshot } from './python-interpreter.ts'
 import { startReport } from './results.ts'
 
@@ -22,6 +22,7 @@ async function main(mode: string | undefined, snapshotPath: string | undefined):
     return
   }
   const interpreter = await startInterpreter(snapshotPath)
+  listAnyName(interpreter.fs)
   const capMemory = memoryCap()
   lockDown()
   channel.send(FRAME.ready, new Uint8Array(0), true)
