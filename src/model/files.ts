@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { type SchemaOptions, type TUnsafe, Type } from '@sinclair/typebox'
 import { errorMessage } from './errors.ts'
 import { LIMITS } from './limits.ts'
-import { checkRelativePath, comparePaths } from './paths.ts'
+import { checkRelativePath, comparePaths, pathProblem } from './paths.ts'
 
 /** One file of a bundle or a result. */
 export interface FileRef {
@@ -107,6 +107,9 @@ export function fileListProblem(files: readonly FileRef[], bounds: FileListBound
     } catch (error) {
       return `lists an unsafe path: ${errorMessage(error)}`
     }
+    // sandboxes get the path as it is spelt, which may be longer
+    const problem = safe === path ? undefined : pathProblem(path)
+    if (problem !== undefined) return `lists an unsafe path: one that ${problem}`
     if (paths.has(safe)) return `lists the path ${JSON.stringify(safe)} twice`
     paths.add(safe)
   }

@@ -18,6 +18,7 @@ describe('a list of result files', () => {
     ['a path twice in two spellings', [file('\u00e9'), file('e\u0301')], 'twice'],
     ['a file that is a folder too', [file('a/b'), file('a')], 'both as a file and as a folder'],
     ['one with others between it and what is in it', [file('a'), file('a-b'), file('a/b')], 'both as a file'],
+    ['a name that is too long only as it is spelt', [file('e\u0301'.repeat(100))], 'longer than 255 bytes'],
     ['an empty path', [file('')], 'is empty']
   ])('may not have %s', (_, files, text) => {
     expect(fileListProblem(files, BOUNDS)).toContain(text)

@@ -1,4 +1,4 @@
-import { check, compare, resultCheckerLimits, type RunChecker } from '../../blocks/result-checker.ts'
+import { check, compare, type Opinion, resultCheckerLimits, type RunChecker } from '../../blocks/result-checker.ts'
 import { blobInputs, type EnvironmentInput } from '../../blocks/task-files.ts'
 import { resultCheckerOf } from '../../model/block.ts'
 import { asNightshiftError } from '../../model/errors.ts'
@@ -110,10 +110,22 @@ export async function runResultChecker(
           }
         }
       })
-    const [first = [], second] = folders
-    return done(second === undefined ? await check(run, first) : await compare(run, first, second))
+    const opinion = await askChecker(run, folders)
+    if (opinion.verdict !== undefined) return done(opinion)
+    // a check that cannot be run is tried for good, so files that keep it from running must count against their result
+    const empty = folders.map(() => [])
+    const runsWithoutThem = (await askChecker(run, empty)).verdict !== undefined
+    return done(runsWithoutThem ? { verdict: 'failed', ...(await askChecker(run, folders)) } : opinion)
   } finally {
     content.close()
+  }
+}
+
+async function askChecker(run: RunChecker, [first = [], second]: readonly (readonly InputFile[])[]): Promise<Opinion> {
+  try {
+    return second === undefined ? await check(run, first) : await compare(run, first, second)
+  } catch (error) {
+    return { text: asNightshiftError(error).message }
   }
 }
 
