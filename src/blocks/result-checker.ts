@@ -28,7 +28,7 @@ export async function check(run: RunChecker, result: readonly InputFile[]): Prom
 
 /**
  * Runs a comparator on two results, in FIRST_RESULT_DIR and SECOND_RESULT_DIR, and then the same two in the other
- * order. Both answers must agree.
+ * order. Both answers must agree, and results are alike only where their files have the same names.
  */
 export async function compare(
   run: RunChecker,
@@ -37,12 +37,20 @@ export async function compare(
 ): Promise<Opinion> {
   const there = opinionOf(await run({ FIRST_RESULT_DIR: first, SECOND_RESULT_DIR: second }))
   if (there.verdict !== 'yes' && there.verdict !== 'no') return there
+  // a comparator looks at the files that it knows, and an assembler takes all
+  if (there.verdict === 'yes' && !haveSameNames(first, second))
+    return { verdict: 'failed', text: 'it finds two results alike whose files have different names, which must not be' }
   const back = opinionOf(await run({ FIRST_RESULT_DIR: second, SECOND_RESULT_DIR: first }))
   if (back.verdict === undefined || back.verdict === 'failed' || back.verdict === there.verdict) return back
   return {
     verdict: 'failed',
     text: 'it says of the same two results once that they are alike, and once that they are not'
   }
+}
+
+function haveSameNames(first: readonly InputFile[], second: readonly InputFile[]): boolean {
+  const names = new Set(first.map(({ path }) => path))
+  return first.length === second.length && second.every(({ path }) => names.has(path))
 }
 
 function opinionOf(outcome: TaskOutcome): Opinion {
