@@ -1,6 +1,7 @@
 // Joins the program and the packages it uses into a few files in dist/, of which each command loads only what it needs:
 // a start reads a dozen files instead of a thousand. What package.json names under "dependencies" stays outside.
 import { chmod, copyFile, mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
+import { isBuiltin } from 'node:module'
 import { join, relative, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { rolldown } from 'rolldown'
@@ -13,8 +14,11 @@ const OPTIONAL = ['@duckdb/node-api', 'sharp']
 const { dependencies } = JSON.parse(await readFile(join(root, 'package.json'), 'utf8'))
 const outside = [...Object.keys(dependencies), ...OPTIONAL]
 
-/** Parts of dockerode for what this program never does: engines behind SSH, and BuildKit. */
-const UNUSED = ['ssh2', '@grpc/grpc-js', '@grpc/proto-loader', 'protobufjs']
+/** Packages for what this program never does: engines behind SSH, BuildKit, old character sets, temperatures. */
+const UNUSED = [
+  ...['ssh2', '@grpc/grpc-js', '@grpc/proto-loader', 'protobufjs'],
+  ...['encoding', 'osx-temperature-sensor', 'macos-temperature-sensor']
+]
 
 const PROGRAM = { 'cli/main': 'src/cli/main.ts', index: 'src/index.ts' }
 /** Each runs in a sandbox, as a process, or beside what it measures: it shares no file with the program. */
@@ -65,7 +69,15 @@ async function build(input) {
     sourcemapExcludeSources: true
   })
   await bundle.close()
-  return output.filter(({ type }) => type === 'chunk')
+  const chunks = output.filter(({ type }) => type === 'chunk')
+  for (const chunk of chunks) checkRequired(chunk)
+  return chunks
+}
+
+/** Node looks for a missing package in all folders above the program: in /tmp another user can bring it. */
+function checkRequired({ fileName, code }) {
+  for (const [, name] of code.matchAll(/\b__require\("(?!node:)([^"]+)"\)/g))
+    if (!isBuiltin(name)) throw new Error(`${fileName} looks for the package ${name}: install it, or add it to UNUSED`)
 }
 
 /** Files that a coordinator serves as they are: the page that describes its API. */
