@@ -71,7 +71,10 @@ export function keyFolders(): Readonly<Record<string, string>> {
   }
 }
 
-/** For files that can be made again at any time; all nodes of this user share it. */
+/**
+ * For files that can be made again at any time; all nodes of this user share it. Programs that start in "/" get its
+ * paths, where a relative "tmp/cache" would be a folder that another user can make.
+ */
 export function cacheFolder(): string {
-  return movedTo('NIGHTSHIFT_CACHE') ?? paths.cache
+  return resolve(movedTo('NIGHTSHIFT_CACHE') ?? paths.cache)
 }

@@ -1,7 +1,8 @@
 import { chmod, lchown, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { claimOwnFolders } from '../../src/util/files/private-folder.ts'
+import { cacheFolder } from '../../src/util/paths.ts'
 import { folder } from '../support/folder.ts'
 
 describe.runIf(process.getuid?.() === 0)('a cache that another user could make while the command runs', () => {
@@ -37,4 +38,10 @@ describe.runIf(process.getuid?.() === 0)('a cache that another user could make w
     await claimOwnFolders()
     expect((await stat(join(shared, 'cache'))).mode & 0o777).toBe(0o700)
   })
+})
+
+it('a cache with a relative name is the same for programs that start in "/", where it would be one in /tmp', () => {
+  vi.stubEnv('NIGHTSHIFT_CACHE', 'tmp/cache')
+  onTestFinished(() => void vi.unstubAllEnvs())
+  expect(cacheFolder()).toBe(join(process.cwd(), 'tmp/cache'))
 })
