@@ -128,7 +128,11 @@ export async function programBundle(engine: ProgramEngine): Promise<{ files: rea
   await checkPart(engine)
   const { part } = engine.program
   const bytes = heldProgram(programOfEngine(engine))
-  const files: InputFile[] = [{ path: PROGRAM_ENTRY, size: bytes.length, content: bytes }]
+  const files: InputFile[] = [
+    { path: PROGRAM_ENTRY, size: bytes.length, content: bytes },
+    // without a sandbox one further up could stand in for a package, and another user can put one in /tmp
+    { path: 'package.json', size: 2, content: Buffer.from('{}') }
+  ]
   const hash = createHash('sha256').update(bytes)
   const packages = part === undefined ? undefined : await packagesOf(part)
   if (part !== undefined && packages !== undefined) {

@@ -1,9 +1,11 @@
+import { join } from 'node:path'
 import fc from 'fast-check'
 import sharp from 'sharp'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { checkProgram } from '../../src/coordinator/io/run-engine.ts'
 import { mediaEngines } from '../../src/engines/media.ts'
 import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
+import { folder } from '../support/folder.ts'
 import { Sandbox } from './sandboxed.ts'
 
 let sandbox: Sandbox
@@ -93,4 +95,14 @@ it('a tool that the machine lacks is named before a job starts, with what instal
   } finally {
     await executor.close()
   }
+})
+
+it('an engine without a sandbox gets its own package, whatever a package.json above the cache says', async () => {
+  const shared = await folder({
+    'package.json': { name: 'sharp', exports: './theirs.mjs' },
+    'theirs.mjs': 'export default 0; throw new Error("theirs ran")'
+  })
+  const bare = await Sandbox.open({ isolation: 'process', scratchDir: join(shared, 'cache') })
+  onTestFinished(async () => await bare.close())
+  expect((await bare.partition('tiles', { 'a.png': await picture(4, 4) })).chunks).toHaveLength(1)
 })

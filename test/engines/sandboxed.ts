@@ -2,7 +2,7 @@ import { validateParams } from '../../src/blocks/params.ts'
 import { chunkFiles, layoutResults, resultsIndex } from '../../src/blocks/task-files.ts'
 import { engineLimits, runEngineProgram } from '../../src/coordinator/io/run-engine.ts'
 import { builtinEngines } from '../../src/engines/engines.ts'
-import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
+import { createHostExecutor, type HostExecutorOptions } from '../../src/execution/host/host-executor.ts'
 import { detectIsolation } from '../../src/execution/sandbox/isolation.ts'
 import type { Executor, InputFile } from '../../src/model/task.ts'
 import { bytesOf } from '../support/bytes.ts'
@@ -23,8 +23,8 @@ export class Sandbox {
     this.#executors = new Map([['host', executor]])
   }
 
-  static async open(): Promise<Sandbox> {
-    return new Sandbox(await createHostExecutor({ isolation: await detectIsolation(), slots: 1 }))
+  static async open(options: Partial<HostExecutorOptions> = {}): Promise<Sandbox> {
+    return new Sandbox(await createHostExecutor({ isolation: await detectIsolation(), slots: 1, ...options }))
   }
 
   async close(): Promise<void> {
