@@ -37,7 +37,9 @@ async function probe(): Promise<RunnerIsolation> {
   const args = [...(await namespaceArgs()), '--', `${ROOT}/node`, '--version']
   const child = spawn('bwrap', args, {
     stdio: ['ignore', 'ignore', 'ignore', 'ignore', 'pipe'],
-    env: { PATH: process.env['PATH'] ?? '' }
+    env: { PATH: process.env['PATH'] ?? '' },
+    // as for runners: an empty PATH names the current folder
+    cwd: '/'
   })
   const timer = setTimeout(() => child.kill('SIGKILL'), PROBE_MS)
   const ended = once(child, 'exit').then(

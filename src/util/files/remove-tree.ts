@@ -37,7 +37,8 @@ export async function removeTree(path: string): Promise<void> {
   // does neither. Windows has no such command, and no containers whose folders it sees.
   if (process.platform === 'win32') await rm(path, { recursive: true, force: true })
   else {
-    const options = { timeout: REMOVE_MS, env: { PATH: `${process.env['PATH'] ?? ''}:/usr/bin:/bin` } }
+    // an empty part would name the current folder
+    const options = { timeout: REMOVE_MS, env: { PATH: `${process.env['PATH'] ?? '/usr/bin'}:/usr/bin:/bin` } }
     // the command of a Mac does not know this option
     const oneDisk = process.platform === 'linux' ? ['--one-file-system'] : []
     const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneDisk, '--', path], options)
