@@ -8,6 +8,7 @@ import type { EnginePart, ProgramEngine } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { InputFile } from '../model/task.ts'
 import { ModelHub } from '../images/recipes/model-hub.ts'
+import { WITHOUT_COMPILE_CACHE } from '../images/recipes/programs.ts'
 import { enginePartsFolder } from '../util/paths.ts'
 import { heldProgram, PROGRAM_FOLDER } from '../util/program-files.ts'
 
@@ -51,6 +52,7 @@ export async function installPart(part: EnginePart, signal: AbortSignal): Promis
     const options = ['--no-audit', '--no-fund', '--ignore-scripts', '--loglevel=error', '--save-exact']
     await promisify(execFile)('npm', ['install', '--prefix', fresh, ...options, `${name}@${version}`], {
       signal,
+      env: { ...process.env, ...WITHOUT_COMPILE_CACHE },
       timeout: INSTALL_MS
     })
     if (files !== undefined) await keepOnly(files, name, fresh)

@@ -20,6 +20,9 @@ interface Ended {
 const MOST_TEXT = 16 * 1024 * 1024
 const TAIL_LINES = 12
 
+/** From Node 22 on, npm runs the compiled code in /tmp/node-compile-cache, also where another user has put it there. */
+export const WITHOUT_COMPILE_CACHE = { NODE_DISABLE_COMPILE_CACHE: '1' }
+
 /**
  * Runs a program of this machine to its end. It ends with this process, however that one ends.
  * @throws NS_E_IMAGE when the program is missing; the reason of `signal` when that aborts
@@ -32,7 +35,7 @@ export async function runTool(
   signal.throwIfAborted()
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', program, ...args], {
     ...(cwd === undefined ? {} : { cwd }),
-    env: { ...process.env, LC_ALL: 'C.UTF-8', ...env },
+    env: { ...process.env, LC_ALL: 'C.UTF-8', ...WITHOUT_COMPILE_CACHE, ...env },
     stdio: ['ignore', 'pipe', 'pipe']
   })
   const stop = (): void => {

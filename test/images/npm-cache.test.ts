@@ -1,0 +1,18 @@
+import { chmodSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { installPart } from '../../src/engines/parts.ts'
+import { installNpm } from '../../src/images/recipes/npm.ts'
+import { folder } from '../support/folder.ts'
+
+test.runIf(process.platform === 'linux')('npm takes no compiled code from /tmp', async () => {
+  const dir = await folder({ npm: '#!/bin/sh\necho "$NODE_DISABLE_COMPILE_CACHE" >> "$0.told"' })
+  chmodSync(join(dir, 'npm'), 0o755)
+  vi.stubEnv('PATH', `${dir}:${process.env['PATH'] ?? ''}`)
+  vi.stubEnv('NIGHTSHIFT_DATA', dir)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  const { signal } = new AbortController()
+  await installNpm(['plain'], dir, { signal, tell: () => undefined })
+  await installPart('images', signal)
+  expect(readFileSync(join(dir, 'npm.told'), 'utf8')).toBe('1\n1\n')
+})
