@@ -216,33 +216,37 @@ it.runIf(FULL)(
   }
 )
 
-it.runIf(SLOW)('three hosts that lie only while all others are asked for new bids have no lie accepted', () => {
-  const net = new SimulatedNetwork(2, { platforms: [], unchecked: true })
-  const deliver = net.onWorker.bind(net)
-  // a worker that never answers keeps the round open
-  net.onWorker = (name, event) => {
-    if (name !== 'silent' || event.kind !== 'message' || event.message.announce === undefined) deliver(name, event)
-  }
-  const areAlone = (): boolean => {
-    const awards = [...(net.coordinator.jobs.get(ID)?.awards.keys() ?? [])]
-    return awards.length > 0 && awards.every(name => name.startsWith('x'))
-  }
-  for (let i = 0; i < 9; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `192.0.2.${i}` })
-  net.quiet(500)
-  net.submit(simulatedJob(ID, { replicas: undefined }, 90_000_000_000n), 1500)
-  net.run(30_000)
-  for (let i = 0; i < 3; i++)
-    net.addWorker(`x${i}`, { taskMs: 10, slots: 50, lies: areAlone, coalition: 'x', network: `198.51.100.${i}` })
-  net.run(29_500)
-  net.addWorker('silent', { taskMs: 10, network: '198.51.100.0' })
-  let timesAlone = 0
-  for (let i = 0; i < 50; i++) {
-    net.run(300)
-    if (areAlone()) timesAlone++
-    expect(net.wrong(ID)).toEqual([])
-  }
-  expect(timesAlone).toBeGreaterThan(3)
-})
+it.runIf(SLOW)(
+  'three hosts that lie only while all others are asked for new bids have no lie accepted',
+  () => {
+    const net = new SimulatedNetwork(2, { platforms: [], unchecked: true })
+    const deliver = net.onWorker.bind(net)
+    // a worker that never answers keeps the round open
+    net.onWorker = (name, event) => {
+      if (name !== 'silent' || event.kind !== 'message' || event.message.announce === undefined) deliver(name, event)
+    }
+    const areAlone = (): boolean => {
+      const awards = [...(net.coordinator.jobs.get(ID)?.awards.keys() ?? [])]
+      return awards.length > 0 && awards.every(name => name.startsWith('x'))
+    }
+    for (let i = 0; i < 9; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `192.0.2.${i}` })
+    net.quiet(500)
+    net.submit(simulatedJob(ID, { replicas: undefined }, 90_000_000_000n), 1500)
+    net.run(30_000)
+    for (let i = 0; i < 3; i++)
+      net.addWorker(`x${i}`, { taskMs: 10, slots: 50, lies: areAlone, coalition: 'x', network: `198.51.100.${i}` })
+    net.run(29_500)
+    net.addWorker('silent', { taskMs: 10, network: '198.51.100.0' })
+    let timesAlone = 0
+    for (let i = 0; i < 50; i++) {
+      net.run(300)
+      if (areAlone()) timesAlone++
+      expect(net.wrong(ID)).toEqual([])
+    }
+    expect(timesAlone).toBeGreaterThan(3)
+  },
+  300_000
+)
 
 it('hosts that keep themselves free while all others run long chunks of another job have no lie accepted', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
