@@ -88,6 +88,24 @@ it('commands whose results are compared, which name no times, go to a machine a 
   expect(ran.stderr).not.toMatch(/up to \d{4,} go/)
 })
 
+it.runIf(SLOW)('results of others are taken from a job that ended while the call was dead', async () => {
+  const line = 'sleep 6; echo $1 | tee über-$1; [ $1 != 2 ]'
+  const args = ['--trust', 'open', '--chunk', '1', '--', 'sh', '-c', line, 'sh', '{}', ':::', '1', '2', '3']
+  const isAnyOpen = async (): Promise<boolean> =>
+    /"(RUNNING|STALLED|ASSEMBLING)"/.test((await folder.run(['job', 'list', '--output', 'json'])).stdout)
+  const killed = folder.start(['map', ...args])
+  const closed = once(killed, 'close')
+  await until(isAnyOpen, 120_000)
+  killed.kill('SIGKILL')
+  await closed
+  await until(async () => !(await isAnyOpen()), 120_000)
+  const rest = await folder.run(['map', '--resume', ...args])
+  expect(rest, rest.stderr).toMatchObject({ code: 3, stdout: expect.stringMatching(/3\n$/) })
+  expect(rest.stderr).toContain('exit code 1')
+  expect(rest.stderr).not.toContain('wrote among its files')
+  expect(await readFile(at('from-others', 'über-3'), 'utf8')).toBe('3\n')
+})
+
 it('what comes by a coordinator on another machine runs by itself nowhere, and replaces nothing', async () => {
   const { url, key } = JSON.parse((await folder.run(['key', 'create', 'laptop', '--output', 'json'])).stdout)
   const laptop = await CommandFolder.make()
