@@ -177,7 +177,8 @@ function dropUnused(turn: Turn, id: Attempt | undefined, stored: readonly string
   const attempts = turn.state.jobs.get(id.jobId)?.chunks[id.chunk]?.attempts ?? []
   // its result may be that of another reveal, which came just before
   const files = attempts.find(({ epoch }) => epoch === id.epoch)?.result?.files ?? []
-  for (const sha256 of stored) if (!files.some(file => file.sha256 === sha256)) turn.write(LOOSE.put(sha256, 0))
+  const used = new Set(files.map(({ sha256 }) => sha256))
+  for (const sha256 of stored) if (!used.has(sha256)) turn.write(LOOSE.put(sha256, 0))
 }
 
 function handleMessage(turn: Turn, peer: string, message: Message): void {
