@@ -29,6 +29,8 @@ const PART_BYTES = 8 * 1024 * 1024
 const MAX_PARTS = 10_000
 /** Parts on their way at a time. */
 const PARTS_AT_ONCE = 4
+/** They are written in pieces of this size, bytes. */
+const PIECE_BYTES = 128 * 1024
 const CONNECT_MS = 10_000
 /** How long a stopped upload waits to learn its id, and then to have its parts removed, milliseconds. */
 const TIDY_MS = 3000
@@ -67,10 +69,28 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
   const send = client.send.bind(client)
   return Object.assign(client, {
     send: async (command: Command, options: { readonly abortSignal: AbortSignal }) => {
+      sendInPieces(command)
       boundAnswer(command, options.abortSignal)
       return await send(command, options)
     }
   })
+}
+
+/** Node counts the time of one long write as silence: on a slow line, no part would ever arrive. */
+function sendInPieces(command: Command): void {
+  command.middlewareStack.add(
+    next => async args => {
+      const request = args.request as { readonly body?: unknown }
+      const { body } = request
+      if (!(body instanceof Uint8Array) || body.length <= PIECE_BYTES) return await next(args)
+      const pieces = Array.from({ length: Math.ceil(body.length / PIECE_BYTES) }, (_, i) =>
+        body.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES)
+      )
+      // a copy, as a second try needs all of the body again
+      return await next({ ...args, request: { ...request, body: Readable.from(pieces) } })
+    },
+    { step: 'deserialize', priority: 'low' }
+  )
 }
 
 function boundAnswer(command: Command, signal: AbortSignal): void {

@@ -1,5 +1,7 @@
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import type { Socket } from 'node:net'
+import { Socket } from 'node:net'
+import { buffer } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -22,6 +24,20 @@ it('a write to a bucket that does not answer ends when it is told to', async () 
   await once(server, 'request')
   stop.abort()
   await expect(written).rejects.toThrow()
+})
+
+it('writes a part in pieces, as one long write counts as silence, and all of it again at a second try', async () => {
+  const bodies: Buffer[] = []
+  const { connections, endpoint } = await startService((request, response) => {
+    void buffer(request).then(body => response.writeHead(bodies.push(body) === 1 ? 503 : 200).end())
+  })
+  const written = vi.spyOn(Socket.prototype, 'write')
+  onTestFinished(() => written.mockRestore())
+  const data = randomBytes(2 ** 20 + 1)
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  await store.write('a', streamOf(data), data.length, deadline(20_000))
+  expect(bodies.map(body => body.equals(data))).toEqual([true, true])
+  expect(Math.max(...written.mock.calls.map(([piece]) => piece.length))).toBe(128 * 1024)
 })
 
 const LONG = 'a'.repeat(60_000)
