@@ -4,8 +4,7 @@ import type { Executor, Task, TaskIo, TaskOutcome } from '../model/task.ts'
 export const SANDBOX_IDLE_MS = 60_000
 
 /**
- * An executor that keeps no sandbox ready before its first task, and after a while without tasks. The next task waits
- * until one has started.
+ * An executor that keeps no sandbox ready until a task comes or is expected, and none after a while without tasks.
  */
 export class RestingExecutor implements Executor {
   readonly platform: Executor['platform']
@@ -42,6 +41,14 @@ export class RestingExecutor implements Executor {
     } finally {
       if (--this.#running === 0) this.#restLater()
     }
+  }
+
+  async expectTask(): Promise<void> {
+    // while tasks run, a start would take processor time from them
+    if (this.#running > 0 || this.#isToldToRest || this.#isClosed) return
+    this.#restLater()
+    await this.#rest(false)
+    if (!this.#isResting) await this.#inner.expectTask?.()
   }
 
   /** For the machine's owner: until it may work again, no sandbox is made ready. */

@@ -103,7 +103,9 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
   const owed = creditProblem(turn, { coordinator: peer, charged, member }, usual > price ? usual : price)
   if (owed !== undefined && !lendsExtraRun(turn, peer, member)) return declineToBid(turn, peer, announce, owed)
   const slots = slotsFor(turn, peer)
-  state.coordinators.get(peer)?.bids.set(jobId, { announce, price, slots, isExtra: owed !== undefined, at: turn.now })
+  const bids = state.coordinators.get(peer)?.bids
+  if (bids?.has(jobId) === false) turn.effect({ kind: 'expect-task', platform: needsOf(announce).platform })
+  bids?.set(jobId, { announce, price, slots, isExtra: owed !== undefined, at: turn.now })
   if (owed === undefined) answer(turn, peer, announce, { bid: { jobId, round, price, slots, validForMs: BID_TTL_MS } })
   else answer(turn, peer, announce, { noBid: { jobId, round, reason: owed, extraPrice: price } })
 }

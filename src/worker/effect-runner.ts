@@ -82,6 +82,8 @@ export class WorkerEffectRunner {
         return this.#deleteContent(effect.hashes)
       case 'allow':
         return this.#setAllowance(effect.allowance)
+      case 'expect-task':
+        return this.#expectTask(effect.platform)
       case 'price':
         return this.#askPrice(effect.question)
       case 'release':
@@ -134,6 +136,14 @@ export class WorkerEffectRunner {
           log.warn({ platform: executor.platform, why: errorMessage(error) }, 'a sandbox could not be put to rest')
         )
     }
+  }
+
+  #expectTask(platform: string): void {
+    const { executors, log } = this.#services
+    executors
+      .get(platform)
+      ?.expectTask?.()
+      .catch((error: unknown) => log.warn({ platform, why: errorMessage(error) }, 'a sandbox could not be made ready'))
   }
 
   #askPrice(question: PriceQuestion): void {

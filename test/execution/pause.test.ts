@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { getPriority, tmpdir } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { LogCapture } from '../../src/execution/log-capture.ts'
 import type { ProgramEnd } from '../../src/execution/programs/program-outcome.ts'
 import { runProgram } from '../../src/execution/programs/program-run.ts'
@@ -185,7 +185,7 @@ function read(pid: string, file: string): string {
 const stopped = (): number => started().filter(pid => read(pid, 'stat').includes(') T ')).length
 const runners = (kind: string): number[] =>
   started()
-    .filter(pid => read(pid, 'cmdline').includes(kind) && !read(pid, 'cmdline').startsWith('bwrap'))
+    .filter(pid => read(pid, 'cmdline').includes(kind) && read(pid, 'cmdline').split('\0')[0]?.endsWith('node'))
     .map(Number)
 const interpreters = (): number[] => runners('python-runner')
 
@@ -237,6 +237,27 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
     } finally {
       await executor.close()
     }
+  }, 60_000)
+})
+
+describe.runIf(process.platform === 'linux')('an executor that expects a task', () => {
+  it('starts one runner of WebAssembly, which the next app gets and no other after it', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    onTestFinished(async () => await executor.close())
+    for (let i = 0; i < 3; i++) await executor.expectTask?.()
+    await vi.waitFor(() => expect(runners('wasm-runner')).toHaveLength(1), 20_000)
+    const early = runners('wasm-runner')
+    await executor.selfTest(new AbortController().signal)
+    expect(runners('wasm-runner')).toEqual(early)
+    await runTask(executor, wasmTask(Buffer.from('another app')))
+    expect(runners('wasm-runner')).toHaveLength(2)
+  })
+
+  it('starts one interpreter of Python', async () => {
+    const executor = await createPythonWasmExecutor({ cacheDir, slots: 4 })
+    onTestFinished(async () => await executor.close())
+    for (let i = 0; i < 3; i++) await executor.expectTask?.()
+    await vi.waitFor(() => expect(interpreters()).toHaveLength(1), 20_000)
   }, 60_000)
 })
 

@@ -24,6 +24,9 @@ describe('an executor without work', () => {
           end = resolve
         })
       },
+      expectTask: async () => {
+        told.push('expect')
+      },
       setResting: async resting => {
         told.push(resting ? 'rest' : 'ready')
       },
@@ -72,6 +75,15 @@ describe('an executor without work', () => {
     expect(told).toEqual(['rest', 'run', 'ready'])
     await vi.advanceTimersByTimeAsync(1000)
     expect(told.at(-1)).toBe('rest')
+  })
+
+  it('is made ready for a task that is expected, and rests again when none comes', async () => {
+    await executor.expectTask()
+    await vi.advanceTimersByTimeAsync(1000)
+    expect(told).toEqual(['ready', 'expect', 'rest'])
+    await executor.setResting(true)
+    await executor.expectTask()
+    expect(told).toEqual(['ready', 'expect', 'rest', 'rest'])
   })
 
   it('leaves nothing behind when it is closed', async () => {

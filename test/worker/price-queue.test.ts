@@ -136,6 +136,13 @@ describe('a worker whose owner has a price script', () => {
   const said = ({ sends }: WorkerTurn): unknown[] =>
     sends.map(({ peer, message }) => [peer, message.bid?.price ?? message.noBid?.reason?.code])
 
+  it('has a sandbox start with its first bid for a job, and not before', () => {
+    const { hear, answer } = worker()
+    const expected = ({ effects }: WorkerTurn): number => effects.filter(({ kind }) => kind === 'expect-task').length
+    const turns = [1, 2].flatMap(round => [hear('other', announceOf('mine')), answer(`other/mine/${round}`)])
+    expect(turns.map(expected)).toEqual([0, 1, 0, 0])
+  })
+
   it('bids for one coordinator at once while another announces all it can', () => {
     const { state, hear, answer } = worker()
     for (let i = 0; i < 100; i++) hear('coordinator', announceOf(`j${i}`))

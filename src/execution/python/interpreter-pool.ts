@@ -70,6 +70,11 @@ export class InterpreterPool {
     }
   }
 
+  /** One only: several that start together would all be late. */
+  startOne(): void {
+    this.#refill(Math.min(1, this.#size))
+  }
+
   /** Ends the interpreters that wait for a task. After a rest they are ready again from the next task on. */
   setResting(resting: boolean): void {
     this.#isResting = resting
@@ -92,8 +97,8 @@ export class InterpreterPool {
     )
   }
 
-  #refill(): void {
-    while (!this.#isClosed && !this.#isResting && this.#failures < MAX_FAILURES && this.#ready.length < this.#size)
+  #refill(size = this.#size): void {
+    while (!this.#isClosed && !this.#isResting && this.#failures < MAX_FAILURES && this.#ready.length < size)
       this.#add()
   }
 

@@ -59,6 +59,10 @@ class PythonExecutor implements Executor {
     return await this.#tasks.run(io, async io => await this.#run(task, io))
   }
 
+  async expectTask(): Promise<void> {
+    ;(await this.#pool).startOne()
+  }
+
   async setResting(resting: boolean): Promise<void> {
     await this.#pool.then(
       pool => pool.setResting(resting),

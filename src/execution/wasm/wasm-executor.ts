@@ -82,6 +82,11 @@ class WasmExecutor implements Executor {
     return running
   }
 
+  expectTask(): Promise<void> {
+    if (!this.#closing.signal.aborted) this.#unusedProcess()
+    return Promise.resolve()
+  }
+
   /** Ends the runners without a task. They start again with the next task. */
   async setResting(resting: boolean): Promise<void> {
     if (!resting) return
@@ -136,14 +141,16 @@ class WasmExecutor implements Executor {
     const all = [...this.#processes]
     const own = all.filter(process => process.app === app && process.hasRoom).sort((a, b) => a.load - b.load)
     if (all.filter(({ load }) => load > 0).length >= this.#slots) return own.find(({ load }) => load > 0)
-    return own[0]?.load === 0 ? own[0] : this.#addProcess(app)
+    return own[0]?.load === 0 ? own[0] : this.#unusedProcess()
   }
 
-  #addProcess(app: string): WasmProcess {
+  /** A runner that has had no app; it starts where there is none. */
+  #unusedProcess(): WasmProcess {
     const idle = [...this.#processes].filter(({ load, hasRoom }) => load === 0 && hasRoom)
+    const unused = idle.find(({ app }) => app === undefined)
+    if (unused !== undefined) return unused
     if (idle.length >= MOST_IDLE) void idle[0]?.close()
     const process: WasmProcess = new WasmProcess(
-      app,
       this.#command,
       () => {
         this.#failedStarts = 0

@@ -34,8 +34,8 @@ interface Active {
  * in its pipe. When the process crashes, the first task has failed, and `onGone` gets the others back.
  */
 export class WasmProcess {
-  /** key of the app's bundle */
-  readonly app: string
+  /** key of the app's bundle, from its first task on */
+  app: string | undefined
   readonly #runner: RunnerProcess
   readonly #onFree: () => void
   readonly #onGone: (unstarted: readonly QueuedTask[], error: Error | undefined) => void
@@ -46,16 +46,14 @@ export class WasmProcess {
   memoryBytes = 0
   #averageMs = Number.POSITIVE_INFINITY
   #isReady = false
-  /** whether it was ended between two tasks */
+  /** whether the node ended it for no fault of a task */
   #isRetired = false
 
   constructor(
-    app: string,
     command: SandboxCommand,
     onFree: () => void,
     onGone: (unstarted: readonly QueuedTask[], error: Error | undefined) => void
   ) {
-    this.app = app
     this.#onFree = onFree
     this.#onGone = onGone
     this.#runner = new RunnerProcess(command, {
@@ -79,6 +77,7 @@ export class WasmProcess {
     const { task, io } = queued
     const { header, contents } = taskMessage(task, this.#bundleBytes === undefined)
     // after the check of its paths: the runner has nothing of a task that is never sent
+    this.app = task.bundleKey
     this.#bundleBytes ??= task.bundle.reduce((sum, file) => sum + file.size, 0)
     const session = new TaskSession(task, io, this.#runner, OVERHEAD_BYTES)
     const active: Active = { queued, session, isSent: false }
@@ -93,6 +92,7 @@ export class WasmProcess {
   }
 
   async close(): Promise<void> {
+    this.#isRetired = true
     for (const { session } of this.#active) session.fail(cancelledFailure())
     this.#runner.kill()
     await this.#runner.exited
