@@ -62,12 +62,13 @@ export function privateFolders(): readonly string[] {
   return [dataRoot(), configFolder()]
 }
 
-/** All folders with keys, by the variables that tell another process of them. */
-export function keyFolders(): Readonly<Record<string, string>> {
+/** All folders of this user's nodes and commands, by the variables that tell another process of them. */
+export function foldersByVariable(): Readonly<Record<string, string>> {
   return {
     NIGHTSHIFT_DATA: resolve(dataRoot()),
     NIGHTSHIFT_CONFIG: resolve(configFolder()),
-    NIGHTSHIFT_CLUSTER: resolve(clusterFolder())
+    NIGHTSHIFT_CLUSTER: resolve(clusterFolder()),
+    NIGHTSHIFT_CACHE: cacheFolder()
   }
 }
 

@@ -140,9 +140,9 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     expect(stdout).not.toMatch(/token/i)
   })
 
-  it('tells the node of all folders with keys, which it hides from apps, and of no other variable', async () => {
+  it('tells the node of all its folders, which it hides from apps, and of no other variable', async () => {
     const dir = await folder()
-    const names = ['DATA', 'CONFIG', 'CLUSTER'].map(
+    const names = ['DATA', 'CONFIG', 'CLUSTER', 'CACHE'].map(
       name => [`NIGHTSHIFT_${name}`, join(dir, `${name} $1 50%`)] as const
     )
     const { stdout } = await nightshift(Object.fromEntries(names), 'install', '--dry-run', 'worker')

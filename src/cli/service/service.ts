@@ -8,7 +8,7 @@ import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
-import { cacheFolder, dataFolder, keyFolders } from '../../util/paths.ts'
+import { cacheFolder, dataFolder, foldersByVariable } from '../../util/paths.ts'
 import { builtProgram } from '../../util/program-files.ts'
 import { replaceFile } from '../../util/files/replace-file.ts'
 import { logLineText } from '../../util/terminal-text.ts'
@@ -277,7 +277,7 @@ async function specOf(role: ServiceRole, options: readonly string[], memoryMax: 
       ...(hasData ? [] : ['--data', resolve(dataFolder(role))])
     ],
     // it must hide those of the other nodes from apps, too
-    env: keyFolders(),
+    env: foldersByVariable(),
     memoryMax,
     stopSeconds: Math.ceil(DRAIN_SECONDS) + STOP_MARGIN_SECONDS,
     namespaces: (await detectIsolation()) === 'namespaces',

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { errorMessage } from '../../model/errors.ts'
 import { type MachineTools, missingTools } from '../../model/machine-tools.ts'
 import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
-import { cacheFolder, keyFolders } from '../../util/paths.ts'
+import { cacheFolder, foldersByVariable } from '../../util/paths.ts'
 import { removeTree } from '../../util/files/remove-tree.ts'
 import { HOST_TAG } from '../../util/files/work-folder.ts'
 import { appFailure, cancelledFailure, type Failure, sandboxFailure, withoutRun } from '../failures.ts'
@@ -179,7 +179,7 @@ class MachineExecutor implements Executor {
           folders,
           tmp: tmp.path,
           settings: join(this.#dir, 'settings'),
-          hidden: [...Object.values(keyFolders()), cacheFolder(), ...(dataDir === undefined ? [] : [dataDir])],
+          hidden: [...Object.values(foldersByVariable()), ...(dataDir === undefined ? [] : [dataDir])],
           programs,
           args,
           memoryMiB: limits.memoryMiB,
