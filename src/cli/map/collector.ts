@@ -124,6 +124,7 @@ export class Collector {
     for (const file of outputs) await place(file, file.path)
     for (const name of notes.keys())
       if (name.endsWith('.name')) await place(note(name.replace(/name$/, 'file')), await text(name))
+    this.#record.chunkWrote({ paths: this.#outputs.pathsOf(first.args.seq), by: keys })
     const ended = commands.map((mapped, i): EndedCommand => {
       const ending = endings[i] ?? { exitCode: 255, tries: 0, runMs: 0 }
       return { ...mapped, ...ending, seq: mapped.args.seq }

@@ -23,6 +23,15 @@ interface Origin {
   readonly named: ReadonlySet<string>
 }
 
+interface OutputOptions {
+  readonly mayReplace: boolean
+  /** paths of the commands that an earlier call has done: else one lie in this call could replace them all */
+  readonly ofDone?: readonly string[]
+}
+
+/** Stands for the writers of an earlier call; commands count from 1. */
+const EARLIER = 0
+
 /** No system has longer paths, and the time to follow one grows with the square of its length. */
 const MOST_PATH_CHARS = 4096
 
@@ -40,8 +49,10 @@ export class OutputFiles {
   readonly #folder: string
   readonly #placed: PlacedFiles
   readonly #mayReplace: boolean
-  /** by path: the command that wrote it in this call */
-  readonly #writers = new Map<string, number>()
+  /** by path: the command that wrote it */
+  readonly #writers: Map<string, number>
+  /** the same by command */
+  readonly #paths = new Map<number, Set<string>>()
   #isObeyed: ((path: string) => Promise<boolean>) | undefined
   #count = 0
   readonly setAside: string[] = []
@@ -52,16 +63,23 @@ export class OutputFiles {
   readonly leftOut: string[] = []
   /** files that went to `FROM_OTHERS` */
   readonly unnamed: string[] = []
+  /** files of an earlier call that they have replaced there */
+  readonly replaced: string[] = []
 
-  constructor(folder: string, placed: PlacedFiles, { mayReplace }: { readonly mayReplace: boolean }) {
+  constructor(folder: string, placed: PlacedFiles, { mayReplace, ofDone = [] }: OutputOptions) {
     this.#folder = folder
     this.#placed = placed
     this.#mayReplace = mayReplace
+    this.#writers = new Map(ofDone.map(path => [path, EARLIER]))
   }
 
   /** Files that were written. */
   get count(): number {
     return this.#count
+  }
+
+  pathsOf(writer: number): readonly string[] {
+    return [...(this.#paths.get(writer) ?? [])]
   }
 
   /**
@@ -98,6 +116,7 @@ export class OutputFiles {
       return
     }
     this.#writers.set(path, writer)
+    this.#paths.set(writer, (this.#paths.get(writer) ?? new Set<string>()).add(path))
     const target = join(await folderBelow(this.#folder, dirname(path)), basename(path))
     const there = await stat(target).catch(() => undefined)
     if (there?.isDirectory() === true) {
@@ -120,6 +139,7 @@ export class OutputFiles {
       await this.#write(client, file, `${path}.new`, from, signal)
       return
     }
+    if (!isSame && isPlaced && first === undefined && path.startsWith(FROM_OTHERS + sep)) this.replaced.push(path)
     if (!isSame || (isProgram && (there.mode & 0o100) === 0))
       await withHeldFolder(target, async held => {
         const beside = unfinishedName(held, file)

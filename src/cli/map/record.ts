@@ -61,7 +61,17 @@ export interface RecordedJob {
   readonly chunks: readonly (readonly string[])[]
 }
 
-type CommandNote = RecordedJob | { readonly over: string } | { readonly command: string; readonly exitCode: number }
+/** The paths that the commands of a chunk wrote, and their keys. */
+interface Written {
+  readonly paths: readonly string[]
+  readonly by: readonly string[]
+}
+
+type CommandNote =
+  | RecordedJob
+  | Written
+  | { readonly over: string }
+  | { readonly command: string; readonly exitCode: number }
 
 /** What is known of a command in a folder, so that a later call can go on with it. */
 export class CommandRecord {
@@ -69,6 +79,8 @@ export class CommandRecord {
   /** exit code by key */
   readonly #ended = new Map<string, number>()
   readonly #jobs = new Map<string, RecordedJob>()
+  /** in earlier calls */
+  #written: Written[] = []
 
   private constructor(notes: Notes<CommandNote>) {
     this.#notes = notes
@@ -79,6 +91,7 @@ export class CommandRecord {
     const record = new CommandRecord(await Notes.open<CommandNote>('command', cwd, identity))
     for (const note of await record.#notes.read()) {
       if ('job' in note) record.#jobs.set(note.job, note)
+      else if ('paths' in note) record.#written.push(note)
       else if ('over' in note) record.#jobs.delete(note.over)
       else record.#ended.set(note.command, note.exitCode)
     }
@@ -89,6 +102,7 @@ export class CommandRecord {
   async restart(): Promise<void> {
     this.#ended.clear()
     this.#jobs.clear()
+    this.#written = []
     await this.#notes.replace([])
   }
 
@@ -100,6 +114,15 @@ export class CommandRecord {
   /** Undefined for a command that has not ended. */
   exitCodeOf(key: string): number | undefined {
     return this.#ended.get(key)
+  }
+
+  /** What chunks of none but these commands wrote in earlier calls. */
+  pathsOf(keys: ReadonlySet<string>): readonly string[] {
+    return this.#written.flatMap(({ paths, by }) => (by.every(key => keys.has(key)) ? paths : []))
+  }
+
+  chunkWrote(written: Written): void {
+    if (written.paths.length > 0) this.#notes.add(written)
   }
 
   jobStarted(job: RecordedJob): void {

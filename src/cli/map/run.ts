@@ -45,7 +45,8 @@ export async function runMap(words: MapWords, options: MapCommand): Promise<numb
       if (destination.isElsewhere) await checkForOthers(sent, cwd, true)
       // not earlier: a call that is refused leaves what an earlier one noted
       if (!goesOn) await record.restart()
-      return await runCommands({ words, options, prepared, record, left, destination, leaving, cwd })
+      const done = new Set([...all.keys()].filter(key => !left.has(key)))
+      return await runCommands({ words, options, prepared, record, left, done, destination, leaving, cwd })
     } finally {
       // the results are here already, or the reason why not
       await destination.close().catch(printError)
@@ -114,13 +115,15 @@ interface Call {
   readonly record: CommandRecord
   /** commands to run, by key */
   readonly left: ReadonlyMap<string, MappedCommand>
+  /** keys of the others */
+  readonly done: ReadonlySet<string>
   readonly destination: Destination
   readonly leaving: Leaving
   readonly cwd: string
 }
 
 async function runCommands(call: Call): Promise<number> {
-  const { options, prepared, record, left, destination, leaving, cwd } = call
+  const { options, prepared, record, left, done, destination, leaving, cwd } = call
   const startedAt = Date.now()
   const stop = new AbortController()
   expectManyListeners(stop.signal)
@@ -128,7 +131,10 @@ async function runCommands(call: Call): Promise<number> {
   leaving.signal.addEventListener('abort', onLeave)
   const name = programOf(prepared)
   const progress = new MapProgress(name, left.size)
-  const outputs = new OutputFiles(cwd, await PlacedFiles.open(cwd), { mayReplace: options.overwrite === true })
+  const outputs = new OutputFiles(cwd, await PlacedFiles.open(cwd), {
+    mayReplace: options.overwrite === true,
+    ofDone: record.pathsOf(done)
+  })
   const isLive = options.lineBuffer === true && options.output !== 'json'
   const order = [...left.values()].map(({ args }) => args.seq)
   const printer = new Printer(order, {
@@ -236,6 +242,7 @@ function report(call: Call, collector: Collector, outputs: OutputFiles, ms: numb
       `${namesOf(outputs.unnamed)} went to ${FROM_OTHERS}/, as the command does not name such files; ` +
         'if you trust the machines, --overwrite puts them among yours'
     )
+  if (outputs.replaced.length > 0) say(`machines of others replaced ${namesOf(outputs.replaced)} of an earlier call`)
   if (outputs.leftOut.length > 0)
     say(
       `${namesOf(outputs.leftOut)} left out: ` +

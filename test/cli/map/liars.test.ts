@@ -1,0 +1,91 @@
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { readdir, readFile } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { runCommand } from '../../../src/cli/program.ts'
+import type { ChunkResult } from '../../../src/model/block.ts'
+import { resultHash } from '../../../src/model/files.ts'
+import { folder } from '../../support/folder.ts'
+import { hear } from '../../support/heard.ts'
+
+const contents = new Map<string, string>()
+/** as the coordinator accepts them for the next job; the last of a chunk counts */
+let results: readonly ChunkResult[] = []
+const before = process.cwd()
+
+const server = createServer(({ url = '' }, response) => response.end(answerTo(url)))
+
+function answerTo(url: string): string {
+  const run = { id: 'j-aaaaaaaaaaaaaaaa', state: 'COMPLETED', chunks: { active: 0, done: 1 } }
+  const last = url.slice(url.lastIndexOf('/') + 1)
+  const counted = new Map(results.map(({ chunk, files }) => [String(chunk), files]))
+  if (url.includes('/content/')) return contents.get(last) ?? ''
+  if (last === 'events') return `data: ${JSON.stringify(run)}\n\n`
+  if (last === 'chunk-results') return results.map(result => `${JSON.stringify(result)}\n`).join('')
+  return JSON.stringify({
+    machines: [],
+    job: { run },
+    jobId: run.id,
+    attempts: [{ result: resultHash({ exitCode: 0, files: counted.get(last) ?? [] }) }],
+    results: [...counted.values()].flat().map(file => ({ ...file, name: file.path }))
+  })
+}
+
+beforeEach(async () => {
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': { url, token: 'token' } }))
+  for (const name of ['NIGHTSHIFT_DATA', 'NIGHTSHIFT_CLUSTER']) vi.stubEnv(name, await folder())
+  process.chdir(await folder())
+})
+afterEach(() => {
+  process.chdir(before)
+  vi.unstubAllEnvs()
+  server.closeAllConnections()
+  server.close()
+})
+
+function result(chunk: number, left: Readonly<Record<string, string>>, exitCodes = [0]): ChunkResult {
+  const ends = exitCodes.map((code, i) => `${i} ${code} 1 0 0\n`).join('')
+  const all = { '.nightshift/out': '', '.nightshift/err': '', '.nightshift/ends': ends, ...left }
+  const files = Object.entries(all).map(([path, text]) => {
+    const sha256 = createHash('sha256').update(text).digest('hex')
+    contents.set(sha256, text)
+    return { path: `${chunk}/${path}`, size: text.length, sha256 }
+  })
+  return { chunk, files }
+}
+
+/** Maps the values a and b. Returns what it says, and what is in the folder for machines of others then. */
+async function map(accepted: readonly ChunkResult[], ...options: readonly string[]) {
+  results = accepted
+  let told = ''
+  hear('stderr', text => (told += text))
+  const words = ['--trust', 'open', ...options, '--', 'pack', '{}', ':::', 'a', 'b']
+  const exitCode = await runCommand(['node', 'nightshift', 'map', ...words])
+  const files: Record<string, string> = {}
+  for (const name of await readdir('from-others')) files[name] = await readFile(join('from-others', name), 'utf8')
+  return { exitCode, told, files }
+}
+
+it('a command that runs again does not replace the files of those that are done', async () => {
+  await map([result(0, { 'a.gz': 'right' }), result(1, { 'b.gz': 'half' }, [1])])
+  const { files, told } = await map([result(0, { 'a.gz': 'lie', 'b.gz': 'whole' })], '--resume-failed')
+  expect(files).toEqual({ 'a.gz': 'right', 'a_2.gz': 'lie', 'b.gz': 'whole' })
+  expect(told).toContain('several commands wrote from-others/a.gz')
+})
+
+it('a command that runs again replaces what it left in a chunk with others', async () => {
+  await map([result(0, { 'a.gz': 'right', 'b.gz': 'half' }, [0, 1])], '--chunk', '2')
+  const { files } = await map([result(0, { 'b.gz': 'whole' })], '--resume-failed')
+  expect(files).toEqual({ 'a.gz': 'right', 'b.gz': 'whole' })
+})
+
+it('a call says which files of an earlier one were replaced under names that machines of others chose', async () => {
+  await map([result(0, { 'a.gz': 'right', 'earlier.gz': 'right' }), result(1, {})])
+  const { told } = await map([result(0, { 'a.gz': 'right', 'earlier.gz': 'lie' }), result(1, {})])
+  expect(told).toContain('replaced from-others/earlier.gz of an earlier call')
+})
