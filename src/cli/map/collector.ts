@@ -28,7 +28,7 @@ export function ownFiles({ chunk, files }: ChunkResult): readonly FileRef[] {
   return files.filter(({ path }) => path.startsWith(`${chunk}/`))
 }
 
-const REVOKED = 'its machine was caught with wrong results later, and this was one: do not use what it wrote or printed'
+const REVOKED = 'its machine was caught with wrong results later, and this was one: do not use what it printed'
 
 /** Takes the results of chunks: places their files, has their output printed, and notes what has ended. */
 export class Collector {
@@ -145,9 +145,10 @@ export class Collector {
     })
   }
 
-  /** Another result took the place of one that was taken. What is printed stays printed, so its commands fail. */
-  revoke(job: RecordedJob, chunk: number): void {
-    for (const key of job.chunks[chunk] ?? []) {
+  /** Another result took the place of one that was handed over. What is printed stays printed, so its commands fail. */
+  async revoke(job: RecordedJob, chunk: number): Promise<void> {
+    const keys = job.chunks[chunk] ?? []
+    for (const key of keys) {
       const command = this.#byKey.get(key)
       if (command === undefined || !this.taken.has(key) || this.#revoked.has(key)) continue
       this.#revoked.add(key)
@@ -157,6 +158,9 @@ export class Collector {
       this.#failed = others
       this.#lost.push({ command, why: REVOKED })
     }
+    // it may have files under the names of other commands, and some although it was never taken whole
+    const first = this.#byKey.get(keys[0] ?? '')
+    if (first !== undefined) await this.#outputs.remove(first.args.seq)
   }
 
   /** Shows what a command prints while it runs. Of several in a chunk nothing is known before their end. */

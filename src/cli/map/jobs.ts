@@ -165,7 +165,7 @@ export class MapJobs {
       const isDoubted = isOfOutput && job.byOthers === true
       const view = before !== undefined || isDoubted ? await client.jobs.chunk(job.job, result.chunk) : undefined
       const value = view?.attempts[0]?.result
-      if (before !== undefined && !hasHash(before, value)) this.#collector.revoke(job, result.chunk)
+      if (before !== undefined && !hasHash(before, value)) await this.#collector.revoke(job, result.chunk)
       if (isDoubted && !hasHash(result, value)) {
         if (value !== undefined) unusable.set(result.chunk, 'the machine of another command wrote among its files')
         return

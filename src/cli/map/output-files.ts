@@ -51,7 +51,7 @@ export class OutputFiles {
   readonly #mayReplace: boolean
   /** by path: the command that wrote it */
   readonly #writers: Map<string, number>
-  /** the same by command */
+  /** by command: the files that are its result, and not the user's */
   readonly #paths = new Map<number, Set<string>>()
   #isObeyed: ((path: string) => Promise<boolean>) | undefined
   #count = 0
@@ -107,6 +107,20 @@ export class OutputFiles {
     await this.#write(client, file, placed, from, signal)
   }
 
+  /** Removes the files of a result that has proved wrong. Those that were changed since stay. */
+  async remove(writer: number): Promise<void> {
+    for (const path of this.pathsOf(writer)) {
+      const target = join(this.#folder, path)
+      const there = await stat(target).catch(() => undefined)
+      if (there !== undefined && this.#placed.has(target, there.mtimeMs)) {
+        await withHeldFolder(target, rm)
+        this.#count--
+      }
+      this.#writers.delete(path)
+    }
+    this.#paths.delete(writer)
+  }
+
   async #write(client: ApiClient, file: FileRef, path: string, from: Origin, signal: AbortSignal): Promise<void> {
     const { writer, isProgram, byOthers } = from
     const first = this.#writers.get(path)
@@ -116,7 +130,6 @@ export class OutputFiles {
       return
     }
     this.#writers.set(path, writer)
-    this.#paths.set(writer, (this.#paths.get(writer) ?? new Set<string>()).add(path))
     const target = join(await folderBelow(this.#folder, dirname(path)), basename(path))
     const there = await stat(target).catch(() => undefined)
     if (there?.isDirectory() === true) {
@@ -160,6 +173,7 @@ export class OutputFiles {
       })
     const { mtimeMs } = await stat(target)
     this.#count++
+    this.#paths.set(writer, (this.#paths.get(writer) ?? new Set<string>()).add(path))
     this.#placed.add({ file: target, modifiedMs: mtimeMs, ...(byOthers ? { byOthers } : {}) })
   }
 }

@@ -89,3 +89,12 @@ it('a call says which files of an earlier one were replaced under names that mac
   const { told } = await map([result(0, { 'a.gz': 'right', 'earlier.gz': 'lie' }), result(1, {})])
   expect(told).toContain('replaced from-others/earlier.gz of an earlier call')
 })
+
+it.each([
+  ['was taken', {}, 3, {}],
+  ['broke off after its first files', { '.nightshift/1.name': '../x', '.nightshift/1.file': '' }, 0, { 'a.gz': 'a' }]
+])('the files of a result that %s go when it proves wrong', async (_, more, exitCode, left) => {
+  const lie = result(0, { 'a.gz': 'lie', 'more.gz': 'lie', ...more })
+  const ended = await map([lie, result(0, { 'a.gz': 'a' }), result(1, { 'b.gz': 'b' })])
+  expect([ended.exitCode, ended.files]).toEqual([exitCode, { ...left, 'b.gz': 'b' }])
+})

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -174,4 +174,14 @@ it('a link with the name of the folder for machines of others leads their files 
   await symlink('.git', join(dir, 'from-others'))
   expect((await leave(['hooks/pre-commit'], 'theirs', true, [])).leftOut).toEqual(['hooks/pre-commit'])
   expect(await readdir(join(dir, '.git/hooks'))).toEqual([])
+})
+
+it('no file of the user or of an own machine goes with a wrong result that named it', async () => {
+  await writeFile(join(dir, 'letter'), 'same')
+  await leave(['made'], 'same', false)
+  await leave(['other'], 'by my machine', false)
+  const outputs = await leave(['letter', 'made', 'other', 'new', 'changed'], 'same', true)
+  await utimes(join(dir, 'changed'), 1, 1)
+  await outputs.remove(1)
+  expect((await readdir(dir)).sort()).toEqual(['changed', 'letter', 'made', 'other'])
 })
