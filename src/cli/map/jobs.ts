@@ -28,7 +28,7 @@ const TRIAL_MS = 2000
 /** Codes of errors that one result can cause, such as by the names of its files. Other results may be fine. */
 const UNUSABLE = new Set<unknown>([
   ...['NS_E_APP_FAILED', 'NS_E_PATH_UNSAFE', 'NS_E_OUTPUT_UNWRITABLE'],
-  ...['EACCES', 'EEXIST', 'EISDIR', 'ENAMETOOLONG', 'ENOTDIR', 'EPERM']
+  ...['EACCES', 'EEXIST', 'EISDIR', 'ENAMETOOLONG', 'ENOENT', 'ENOTDIR', 'EPERM', 'ERR_FS_EISDIR']
 ])
 
 type MapFollowing = Following<Nightshift> & { readonly signal: AbortSignal }

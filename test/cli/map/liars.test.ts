@@ -5,9 +5,10 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { unfinishedName } from '../../../src/cli/job/result-folder.ts'
 import { runCommand } from '../../../src/cli/program.ts'
 import type { ChunkResult } from '../../../src/model/block.ts'
-import { resultHash } from '../../../src/model/files.ts'
+import { type FileRef, resultHash } from '../../../src/model/files.ts'
 import { folder } from '../../support/folder.ts'
 import { hear } from '../../support/heard.ts'
 
@@ -67,7 +68,8 @@ async function map(accepted: readonly ChunkResult[], ...options: readonly string
   const words = ['--trust', 'open', ...options, '--', 'pack', '{}', ':::', 'a', 'b']
   const exitCode = await runCommand(['node', 'nightshift', 'map', ...words])
   const files: Record<string, string> = {}
-  for (const name of await readdir('from-others')) files[name] = await readFile(join('from-others', name), 'utf8')
+  for (const entry of await readdir('from-others', { withFileTypes: true }))
+    if (entry.isFile()) files[entry.name] = await readFile(join('from-others', entry.name), 'utf8')
   return { exitCode, told, files }
 }
 
@@ -97,4 +99,10 @@ it.each([
   const lie = result(0, { 'a.gz': 'lie', 'more.gz': 'lie', ...more })
   const ended = await map([lie, result(0, { 'a.gz': 'a' }), result(1, { 'b.gz': 'b' })])
   expect([ended.exitCode, ended.files]).toEqual([exitCode, { ...left, 'b.gz': 'b' }])
+})
+
+it('a result with a folder in the place of an unfinished file does not end the call', async () => {
+  const beside = unfinishedName('a.gz', result(0, { 'a.gz': 'lie' }).files.at(-1) as FileRef)
+  const { exitCode, told } = await map([result(0, { [`${beside}/x`]: '', 'a.gz': 'lie' }), result(1, {})])
+  expect([exitCode, told]).toEqual([3, expect.stringContaining('1 of 2 done')])
 })
