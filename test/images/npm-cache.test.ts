@@ -10,6 +10,8 @@ test.runIf(process.platform === 'linux')('npm takes no compiled code from /tmp',
   chmodSync(join(dir, 'npm'), 0o755)
   vi.stubEnv('PATH', `${dir}:${process.env['PATH'] ?? ''}`)
   vi.stubEnv('NIGHTSHIFT_DATA', dir)
+  // scripts/setup sets it too
+  vi.stubEnv('NODE_DISABLE_COMPILE_CACHE', undefined)
   onTestFinished(() => void vi.unstubAllEnvs())
   const { signal } = new AbortController()
   await installNpm(['plain'], dir, { signal, tell: () => undefined })
