@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { chmod } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -16,6 +17,7 @@ import { entryCommands } from '../../src/execution/task-layout.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import type { Task } from '../../src/model/task.ts'
 import { makeImage, tar } from '../containers/support/image.ts'
+import { folder } from '../support/folder.ts'
 import { scratch } from './support/tasks.ts'
 
 const ENGINE: EngineInfo = {
@@ -351,6 +353,17 @@ describe('entry scripts and sockets', () => {
     expect(socketCandidates({ DOCKER_HOST: 'unix:///x/y.sock' }, 1000)).toEqual(['/x/y.sock'])
     expect(socketCandidates({ DOCKER_HOST: 'tcp://elsewhere:2375' }, 1000)).toEqual([])
     expect(socketCandidates({ XDG_RUNTIME_DIR: '/run/user/7' }, 7)).toContain('/run/user/7/podman/podman.sock')
+  })
+
+  it('no engine is looked for where other users may put a socket', async () => {
+    const dir = await folder()
+    const below = (): number => socketCandidates({ XDG_RUNTIME_DIR: dir }).filter(path => path.startsWith(dir)).length
+    vi.stubEnv('HOME', dir)
+    onTestFinished(() => void vi.unstubAllEnvs())
+    expect(below()).toBe(3)
+    await chmod(dir, 0o1777)
+    expect(below()).toBe(0)
+    expect(socketCandidates({ XDG_RUNTIME_DIR: '' })).not.toContain('docker.sock')
   })
 })
 

@@ -1,8 +1,8 @@
 import { spawn } from 'node:child_process'
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { homedir } from 'node:os'
-import { join } from 'node:path'
+import { isAbsolute, join } from 'node:path'
 import Docker from 'dockerode'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
@@ -108,10 +108,15 @@ export function socketCandidates(
   return [
     '/var/run/docker.sock',
     '/run/podman/podman.sock',
-    join(runtimeDir, 'docker.sock'),
-    join(runtimeDir, 'podman/podman.sock'),
-    join(homedir(), '.docker/run/docker.sock')
+    ...socketsBelow(runtimeDir, 'docker.sock', 'podman/podman.sock'),
+    ...socketsBelow(homedir(), '.docker/run/docker.sock')
   ]
+}
+
+/** Some name /tmp as such a folder, or nothing. Another user's socket there would get the secrets of apps. */
+function socketsBelow(folder: string, ...names: readonly string[]): readonly string[] {
+  const isShared = !isAbsolute(folder) || (existsSync(folder) && (statSync(folder).mode & 0o002) !== 0)
+  return isShared ? [] : names.map(name => join(folder, name))
 }
 
 /** Rejects as soon as `signal` aborts. The request behind `promise` still runs to its end. */
