@@ -59,7 +59,7 @@ const systemctl = async (...args: readonly string[]): Promise<string> =>
   await programOutput('systemctl', '--user', ...args)
 
 const SYSTEMD: ServiceManager = {
-  file: role => join(process.env['XDG_CONFIG_HOME'] ?? join(homedir(), '.config'), 'systemd', 'user', unitName(role)),
+  file: role => join(process.env['XDG_CONFIG_HOME'] || join(homedir(), '.config'), 'systemd', 'user', unitName(role)),
   text: systemdUnit,
   command: commandInUnit,
   check: async () => {
