@@ -158,9 +158,11 @@ export class Collector {
       this.#failed = others
       this.#lost.push({ command, why: REVOKED })
     }
+    const seq = this.#byKey.get(keys[0] ?? '')?.args.seq
+    if (seq === undefined) return
+    this.#printer.drop(seq)
     // it may have files under the names of other commands, and some although it was never taken whole
-    const first = this.#byKey.get(keys[0] ?? '')
-    if (first !== undefined) await this.#outputs.remove(first.args.seq)
+    await this.#outputs.remove(seq)
   }
 
   /** Shows what a command prints while it runs. Of several in a chunk nothing is known before their end. */

@@ -105,6 +105,12 @@ export class Printer {
     this.#printing.catch(() => undefined)
   }
 
+  /** Leaves a chunk out if it still waits for its turn. */
+  drop(first: number): void {
+    const chunk = this.#waiting.get(first)
+    if (chunk !== undefined && 'commands' in chunk) this.#waiting.set(first, { lost: chunk.commands.length })
+  }
+
   /** Resolves when everything is printed that could be; throws what went wrong. */
   async done(): Promise<void> {
     await this.#printing

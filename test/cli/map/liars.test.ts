@@ -17,7 +17,10 @@ const contents = new Map<string, string>()
 let results: readonly ChunkResult[] = []
 const before = process.cwd()
 
-const server = createServer(({ url = '' }, response) => response.end(answerTo(url)))
+const server = createServer(({ url = '' }, response) => {
+  if (contents.get(url.slice(-64)) !== 'gone') response.end(answerTo(url))
+  else response.writeHead(404).end(JSON.stringify({ error: { code: 'NS_E_BLOB_MISSING', message: 'it is gone' } }))
+})
 
 function answerTo(url: string): string {
   const run = { id: 'j-aaaaaaaaaaaaaaaa', state: 'COMPLETED', chunks: { active: 0, done: 1 } }
@@ -105,4 +108,17 @@ it('a result with a folder in the place of an unfinished file does not end the c
   const beside = unfinishedName('a.gz', result(0, { 'a.gz': 'lie' }).files.at(-1) as FileRef)
   const { exitCode, told } = await map([result(0, { [`${beside}/x`]: '', 'a.gz': 'lie' }), result(1, {})])
   expect([exitCode, told]).toEqual([3, expect.stringContaining('1 of 2 done')])
+})
+
+it('a wrong result whose files the coordinator has removed by now does not end the call', async () => {
+  const { exitCode, files } = await map([result(0, { 'a.gz': 'gone' }), result(0, { 'a.gz': 'a' }), result(1, {})])
+  expect([exitCode, files]).toEqual([0, { 'a.gz': 'a' }])
+})
+
+it('a result that proves wrong before its turn is not printed', async () => {
+  let printed = ''
+  hear('stdout', text => (printed += text))
+  // the first command has no result, which is known only at the end
+  const { exitCode } = await map([result(1, { 'b.gz': '', '.nightshift/out': 'lie' }), result(1, {})])
+  expect([exitCode, printed]).toEqual([3, ''])
 })
