@@ -43,6 +43,16 @@ open(os.environ['TASK_RESULTS_DIR'] + '/__proto__', 'w').write('x')`
     expect([...files.keys()]).toEqual(['__proto__'])
   })
 
+  it('tells a name that begins with a byte order mark from the same without it', async () => {
+    const source = `import os
+os.chdir(os.environ['RESULT_DIR'])
+print([open(name).read() for name in sorted(os.listdir())])`
+    const name = 'a-rather-long-name.json'
+    const extraInputs = { RESULT_DIR: [inMemory(name, 'right'), inMemory(`\ufeff${name}`, 'wrong')] }
+    const { outcome } = await run(executor, pythonTask(source, { extraInputs }))
+    expect(outcome.logs.stdout).toBe("['right', 'wrong']\n")
+  })
+
   it.each([
     ['import sys\nsys.exit(3)', 3, 'exited with code 3', ''],
     ['import sys\nsys.exit("no good")', 1, 'exited with code 1: no good', 'no good\n'],

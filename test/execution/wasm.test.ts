@@ -52,6 +52,12 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(files.get('copy')?.equals(Buffer.alloc(3 * MIB, 7))).toBe(true)
   })
 
+  it('tells a name that begins with a byte order mark from the same without it', async () => {
+    const module = command(`(drop ${create('four')})`, '1', name('\\ef\\bb\\bfa'))
+    const { files } = await run(executor, wasmTask(module))
+    expect([...files.keys()]).toEqual(['\ufeffa'])
+  })
+
   it('passes the self-test', () => executor.selfTest(new AbortController().signal))
 
   it.each<readonly [string, () => Uint8Array, Parameters<typeof wasmTask>[1], object]>([

@@ -1,5 +1,6 @@
 import { APP_DIR } from '../task-layout.ts'
 import { Channel, logWriter } from './channel.ts'
+import { keepByteOrderMarks } from './exact-names.ts'
 import { lockDown } from './lockdown.ts'
 import { type DoneReport, FRAME, FRAME_MAX, type TaskHeader } from './messages.ts'
 import { process } from './own-process.ts'
@@ -13,6 +14,7 @@ import { startReport } from './results.ts'
  * @param mode `serve`, or `snapshot` to send a memory snapshot instead
  */
 async function main(mode: string | undefined, snapshotPath: string | undefined): Promise<void> {
+  keepByteOrderMarks()
   const channel = new Channel()
   if (mode === 'snapshot') {
     const snapshot = await takeSnapshot()

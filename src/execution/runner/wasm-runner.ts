@@ -1,5 +1,6 @@
 import { APP_DIR } from '../task-layout.ts'
 import { Channel, logWriter } from './channel.ts'
+import { keepByteOrderMarks } from './exact-names.ts'
 import { type DoneReport, FRAME, type PlacedFile, type StopKind, type TaskHeader } from './messages.ts'
 import { type Files, startReport } from './results.ts'
 import { commandProblem, runModule } from './wasi.ts'
@@ -21,6 +22,7 @@ interface Refusal {
  * until the node closes the pipe.
  */
 function main(): void {
+  keepByteOrderMarks()
   const channel = new Channel()
   let bundle: Bundle | undefined
   channel.send(FRAME.ready, new Uint8Array(0), true)
