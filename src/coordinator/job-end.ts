@@ -72,6 +72,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.extraAwards.clear()
   job.secondWorkers.clear()
   job.hostMs.clear()
+  job.paidPaces.clear()
   job.earnedLeases.clear()
   job.unearnedLeases.clear()
   job.logRoom.clear()

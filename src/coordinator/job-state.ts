@@ -235,6 +235,8 @@ export interface Job {
   readonly durations: Median
   /** the last of them at each host, milliseconds */
   readonly hostMs: Map<string, number>
+  /** by host: the pace of its accepted results, in the order in which their pay was set */
+  readonly paidPaces: Map<string, number>
   /** durations of earlier jobs of its app */
   earlier?: { readonly jobs: number; readonly durations: Median }
   /** times of the last stored chunks, for the rate */

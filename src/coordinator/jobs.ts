@@ -218,6 +218,7 @@ export function newJob(record: JobRecord): Job {
     outcomes: new Map(),
     durations: new Median(31, record.runMs),
     hostMs: new BoundedMap(MOST_HOSTS),
+    paidPaces: new BoundedMap(MOST_HOSTS),
     recentDone: []
   }
 }

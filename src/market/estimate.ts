@@ -129,13 +129,22 @@ function updated(
 ): Calibration {
   const weight = Math.max(SMOOTHING, 1 / (before.samples + 1))
   const ratio = Math.max(LEAST_MS, actualMs) / Math.max(LEAST_MS, estimatedMs)
-  const pace = Math.max(LEAST_MS, ranMs) / Math.max(LEAST_MS, medianMs)
   return {
     kappa: clamp(before.kappa + weight * (clamp(ratio, KAPPA_RANGE) - before.kappa), KAPPA_RANGE),
-    pace: clamp(before.pace + weight * (clamp(pace, PACE_RANGE) - before.pace), PACE_RANGE),
+    pace: smoothedPace(before.pace, { ranMs, medianMs }, weight),
     samples: Math.min(before.samples + 1, 1 / SMOOTHING),
     at
   }
+}
+
+/** A pace after one more run. */
+export function smoothedPace(
+  before: number,
+  { ranMs, medianMs }: Pick<Measured, 'ranMs' | 'medianMs'>,
+  weight = SMOOTHING
+): number {
+  const pace = Math.max(LEAST_MS, ranMs) / Math.max(LEAST_MS, medianMs)
+  return clamp(before + weight * (clamp(pace, PACE_RANGE) - before), PACE_RANGE)
 }
 
 function clamp(value: number, [least, most]: readonly [number, number]): number {

@@ -133,6 +133,26 @@ describe('pay', () => {
     expect(paidFor('sleeper') / paidFor('w0')).toBeLessThan(5)
   })
 
+  it.each([
+    ['under many keys', 8, 3_000_000],
+    ['and has quick results shown before its files come', 1, 10]
+  ])('does not follow the sleep of a host that is believed alone, %s', (_, keys, laterMs) => {
+    const network = new SimulatedNetwork(8, { unchecked: true })
+    for (let i = 0; i < 3; i++) network.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `host ${i}` })
+    const sleepers = Array.from({ length: keys }, (_, i) => `x${i}`)
+    let sleeps = 16
+    const taskMs = (): number => (sleeps-- > 0 ? 50_000 : laterMs)
+    for (const name of sleepers)
+      network.addWorker(name, { taskMs, claimsMs: 50_000, slots: 16 / keys, sendsMs: 5000, network: 'one host' })
+    network.quiet(1000)
+    const app = { determinism: 'self-checked', checker: 'app.wasm' } as const
+    network.submit(simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n, app), 200)
+    network.run(HOUR)
+    expect(job(network).record.state).toBe('COMPLETED')
+    const paidSeconds = sleepers.reduce((sum, name) => sum + Number(network.earned(name)), 0) / 1e6
+    expect(paidSeconds).toBeLessThan((16 * 50) / 4)
+  })
+
   it('never comes to more than the budget, nor a chunk to more than the ceiling', () => {
     fc.assert(
       fc.property(

@@ -1,9 +1,9 @@
 import { escrowAccount, MINT, peerAccount, sumIdOf } from '../../ledger/accounts.ts'
 import type { Transfer } from '../../ledger/journal-entry.ts'
 import { asksToSettle, BASE_CREDIT, creditLimit } from '../../ledger/payment-channel.ts'
-import { PACE_RANGE } from '../../market/estimate.ts'
+import { PACE_RANGE, smoothedPace } from '../../market/estimate.ts'
 import { payFor, priceFor } from '../../market/pricing.ts'
-import { type Attempt, attemptsIn, become, listSize, type RevealedAttempt } from '../attempt.ts'
+import { type Attempt, attemptsIn, become, hostOf, listSize, type RevealedAttempt } from '../attempt.ts'
 import { setChunkState } from '../scheduling/attempts.ts'
 import { workersThere } from '../scheduling/credit.ts'
 import { calibrationOf, timesShown } from '../scheduling/estimates.ts'
@@ -68,6 +68,7 @@ const MOST_MEDIANS = 4
 export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   const accepted = attemptsIn(chunk, 'VERIFIED').filter(({ own, holdId }) => own === true || holdId !== '')
   const times = accepted.map(attempt => Math.max(ranMs(attempt), leastMs(attempt))).sort((a, b) => a - b)
+  for (const attempt of accepted) if (attempt.mostMs !== undefined) notePace(job, attempt)
   const [only] = accepted
   const half = times[Math.floor((times.length - 1) / 2)] ?? 0
   const mostMs = MOST_MEDIANS * (accepted.length === 1 && only !== undefined ? usualMs(turn.state, job, only) : half)
@@ -102,13 +103,22 @@ function surelyPaidMs(state: CoordinatorState, job: Job, ran: number): number {
  * compares with theirs. Else one that is believed alone could sleep for as long as a task may run, and be paid for it.
  */
 function usualMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
-  const { pace } = calibrationOf(state, job, attempt.worker)
+  const paceAt = (worker: string, host: string): number =>
+    Math.max(calibrationOf(state, job, worker).pace, job.paidPaces.get(host) ?? 0)
+  const pace = paceAt(attempt.worker, hostOf(attempt))
   // a run that is longer still adds no more to the pace, and one in many hardly any
   const tookMs = Math.min(ranMs(attempt), PACE_RANGE[1] * Math.max(1, job.durations.value))
   if (pace <= MOST_MEDIANS) return tookMs
-  const paces = [...job.awards.keys()].map(worker => calibrationOf(state, job, worker).pace).sort((a, b) => a - b)
-  const usual = paces[Math.floor((paces.length - 1) / 2)] ?? pace
+  // each host has one, however many keys it has
+  const hosts = new Map(workersThere(state, job).map(worker => [hostOf(worker), paceAt(worker.peer, hostOf(worker))]))
+  const usual = [...hosts.values()].sort((a, b) => a - b)[Math.floor((hosts.size - 1) / 2)] ?? pace
   return tookMs * Math.min(1, usual / pace)
+}
+
+/** A worker chooses when its files come, and could have quick results mend its own pace before slow ones are paid. */
+function notePace({ paidPaces, durations }: Job, attempt: Attempt): void {
+  const before = paidPaces.get(hostOf(attempt)) ?? 1
+  paidPaces.set(hostOf(attempt), smoothedPace(before, { ranMs: ranMs(attempt), medianMs: durations.value }))
 }
 
 /**
