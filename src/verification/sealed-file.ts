@@ -11,7 +11,7 @@ type SealKind = 'job' | 'worker'
 export const MOST_LINE_CHARS = 16 * 1024 * 1024
 
 const LINE_DOMAIN = 'nightshift/sealed-line/1\0'
-const CHECK = /^(\{.*),"check":"([0-9a-f]{16})"\}$/
+const CHECK = /^(\{.*),"check":"([0-9a-f]{16})"\}$/s
 const SIGNATURE = /^"signature":"([0-9a-f]{128})",$/
 
 /**

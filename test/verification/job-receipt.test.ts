@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type CheckedReceiptFile, checkReceiptFile } from '../../src/cli/receipt/receipt.ts'
 import { MerkleTree } from '../../src/util/merkle-tree.ts'
 import type { BatchLine } from '../../src/verification/job-receipt.ts'
-import { SEAL_END, sealHead, sealLine } from '../../src/verification/sealed-file.ts'
+import { openLine, SEAL_END, sealHead, sealLine } from '../../src/verification/sealed-file.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
 import { receiptOf } from '../simulation/receipt.ts'
@@ -30,6 +30,10 @@ async function made(chunks: number, replicas: number | undefined): Promise<strin
   expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
   return await receiptOf(network, ID)
 }
+
+it('a line of a receipt can name a file with a separator of lines', () => {
+  expect(openLine(sealLine({ output: 'a\u2028b' }).text)?.changed).toBe(false)
+})
 
 describe('the receipt of a job', () => {
   let dir = ''
