@@ -194,6 +194,8 @@ export async function* batchesIn(
   { tornEnd }: { tornEnd: boolean }
 ): AsyncGenerator<{ readonly batch: MirroredBatch; readonly end: number }> {
   let position = start
+  let { hash } = start
+  let texts: string[] = []
   let end = 0
   let bad: number | undefined
   let number = 0
@@ -202,25 +204,34 @@ export async function* batchesIn(
     if (bad !== undefined) throw damaged(path, `line ${bad} is not what was written`)
     end += Buffer.byteLength(text) + 1
     if (number === 1) continue
-    const hash = followingHash(position.hash, text)
-    if (hash === undefined) {
+    const next = followingHash(hash, text)
+    if (next === undefined) {
       bad = number
       continue
     }
+    hash = next
+    texts.push(text)
+    if (text.endsWith(GOES_ON)) continue
     position = { n: position.n + 1, hash }
-    yield { batch: batchOf(position, text, path), end }
+    yield { batch: batchOf(position, texts, path), end }
+    texts = []
   }
   if (bad !== undefined && !(tornEnd && !(await endsWithNewline(path))))
     throw damaged(path, `line ${bad} is not what was written`)
 }
 
-function batchOf(position: Position, text: string, path: string): MirroredBatch {
+/** The end of a line whose batch goes on in the next one. Without its last line a batch does not count. */
+const GOES_ON = ',"more":true}'
+
+function batchOf(position: Position, texts: readonly string[], path: string): MirroredBatch {
   return {
     position,
     get writes() {
-      const { n, w } = JSON.parse(text) as { n: number; w: [string, string | null][] }
-      if (n !== position.n) throw damaged(path, `batch ${n} stands where batch ${position.n} belongs`)
-      return w.map(([key, value]) => ({ key, value: value ?? undefined }))
+      return texts.flatMap(text => {
+        const { n, w } = JSON.parse(text) as { n: number; w: [string, string | null][] }
+        if (n !== position.n) throw damaged(path, `batch ${n} stands where batch ${position.n} belongs`)
+        return w.map(([key, value]) => ({ key, value: value ?? undefined }))
+      })
     }
   }
 }

@@ -22,13 +22,16 @@ export type SnapshotSigner = (bytes: Uint8Array) => Promise<{ readonly peer: str
 
 /** Batches as lines of the mirror, and the position after each. */
 interface MirrorLines {
-  readonly text: string
+  /** in pieces, as one text cannot be of any length */
+  readonly texts: readonly string[]
   readonly positions: readonly Position[]
 }
 
 /** Two snapshots are kept with the batches after them, as one may be damaged. */
 const KEPT_SNAPSHOTS = 2
 const BUFFER_BYTES = 256 * 1024
+/** A batch goes on in another line after values of so many characters: strangers have a say in how long it is. */
+const LINE_CHARS = 4 * 1024 * 1024
 /** ends the name of a file that is being written */
 const UNFINISHED = '.part'
 /** ends the name of a file with a gap or damage, until new snapshots replace it */
@@ -97,25 +100,34 @@ export class Mirror {
   /** Makes the next lines of the mirror; nothing is written yet. */
   encode(batches: readonly (readonly Write[])[]): MirrorLines {
     let { n, hash } = this.#position
+    const texts: string[] = []
     let text = ''
     const positions = batches.map(writes => {
-      const line = chainedLine(hash, { n: ++n, w: writes.map(({ key, value }) => [key, value ?? null]) })
-      hash = line.hash
-      text += line.text
+      n++
+      for (const part of partsOf(writes)) {
+        const line = chainedLine(hash, { n, ...part })
+        hash = line.hash
+        text += line.text
+        if (text.length < LINE_CHARS) continue
+        texts.push(text)
+        text = ''
+      }
       return { n, hash }
     })
-    return { text, positions }
+    return { texts: [...texts, text], positions }
   }
 
   /**
    * Appends the lines of the last `encode`. They survive this process when this resolves, and power loss after `sync`.
    */
-  async append({ text, positions }: MirrorLines): Promise<void> {
+  async append({ texts, positions }: MirrorLines): Promise<void> {
     if (this.#file === undefined) throw new NightshiftError('NS_E_INTERNAL', 'the mirror has no snapshot to follow')
-    const bytes = this.#encoded(text)
-    // a write may be partial; appendFile handles that, at twice the cost
-    for (let at = 0; at < bytes.length;) at += (await this.#file.write(bytes, at)).bytesWritten
-    this.#bytes += bytes.length
+    for (const text of texts) {
+      const bytes = this.#encoded(text)
+      // a write may be partial; appendFile handles that, at twice the cost
+      for (let at = 0; at < bytes.length;) at += (await this.#file.write(bytes, at)).bytesWritten
+      this.#bytes += bytes.length
+    }
     this.#position = positions.at(-1) ?? this.#position
   }
 
@@ -201,6 +213,22 @@ export class Mirror {
     for (const file of files) if (file.n < oldest) await rm(file.path, { force: true })
     if (files.filter(({ kind }) => kind === 'snapshot').length >= KEPT_SNAPSHOTS) await removeAll(this.#dir, DAMAGED)
   }
+}
+
+/** What the lines of a batch say. `more` ends each of them but the last. */
+function* partsOf(writes: readonly Write[]): Generator<{ readonly w: readonly unknown[]; readonly more?: true }> {
+  let w: unknown[] = []
+  let chars = 0
+  for (const { key, value } of writes) {
+    if (chars > LINE_CHARS) {
+      yield { w, more: true }
+      w = []
+      chars = 0
+    }
+    w.push([key, value ?? null])
+    chars += key.length + (value?.length ?? 0)
+  }
+  yield { w }
 }
 
 async function removeAll(dir: string, ending: string): Promise<void> {

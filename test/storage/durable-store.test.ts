@@ -70,6 +70,28 @@ describe('a store with a mirror', () => {
     await store.close()
   })
 
+  it('mirrors a long batch in several lines, which count all together or not at all', async () => {
+    const value = 'x'.repeat(3 * 1024 ** 2)
+    const store = await openIt()
+    await store.batch([{ key: 'before', value: '1' }])
+    await store.batch(['a', 'b', 'c', 'd'].map(key => ({ key, value })))
+    await store.close()
+    const file = join(dir, 'mirror', 'batches-000000000000000.ndjson')
+    const lines = (await readFile(file, 'utf8')).split('\n')
+    // no text may be longer than half a GiB, and strangers have a say in how much one turn writes
+    expect(Math.max(...lines.map(({ length }) => length))).toBeLessThan(3 * value.length)
+    const keysAfterRepair = async (): Promise<readonly string[]> => {
+      await repairFromMirror(join(dir, 'state'), join(dir, 'mirror'), () => undefined)
+      const repaired = await openIt()
+      return Object.keys(await all(repaired).finally(async () => await repaired.close()))
+    }
+    expect(await keysAfterRepair()).toEqual(['a', 'b', 'before', 'c', 'd'])
+    await writeFile(file, `${lines.slice(0, -2).join('\n')}\n`)
+    expect(await keysAfterRepair()).toEqual(['before'])
+    await fill(3)
+    expect(await checkMirror(join(dir, 'mirror'))).toMatchObject({ position: { n: 4 }, damages: [] })
+  })
+
   it('keeps the order of batches that come at once, and numbers them without a gap', async () => {
     const store = await openIt()
     await Promise.all(
