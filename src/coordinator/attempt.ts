@@ -206,9 +206,11 @@ export function agreedFiles(attempts: readonly RevealedAttempt[]): readonly File
 const CHARS_PER_FILE = 100
 const SIZES = new WeakMap<readonly { readonly path: string }[], number>()
 
-/** The memory that a list of files takes, in files with short paths: strangers choose how long theirs are. */
+/** What a list of files takes as JSON, in files with short paths: strangers choose how long theirs are. */
 export function listSize(files: readonly { readonly path: string }[] = []): number {
-  const size = SIZES.get(files) ?? files.reduce((sum, { path }) => sum + path.length, 0) / CHARS_PER_FILE + files.length
+  const size =
+    SIZES.get(files) ??
+    files.reduce((sum, { path }) => sum + JSON.stringify(path).length / CHARS_PER_FILE, files.length)
   SIZES.set(files, size)
   return size
 }

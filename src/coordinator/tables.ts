@@ -5,7 +5,7 @@ import type { JobSpec } from '../model/job.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { Draw } from '../verification/audit-draw.ts'
 import type { WorkerReputation } from '../verification/worker-reputation.ts'
-import type { Attempt } from './attempt.ts'
+import { type Attempt, listSize } from './attempt.ts'
 import type { Spending } from './payment/monthly-limit.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { Incident, KnownMachine } from './state.ts'
@@ -66,8 +66,8 @@ export type Borrowed =
 export const BORROWED = new Collection<Borrowed>('borrowed')
 
 /**
- * Lists of result files with more than `SHORT_LIST` entries, by job, index and epoch. A chunk is written again whenever
- * anything happens to it, and a list of 100,000 files takes half a second of the coordinator's time.
+ * Lists of result files whose `listSize` is above `SHORT_LIST`, by job, index and epoch. A chunk is written again
+ * whenever anything happens to it, and a list of 100,000 files takes half a second of the coordinator's time.
  */
 export const LONG_LISTS = new Collection<readonly FileRef[]>('list')
 export const SHORT_LIST = 256
@@ -77,7 +77,7 @@ const NONE: readonly never[] = []
 
 function attemptToJson(attempt: Attempt): unknown {
   const { result } = attempt
-  if (result?.files === undefined || result.files.length <= SHORT_LIST) return PRICE.toJson(attempt)
+  if (result?.files === undefined || listSize(result.files) <= SHORT_LIST) return PRICE.toJson(attempt)
   const { files: _, ...rest } = result
   return PRICE.toJson({ ...attempt, result: { ...rest, isLong: true } })
 }

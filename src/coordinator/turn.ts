@@ -4,6 +4,7 @@ import type { Booking, EntryTransfer } from '../ledger/journal-entry.ts'
 import type { PostedHold } from '../ledger/payment-channel.ts'
 import type { Write } from '../model/services.ts'
 import { strikesInWindow, type WorkerReputation } from '../verification/worker-reputation.ts'
+import { listSize } from './attempt.ts'
 import type { CoordinatorEffect } from './events.ts'
 import { type Chunk, type Job, retired } from './job-state.ts'
 import type { CoordinatorState, Incident } from './state.ts'
@@ -83,7 +84,7 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   #keepLongLists({ record }: Job, { index, attempts }: Chunk): void {
     const { longLists } = this.state
     for (const { epoch, result } of attempts) {
-      if (result?.files === undefined || result.files.length <= SHORT_LIST) continue
+      if (result?.files === undefined || listSize(result.files) <= SHORT_LIST) continue
       if (longLists.get(result) === result.files) continue
       this.write(LONG_LISTS.put([record.id, index, epoch], result.files))
       longLists.set(result, result.files)

@@ -13,7 +13,7 @@ import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { rest } from '../../util/breaks.ts'
 import { deadline } from '../../util/deadline.ts'
 import { hex } from '../../util/hex.ts'
-import { type Attempt, listSize, mayShowAtOnce } from '../attempt.ts'
+import { type Attempt, hostOf, listSize, mayShowAtOnce } from '../attempt.ts'
 import type { CoordinatorEvent } from '../events.ts'
 import { findAttempt } from '../scheduling/attempts.ts'
 import { chunksAt } from '../job-state.ts'
@@ -33,6 +33,10 @@ const LISTS_OF_ALL = 4
 
 /** Files of results that nothing is decided on yet: their lists are in memory, and strangers may disagree for long. */
 const MOST_UNDECIDED_FILES = 2_000_000
+/** Beyond that a host with so many has to wait with short lists too: it can have thousands of results of each job. */
+const MOST_OF_HOST = MOST_UNDECIDED_FILES / 16
+/** A list of this size takes little more than its attempt does. */
+const TINY_LIST = 16
 
 interface Gates {
   readonly inline: Gate
@@ -58,7 +62,7 @@ export class RevealInbox {
   receive(frame: ReceivedFrame): void {
     for (const message of frame.messages) {
       const reveal = message.reveal
-      if (reveal !== undefined && (hasLongList(reveal) || carriesContent(reveal)))
+      if (reveal !== undefined && (isListAbove(TINY_LIST, reveal) || carriesContent(reveal)))
         this.#accept(frame.peer, message, reveal)
       else this.#io.post({ kind: 'message', peer: frame.peer, message })
     }
@@ -94,11 +98,10 @@ export class RevealInbox {
       this.#io.post(stored.length === 0 ? event : { ...event, stored })
     }
     try {
-      if (hasLongList(reveal) && undecidedFiles(this.#io.state) > MOST_UNDECIDED_FILES)
-        throw new NightshiftError('NS_E_UNREACHABLE', 'its list has to wait: too many files wait for a decision', {
-          remedy: 'it is asked for again; if that does not help, let tasks write fewer files'
-        })
+      requireRoomForList(this.#io.state, peer, reveal)
       const files = reveal.fileList === undefined ? reveal.files : await this.#filesOf(peer, reveal.fileList, key)
+      // the lists of other keys may have come meanwhile
+      if (reveal.fileList !== undefined) requireRoomForList(this.#io.state, peer, reveal)
       // all must have ended before `stored` is told: else they would stay for good
       const puts = await Promise.allSettled(
         files.map(async ({ content }) => {
@@ -145,20 +148,30 @@ function unlessFull(error: unknown): void {
   if (asNightshiftError(error).code !== 'NS_E_DISK') throw error
 }
 
-function undecidedFiles({ openJobs }: Pick<CoordinatorState, 'openJobs'>): number {
-  let count = 0
-  for (const job of openJobs)
+/** @throws NS_E_UNREACHABLE while too many files wait for a decision */
+function requireRoomForList(state: CoordinatorState, peer: string, reveal: Reveal): void {
+  if (!isListAbove(TINY_LIST, reveal)) return
+  const host = hostOf(findAttempt(state, peer, reveal.attempt)?.attempt ?? { peer })
+  let [all, ofHost] = [0, 0]
+  for (const job of state.openJobs)
     for (const { attempts } of chunksAt(job, job.active))
-      for (const { result } of attempts) count += listSize(result?.files)
-  return count
+      for (const attempt of attempts) {
+        const size = attempt.result?.files === undefined ? 0 : listSize(attempt.result.files)
+        all += size
+        if (hostOf(attempt) === host) ofHost += size
+      }
+  if (all <= MOST_UNDECIDED_FILES || (ofHost <= MOST_OF_HOST && !isListAbove(SHORT_LIST, reveal))) return
+  throw new NightshiftError('NS_E_UNREACHABLE', 'its list has to wait: too many files wait for a decision', {
+    remedy: 'it is asked for again; if that does not help, let tasks write fewer files'
+  })
 }
 
 function isExpected(attempt: Attempt): boolean {
   return mayShowAtOnce(attempt) || (attempt.state === 'COMMITTED' && attempt.reveal.askedAt !== undefined)
 }
 
-function hasLongList({ fileList, files }: Reveal): boolean {
-  return fileList !== undefined || listSize(files) > SHORT_LIST
+function isListAbove(size: number, { fileList, files }: Reveal): boolean {
+  return fileList !== undefined || listSize(files) > size
 }
 
 function carriesContent(reveal: Reveal): boolean {
