@@ -90,11 +90,11 @@ describe('reveals that point to more', () => {
     })
   }
 
-  it('wait with short lists too while their host has very many files that nothing is decided on', async () => {
+  it.each([12, CHUNKS])('wait while their host has %d long lists undecided, and leave room for others', async lists => {
     const job = bench.io.state.jobs.get(JOB) as Job
     const file = { path: 'a', size: 1, sha256: 'a'.repeat(64) }
     const result = { value: '', attestation: '', files: Array<FileRef>(100_000).fill(file) }
-    for (const chunk of job.chunks) {
+    for (const chunk of job.chunks.slice(0, lists)) {
       const [first] = chunk.attempts as [Attempt]
       chunk.attempts = [...chunk.attempts, { ...first, epoch: 2, state: 'REVEALED', result }]
       job.active.add(chunk.index)

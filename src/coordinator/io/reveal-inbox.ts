@@ -33,8 +33,8 @@ const LISTS_OF_ALL = 4
 
 /** Files of results that nothing is decided on yet: their lists are in memory, and strangers may disagree for long. */
 const MOST_UNDECIDED_FILES = 2_000_000
-/** Beyond that a host with so many has to wait with short lists too: it can have thousands of results of each job. */
-const MOST_OF_HOST = MOST_UNDECIDED_FILES / 16
+/** A host may have so many in short lists even then. Not more: it can have thousands of results of each job. */
+const SURE_OF_HOST = MOST_UNDECIDED_FILES / 16
 /** A list of this size takes little more than its attempt does. */
 const TINY_LIST = 16
 
@@ -148,7 +148,10 @@ function unlessFull(error: unknown): void {
   if (asNightshiftError(error).code !== 'NS_E_DISK') throw error
 }
 
-/** @throws NS_E_UNREACHABLE while too many files wait for a decision */
+/**
+ * A stranger's host has only as many files waiting for a decision as it leaves to all others.
+ * @throws NS_E_UNREACHABLE when it has more
+ */
 function requireRoomForList(state: CoordinatorState, peer: string, reveal: Reveal): void {
   if (!isListAbove(TINY_LIST, reveal)) return
   const host = hostOf(findAttempt(state, peer, reveal.attempt)?.attempt ?? { peer })
@@ -158,9 +161,9 @@ function requireRoomForList(state: CoordinatorState, peer: string, reveal: Revea
       for (const attempt of attempts) {
         const size = attempt.result?.files === undefined ? 0 : listSize(attempt.result.files)
         all += size
-        if (hostOf(attempt) === host) ofHost += size
+        if (!attempt.trusted && hostOf(attempt) === host) ofHost += size
       }
-  if (all <= MOST_UNDECIDED_FILES || (ofHost <= MOST_OF_HOST && !isListAbove(SHORT_LIST, reveal))) return
+  if (ofHost <= MOST_UNDECIDED_FILES - all || (ofHost <= SURE_OF_HOST && !isListAbove(SHORT_LIST, reveal))) return
   throw new NightshiftError('NS_E_UNREACHABLE', 'its list has to wait: too many files wait for a decision', {
     remedy: 'it is asked for again; if that does not help, let tasks write fewer files'
   })
