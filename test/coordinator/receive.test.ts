@@ -1,14 +1,11 @@
 import { createHash } from 'node:crypto'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import type { Attempt } from '../../src/coordinator/attempt.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
 import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
-import { type Job, newChunk } from '../../src/coordinator/job-state.ts'
+import { newChunk } from '../../src/coordinator/job-state.ts'
 import { newWorker } from '../../src/coordinator/workers.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
-import type { FileRef } from '../../src/model/files.ts'
 import type { BlobRef } from '../../src/model/services.ts'
-import { refToWire } from '../../src/protocol/codec.ts'
 import type { Message, Reveal } from '../../src/protocol/control.ts'
 import { DiskReserve, noSpace } from '../../src/util/files/disk-reserve.ts'
 import { fromHex } from '../../src/util/hex.ts'
@@ -89,25 +86,6 @@ describe('reveals that point to more', () => {
       bench.onPost({ kind: 'tick' })
     })
   }
-
-  it.each([12, CHUNKS])('wait while their host has %d long lists undecided, and leave room for others', async lists => {
-    const job = bench.io.state.jobs.get(JOB) as Job
-    const file = { path: 'a', size: 1, sha256: 'a'.repeat(64) }
-    const result = { value: '', attestation: '', files: Array<FileRef>(100_000).fill(file) }
-    for (const chunk of job.chunks.slice(0, lists)) {
-      const [first] = chunk.attempts as [Attempt]
-      chunk.attempts = [...chunk.attempts, { ...first, epoch: 2, state: 'REVEALED', result }]
-      job.active.add(chunk.index)
-    }
-    const files = Array.from({ length: 200 }, (_, i) => ({ path: `f${i}`, content: refToWire(file) }))
-    for (const worker of ['w1', 'w2'] as const) {
-      const { fileList: _, ...shown } = reveal(worker, 0).reveal as Reveal
-      receive(worker, { reveal: { ...shown, files } })
-    }
-    await posted('message', 1)
-    const kindsOf = (name: string) => bench.posted.filter(event => 'peer' in event && event.peer === name).at(-1)?.kind
-    expect([kindsOf('w1'), kindsOf('w2')]).toEqual(['reveal-lost', 'message'])
-  })
 
   it('are fetched one at a time of one worker, once each, and of another meanwhile', async () => {
     let now = 0

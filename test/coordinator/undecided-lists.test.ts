@@ -1,0 +1,42 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import type { Attempt } from '../../src/coordinator/attempt.ts'
+import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
+import { newChunk } from '../../src/coordinator/job-state.ts'
+import type { FileRef } from '../../src/model/files.ts'
+import { refToWire } from '../../src/protocol/codec.ts'
+import { Bench } from './support.ts'
+
+const JOB = 'j-aaaaaaaaaaaaaaaa'
+const FILE = { path: 'a', size: 1, sha256: 'a'.repeat(64) }
+const LEASE = { trusted: false, price: 1n, holdId: '', leasedAt: 0, ahead: 0, expiresAt: 1e12 }
+
+function asked(worker: string, epoch: number): Attempt {
+  const reveal = { askedAt: 1, asks: 1, lost: 0 }
+  return { ...LEASE, worker, epoch, state: 'COMMITTED', commitment: { hash: '', at: 1 }, reveal }
+}
+
+it.each([
+  [12, 'long', 1000],
+  [20, 'short', 200]
+])('a host with %d long lists undecided waits with a %s one, and another does not', async (lists, _, length) => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const job = await bench.job(JOB, 'RUNNING')
+  const result = { value: '', attestation: '', files: Array<FileRef>(100_000).fill(FILE) }
+  const workers = ['hoarder', 'other']
+  for (let index = 0; index < lists; index++) {
+    const shown: Attempt = { ...LEASE, worker: 'hoarder', epoch: 2, state: 'REVEALED', result }
+    job.chunks[index] = { ...newChunk(index, FILE, 2), attempts: [...workers.map(asked), shown] }
+    job.active.add(index)
+  }
+  const inbox = new RevealInbox(bench.io)
+  const files = Array.from({ length }, (_, i) => ({ path: `f${i}`, content: refToWire(FILE) }))
+  const bytes = new Uint8Array(32)
+  for (const [epoch, peer] of workers.entries()) {
+    const attempt = { jobId: JOB, chunk: 0, epoch }
+    const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files, attestation: bytes }
+    inbox.receive({ peer, messages: [{ reveal }] })
+  }
+  const lastOf = (name: string) => bench.posted.findLast(event => 'peer' in event && event.peer === name)?.kind
+  await vi.waitFor(() => expect(workers.map(lastOf)).toEqual(['reveal-lost', 'message']), { timeout: 30_000 })
+})
