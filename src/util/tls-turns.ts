@@ -61,7 +61,12 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
   const pass = (piece: Buffer): void => {
     leaveLine = undefined
     const start = performance.now()
-    stream.push(piece)
+    try {
+      stream.push(piece)
+    } catch (error) {
+      // the readers of the connection run in here: their error would end the line for all
+      fail(error as Error)
+    }
     const ms = performance.now() - start
     if (ms > COSTLY_MS) calmAt = start + 2 * ms
     if (tcp.readableEnded) stream.push(null)
@@ -74,7 +79,8 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
     if (leaveLine !== undefined || stream.isPaused()) tcp.pause()
   })
   tcp.on('end', () => leaveLine === undefined && stream.push(null)).on('error', fail)
-  socket.once('secureConnect', () => {
+  // Node has no listener for errors between two requests, and after a change of protocol
+  socket.on('error', fail).once('secureConnect', () => {
     isSecure = true
     clearTimeout(late)
   })

@@ -5,7 +5,7 @@ import { type AddressInfo, createServer, type Server, Socket } from 'node:net'
 import { Duplex, type Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
-import { connect, createServer as createTlsServer, type TLSSocket } from 'node:tls'
+import { connect, createServer as createTlsServer, TLSSocket } from 'node:tls'
 import { fetch } from 'undici'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { RegistryClient } from '../../src/images/registry.ts'
@@ -171,6 +171,30 @@ it('a connection that its server ends while it is not in use is closed, and gets
   await Promise.all([once(agent, 'free'), answerBy(agent, port).then(buffer)])
   server.closeIdleConnections()
   await vi.waitFor(() => expect(Object.keys(agent.freeSockets)).toEqual([]), 3000)
+})
+
+it('a broken record closes a connection on which no request hears of errors, as after a change of protocol', async () => {
+  const server = createServer(tcp =>
+    new TLSSocket(tcp, { isServer: true, key: pem, cert: pem })
+      .on('error', () => undefined)
+      .once('data', () => tcp.write(Buffer.from([23, 3, 3, 0, 1, 0])))
+  )
+  const socket = trusting(await listen(server))
+  socket.resume().write('hello')
+  await vi.waitFor(() => expect(socket.destroyed).toBe(true), 3000)
+})
+
+it('an error that is thrown in the turn of one connection ends that one, and the others get their turns', async () => {
+  const port = await listen(createTlsServer({ key: pem, cert: pem }))
+  const socket = connectInTurns({ host: '127.0.0.1', port }, stream =>
+    connect({
+      socket: stream.on('data', () => {
+        throw new Error('a defect')
+      })
+    })
+  )
+  expect(await once(socket, 'error')).toMatchObject([{ message: 'a defect' }])
+  await once(trusting(port), 'secureConnect')
 })
 
 it('a certificate that no authority has signed is refused', async () => {
