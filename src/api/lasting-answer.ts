@@ -19,9 +19,8 @@ export async function sendLasting<T>(
   text: (item: T) => string | Uint8Array = item => `${JSON.stringify(item)}\n`
 ): Promise<FastifyReply> {
   const { type, beat } = FORMATS[format]
-  return await reply
-    .headers({ 'content-type': type, 'cache-control': 'no-store' })
-    .send(lastingAnswer(items, text, beat))
+  // nginx would hold all back until its buffer is full
+  return await reply.headers({ 'content-type': type, 'x-accel-buffering': 'no' }).send(lastingAnswer(items, text, beat))
 }
 
 /**

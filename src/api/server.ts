@@ -104,6 +104,10 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   server.addHook('onRequest', answerInOrder)
   server.addHook('onRequest', async ({ raw }) => connections.know(raw.socket, undefined))
   server.addHook('onRequest', endSilentBody)
+  // a proxy with a cache would show the answer for one user to all
+  server.addHook('onRequest', async ({ url }, reply) => {
+    if (!isOpenFile(url)) void reply.header('cache-control', 'no-store')
+  })
   server.addHook('onSend', endWithHead)
   // a request that comes this far has passed the hooks that ask for a token
   server.addHook('preParsing', async request => {

@@ -8,6 +8,7 @@ import { Type } from '@sinclair/typebox'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { tolerantInput } from '../../src/api/tolerant-input.ts'
 import { readEndpoint } from '../../src/api/endpoint.ts'
+import { sendLasting } from '../../src/api/lasting-answer.ts'
 import { processMetrics, serveMetrics } from '../../src/api/metrics.ts'
 import { createServer as createApi, listenAtHost } from '../../src/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -33,6 +34,18 @@ it('keeps nothing of a body that it has refused', async () => {
   const answer = await fetch(url, { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' })
   expect(await answer.text()).toContain('name is missing')
   expect(await Promise.all(bodies.map(isKept))).toEqual([false])
+})
+
+it('tells a proxy to keep no answer for others, and to hold no lasting one back', async () => {
+  const server = createApi('coordinator', createLogger('error', {}))
+  onTestFinished(async () => await server.close())
+  server.get('/v1/jobs', async () => ({}))
+  server.get('/v1/events', async (_, reply) => await sendLasting(reply, 'lines', Readable.from([{}])))
+  expect((await server.inject('/v1/jobs')).headers).toMatchObject({ 'cache-control': 'no-store' })
+  expect((await server.inject('/v1/events')).headers).toMatchObject({
+    'cache-control': 'no-store',
+    'x-accel-buffering': 'no'
+  })
 })
 
 it.each([
