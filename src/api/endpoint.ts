@@ -10,6 +10,8 @@ import { replaceFile } from '../util/files/replace-file.ts'
 export interface Endpoint {
   readonly url: string
   readonly token: string
+  /** where browsers are sent until the node stops, if that is not `url` */
+  readonly pageUrl?: string | undefined
   /** certificate that proves who it is, where no known authority does */
   readonly ca?: string
   /** the node's process */
@@ -27,9 +29,9 @@ export interface Endpoint {
 export const endpointFile = (dataDir: string): string => join(dataDir, 'api.json')
 
 /** Writes the endpoint where only the owner of the data folder can read it. Returns what removes it again. */
-export async function writeEndpoint(dataDir: string, { url, token }: Endpoint): Promise<() => Promise<void>> {
+export async function writeEndpoint(dataDir: string, { url, token, pageUrl }: Endpoint): Promise<() => Promise<void>> {
   const file = endpointFile(dataDir)
-  const text = JSON.stringify({ url, token, pid: process.pid, boot: bootOfMachine(), mark: processMark() })
+  const text = JSON.stringify({ url, token, pageUrl, pid: process.pid, boot: bootOfMachine(), mark: processMark() })
   await replaceFile(file, text)
   return async () => {
     // a later start of the node has written its own
@@ -57,7 +59,7 @@ export async function readEndpoint(dataDir: string): Promise<Endpoint | undefine
     )
   })
   if (text === undefined) return undefined
-  const { url, token, ca, pid, boot, mark } = readObject(text, file)
+  const { url, token, pageUrl, ca, pid, boot, mark } = readObject(text, file)
   // the HTTP client would reject a token that no header can carry, and quote it in its message
   if (typeof url !== 'string' || !URL.canParse(url) || typeof token !== 'string' || !/^[\w-]{1,256}$/.test(token)) {
     throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} does not say where a coordinator is`, {
@@ -67,6 +69,7 @@ export async function readEndpoint(dataDir: string): Promise<Endpoint | undefine
   return {
     url,
     token,
+    ...(typeof pageUrl === 'string' ? { pageUrl } : {}),
     ...(typeof ca === 'string' ? { ca } : {}),
     ...(Number.isSafeInteger(pid) ? { pid: pid as number, file } : {}),
     ...(typeof boot === 'string' ? { boot } : {}),

@@ -1,5 +1,6 @@
 import { randomBytes, timingSafeEqual } from 'node:crypto'
-import { isIP } from 'node:net'
+import { once } from 'node:events'
+import { type AddressInfo, createServer as createPort, isIP } from 'node:net'
 import { hostname } from 'node:os'
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv'
 import addFormats from 'ajv-formats'
@@ -65,14 +66,26 @@ export async function listen(
   token: string
 ): Promise<RunningServer> {
   const url = await server.listen({ host: '127.0.0.1', port })
-  const removeEndpoint = await writeEndpoint(dataDir, { url, token })
+  const page = port === 0 ? undefined : await openPagePort(server)
+  const removeEndpoint = await writeEndpoint(dataDir, { url, token, pageUrl: page?.url })
   return {
     url,
     close: async () => {
       await removeEndpoint()
+      page?.close()
       await server.close()
     }
   }
+}
+
+/**
+ * Lets browsers in at a port of this start. An open tab asks whatever listens at the port of a stopped node.
+ * Another user could keep that connection, or leave a page in the cache, and be shown the next link to that port.
+ */
+async function openPagePort({ server }: FastifyInstance): Promise<{ readonly url: string; close: () => void }> {
+  const port = createPort({ allowHalfOpen: true, noDelay: true }, socket => server.emit('connection', socket))
+  await once(port.unref().listen(0, '127.0.0.1'), 'listening')
+  return { url: `http://127.0.0.1:${(port.address() as AddressInfo).port}`, close: () => void port.close() }
 }
 
 /** Listens, and returns the URL. For "localhost" the framework would open a second server, without our limits. */

@@ -44,7 +44,7 @@ export async function pageLink({ data, isWorker = false }: { readonly data?: str
     '/v1/auth/page_link'
   )
   // a coordinator may be anybody's: its answer does not decide which page a browser opens
-  return { url: new URL(url.slice(url.indexOf('#')), client.url).href, expiresAt }
+  return { url: new URL(url.slice(url.indexOf('#')), client.pageUrl).href, expiresAt }
 }
 
 const OPENERS: Partial<Record<NodeJS.Platform, readonly string[]>> = {

@@ -3,6 +3,8 @@ import { createParser } from 'eventsource-parser'
 const about = document.querySelector<HTMLMetaElement>('meta[name="nightshift"]')
 /** Which node serves this page. */
 export const role = about?.content ?? 'coordinator'
+/** Where programs reach the node. The page's own port may be another user's after the next start. */
+export const apiUrl = (): string => about?.dataset['api'] || location.origin
 /** Without it the browser refuses styles that are made here. */
 export const styleNonce = about?.nonce ?? ''
 
@@ -41,7 +43,7 @@ async function send(method: string, path: string, init: RequestInit = {}): Promi
     throw new Refusal(
       `the ${role} does not answer`,
       'NS_E_NO_COORDINATOR',
-      'once it is back, this page goes on, or asks you to sign in'
+      'once it is back, this page goes on, or "nightshift open" opens a new one'
     )
   })
   if (answer.ok) return answer

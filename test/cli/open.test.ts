@@ -4,7 +4,9 @@ import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
 import { writeEndpoint } from '../../src/api/endpoint.ts'
 import { pageLink } from '../../src/cli/open.ts'
+import { freePort } from '../support/data-servers.ts'
 import { folder } from '../support/folder.ts'
+import { localNetwork } from '../support/network.ts'
 
 it('opens the page of the coordinator that it asked, whatever that answers', async () => {
   const answer = { url: 'https://elsewhere.example/</script>#link=abc', expiresAt: '2026-01-01T00:00:00Z' }
@@ -16,3 +18,18 @@ it('opens the page of the coordinator that it asked, whatever that answers', asy
   await writeEndpoint(data, { url, token: 'a' })
   expect(await pageLink({ data })).toEqual({ ...answer, url: `${url}/#link=abc` })
 })
+
+it('opens the page apart from the lasting port, where an open tab may have met another user', async () => {
+  const network = await localNetwork(0, '1000', undefined, { apiPort: await freePort() })
+  onTestFinished(network.close)
+  const [data, { apiUrl, close }] = [`${network.dir}/coordinator`, network.coordinator]
+  const { origin, hash } = new URL((await pageLink({ data })).url)
+  expect(origin).not.toBe(apiUrl)
+  // keys are for the address that stays
+  expect(await (await fetch(origin)).text()).toContain(`data-api="${apiUrl}"`)
+  const body = JSON.stringify({ link: hash.replace('#link=', '') })
+  const headers = { origin, 'content-type': 'application/json' }
+  expect((await fetch(`${origin}/v1/auth/session`, { method: 'POST', headers, body })).status).toBe(200)
+  await close()
+  await expect(fetch(origin)).rejects.toThrow('fetch failed')
+}, 60_000)

@@ -49,6 +49,10 @@ export class ApiClient {
     return this.#endpoint.url
   }
 
+  get pageUrl(): string {
+    return this.#endpoint.pageUrl ?? this.url
+  }
+
   /** The data folder of a coordinator of this user on this machine. */
   get dataDir(): string | undefined {
     return this.#endpoint.dataDir

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import files from '@fastify/static'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
@@ -36,7 +37,7 @@ export const isTyped = ({ method, url, headers }: FastifyRequest): boolean =>
 export async function sendPage(reply: FastifyReply, role: 'coordinator' | 'worker'): Promise<FastifyReply> {
   const nonce = randomBytes(16).toString('base64')
   const page = await readFile(join(BUILT, 'index.html'), 'utf8')
-  const text = page.replaceAll('{{nonce}}', nonce).replaceAll('{{role}}', role)
+  const text = page.replaceAll('{{nonce}}', nonce).replaceAll('{{role}}', role).replace('{{api}}', lastingUrl(reply))
   return await reply
     .headers({
       'content-type': 'text/html; charset=utf-8',
@@ -47,6 +48,12 @@ export async function sendPage(reply: FastifyReply, role: 'coordinator' | 'worke
       'cross-origin-opener-policy': 'same-origin'
     })
     .send(text)
+}
+
+/** The address for programs, where the page was asked at a port that ends with the node; else empty. */
+function lastingUrl({ server, request }: FastifyReply): string {
+  const { port } = (server.server.address() ?? {}) as Partial<AddressInfo>
+  return port === request.socket.localPort ? '' : `http://127.0.0.1:${port}`
 }
 
 /** Styles are made while the page runs, so they carry a number that only this answer has. */

@@ -2,6 +2,7 @@ import { Button, Group, Modal, PasswordInput, Select, Stack, Text, TextInput } f
 import { KeyRound, Lock } from 'lucide-react'
 import { useState } from 'react'
 import type { KeyView, SecretView } from '../../api/routes/accounts.ts'
+import { apiUrl } from '../connection.ts'
 import { useAnswer, useMe } from '../data.ts'
 import { act } from '../parts/act.ts'
 import { Command, quotedForPasting } from '../parts/command.tsx'
@@ -133,10 +134,7 @@ export function HandOver({ name, apiKey, onDone }: { name: string; apiKey: strin
         machine:
       </Text>
       <Command label="The key" text={apiKey} />
-      <Command
-        label="On their machine; it asks for the key"
-        text={`nightshift login ${quotedForPasting(location.origin)}`}
-      />
+      <Command label="On their machine; it asks for the key" text={`nightshift login ${quotedForPasting(apiUrl())}`} />
       {isLocal && (
         <Notice tone="waiting">
           This address works on this machine only. To let others in, start the coordinator with --api-listen and a

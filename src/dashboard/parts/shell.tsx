@@ -98,7 +98,8 @@ export function Shell({ menu, who, line, children }: ShellProps) {
         <div className="page">
           {line === 'away' && (
             <Notice tone="waiting" title={`The ${role} does not answer`}>
-              What you see is how it was. The page goes on, or asks you to sign in, as soon as there is an answer.
+              What you see is how it was. The page goes on as soon as there is an answer. After a new start of the node,
+              open it again with <code>nightshift open</code>.
             </Notice>
           )}
           <Mishaps key={location}>{children}</Mishaps>
