@@ -10,7 +10,8 @@ import { SignIn } from './pages/sign-in.tsx'
 import { NotThere, type MenuEntry, Shell } from './parts/shell.tsx'
 import { FailureNotice, Waiting } from './parts/states.tsx'
 
-const LATER: (() => Promise<unknown>)[] = []
+/** All that the page ever loads: once its node has stopped, a script would come from whatever listens at the port. */
+const LATER: (() => Promise<unknown>)[] = [async () => await import('./parts/rate-chart.tsx')]
 
 /** The home page comes at once, the others when they are opened, or when there is time. */
 function later<Props>(load: () => Promise<ComponentType<Props>>) {
