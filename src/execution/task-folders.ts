@@ -39,7 +39,11 @@ interface FolderServices {
 }
 
 /** Makes the folders of a task: app, input and extra files to read, and one folder to write. */
-export async function taskFolders(task: Task, { inputs, apps, areas, copies }: FolderServices): Promise<TaskFolders> {
+export async function taskFolders(
+  task: Task,
+  { inputs, apps, areas, copies }: FolderServices,
+  signal: AbortSignal
+): Promise<TaskFolders> {
   const dir = join(inputs, randomUUID())
   const undo: (() => Promise<void>)[] = [async () => await removeFolder(dir)]
   const remove = async (): Promise<void> => {
@@ -53,9 +57,10 @@ export async function taskFolders(task: Task, { inputs, apps, areas, copies }: F
     undo.push(async () => await areas.release(area))
     await passableFolder(inputs)
     await passableFolder(dir)
-    await placeFiles(join(dir, 'input'), task.input.files, { share: copies !== true })
+    const options = { share: copies !== true, signal }
+    await placeFiles(join(dir, 'input'), task.input.files, options)
     const { inputDir, outputDir, extraFolders, env } = taskLayout(task)
-    for (const { name, files } of extraFolders) await placeFiles(join(dir, name), files, { share: copies !== true })
+    for (const { name, files } of extraFolders) await placeFiles(join(dir, name), files, options)
     return {
       area,
       mounts: [
@@ -90,11 +95,16 @@ const MAX_APP_BYTES = 1024 ** 3
  * @returns how many files and folders it made
  * @throws NS_E_PATH_UNSAFE for a path that leaves the folder
  */
-async function placeFiles(dir: string, files: readonly InputFile[], options: { share: boolean }): Promise<number> {
+async function placeFiles(
+  dir: string,
+  files: readonly InputFile[],
+  options: { share: boolean; signal?: AbortSignal }
+): Promise<number> {
   await mkdir(dir, { recursive: true, mode: 0o755 })
   await chmod(dir, 0o755)
   const made = new Set([dir])
   for (const file of files) {
+    options.signal?.throwIfAborted()
     const problem = pathProblem(file.path)
     if (problem !== undefined)
       throw new NightshiftError(

@@ -81,7 +81,7 @@ export function bundleKey(files: readonly FileRef[]): string {
     .digest('hex')
 }
 
-/** Most files, and bytes in all of them, one result may have. */
+/** Most files, and bytes in all of them, one result may have. It may have as many folders as files. */
 interface FileListBounds {
   readonly outputFiles: number
   readonly outputBytes: number
@@ -121,5 +121,20 @@ export function fileListProblem(files: readonly FileRef[], bounds: FileListBound
     if (folder !== undefined) return `lists ${JSON.stringify(folder)} both as a file and as a folder`
     before.push(path)
   }
-  return undefined
+  // each takes room and time where the files are placed, and a few names can have millions
+  const folders = countFolders(files.map(({ path }) => path))
+  return folders > bounds.outputFiles ? `has ${folders} folders, ${bounds.outputFiles} are allowed` : undefined
+}
+
+function countFolders(paths: readonly string[]): number {
+  let count = 0
+  let last = ''
+  // in this order the paths below a folder follow each other
+  for (const path of paths.toSorted(comparePaths)) {
+    let at = 0
+    while (at < path.length && path[at] === last[at]) at++
+    for (; at < path.length; at++) if (path[at] === '/') count++
+    last = path
+  }
+  return count
 }

@@ -3,8 +3,8 @@ import { chownSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { collectResults, ResultAreas } from '../../src/execution/result-area.ts'
-import { AppFolders } from '../../src/execution/task-folders.ts'
-import { MIB, scratch } from './support/tasks.ts'
+import { AppFolders, taskFolders } from '../../src/execution/task-folders.ts'
+import { hostTask, MIB, scratch } from './support/tasks.ts'
 
 const SIZE = { bytes: MIB, files: 10 }
 const OWNER = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
@@ -104,4 +104,22 @@ test('the folder of an app is not kept where its folders take too much room, how
   await apps.acquire('a', files)
   await apps.release('a')
   expect(readdirSync(dir)).toEqual([])
+})
+
+test('no more files are placed for a task that was cancelled', async () => {
+  const dir = scratch()
+  const cancel = new AbortController()
+  let placed = 0
+  const content = (): Promise<Uint8Array> => {
+    if (++placed === 2) cancel.abort()
+    return Promise.resolve(new Uint8Array())
+  }
+  const files = ['a', 'b', 'c', 'd'].map(path => ({ path, size: 0, content }))
+  const inputs = join(dir, 'inputs')
+  const services = { inputs, apps: new AppFolders(join(dir, 'apps')), areas: new ResultAreas(dir, OWNER) }
+  await taskFolders(hostTask('', { extraInputs: { RESULT_DIR: files } }), services, cancel.signal).catch(
+    () => undefined
+  )
+  expect(placed).toBe(2)
+  expect(readdirSync(inputs)).toEqual([])
 })

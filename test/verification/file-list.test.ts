@@ -9,11 +9,14 @@ describe('a list of result files', () => {
   it('may name a few files of ordinary paths', () => {
     expect(fileListProblem([], BOUNDS)).toBeUndefined()
     expect(fileListProblem([file('a', 50), file('b/a', 50), file('b.txt', 0)], BOUNDS)).toBeUndefined()
+    expect(fileListProblem([file('a/b/c/d'), file('a/e'), file('a/b/c/e')], BOUNDS)).toBeUndefined()
   })
 
   it.each([
     ['too many files', [file('a'), file('b'), file('c'), file('d')], '4 files, 3 are allowed'],
     ['too many bytes', [file('a', 60), file('b', 60)], '120 bytes, 100 are allowed'],
+    ['too many folders', [file('a/b/c'), file('a-b/c'), file('a/bc/d')], '4 folders, 3 are allowed'],
+    ['too many folders by their spelling', [file('\u00e9/a/b'), file('e\u0301/a/c')], '4 folders'],
     ['a path twice', [file('a'), file('a')], 'twice'],
     ['a path twice in two spellings', [file('\u00e9'), file('e\u0301')], 'twice'],
     ['a file that is a folder too', [file('a/b'), file('a')], 'both as a file and as a folder'],
@@ -33,7 +36,7 @@ describe('a list of result files', () => {
     const cpuMs = (pathOf: (i: number) => string): number => {
       const files = Array.from({ length: 8000 }, (_, i) => file(pathOf(i), 0))
       const before = process.cpuUsage()
-      expect(fileListProblem(files, { outputFiles: 8000, outputBytes: 0 })).toBeUndefined()
+      expect(fileListProblem(files, { outputFiles: Infinity, outputBytes: 0 })).toBeUndefined()
       const { user, system } = process.cpuUsage(before)
       return (user + system) / 1000
     }

@@ -124,7 +124,7 @@ export class DirectContainers {
 
   async runIn(image: ReadyImage, task: Task, io: TaskIo, container: ContainerTask): Promise<TaskOutcome> {
     const inputs = join(this.#shared.path, 'inputs')
-    const folders = await taskFolders(task, { inputs, apps: this.#apps, areas: this.#areas })
+    const folders = await taskFolders(task, { inputs, apps: this.#apps, areas: this.#areas }, io.signal)
     const { slots } = this.#options
     try {
       if (!(await slots.acquire(io.signal))) return withoutRun(cancelledFailure())

@@ -49,7 +49,7 @@ export async function runInContainer(
   image: ReadyImage,
   container: ContainerTask
 ): Promise<TaskOutcome> {
-  const folders = await taskFolders(task, host.workspace)
+  const folders = await taskFolders(task, host.workspace, io.signal)
   let run: ContainerRun | undefined
   try {
     const devices = await host.gpus.acquire(container.gpus, io.signal)

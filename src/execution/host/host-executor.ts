@@ -121,12 +121,16 @@ class MachineExecutor implements Executor {
     if ('failureClass' in start) return withoutRun(start)
     const others = await Promise.all(host.programs.map(async name => await this.#programs.find(name)))
     const programs = [start.program, ...others.filter(found => found !== undefined)]
-    const folders = await taskFolders(task, {
-      copies: this.isolation !== 'namespaces',
-      inputs: join(this.#dir, 'inputs'),
-      apps: this.#apps,
-      areas: this.#results
-    })
+    const folders = await taskFolders(
+      task,
+      {
+        copies: this.isolation !== 'namespaces',
+        inputs: join(this.#dir, 'inputs'),
+        apps: this.#apps,
+        areas: this.#results
+      },
+      io.signal
+    )
     try {
       const tmp = await this.#tmp.acquire({ bytes: task.limits.outputBytes, files: task.limits.outputFiles })
       try {
