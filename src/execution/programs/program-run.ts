@@ -1,5 +1,6 @@
 import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process'
 import { rm } from 'node:fs/promises'
+import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Limits, LogStream, RunGate, Variables } from '../../model/task.ts'
@@ -63,13 +64,14 @@ exec "$@"`
 /**
  * Puts two pipes and `cat` between a sandbox and the node. What Node gives a process for its output are sockets of this
  * machine's network. They tell its addresses, and carry open files: their reader closes those, for as long as the app
- * likes.
+ * likes. They outlast the `kill 0` of an app, which reaches its whole process group.
  */
 const RELAY = `
 tools=$PATH:/usr/bin:/bin
 PATH=$tools mkfifo -m 600 "$1" "$2" || exit 125
-PATH=$tools cat < "$1" 3>&- 4>&- 5>&- &
-PATH=$tools cat < "$2" >&2 3>&- 4>&- 5>&- &
+relay() { trap '' HUP TERM; PATH=$tools exec cat 3>&- 4>&- 5>&-; }
+relay < "$1" &
+relay < "$2" >&2 &
 exec > "$1" 2> "$2"; shift 2`
 /** Longest wait for the rest of the output after bubblewrap has ended, milliseconds. */
 const LAST_OUTPUT_MS = 5000
@@ -124,8 +126,8 @@ async function runIn(
   const program = new RunningProgram(child.pid, group, bounds)
   const watch = new RunWatch(bounds, program)
   // what it left running would keep its output open
-  child.once('exit', code => {
-    if (!command.inNamespaces || code === null) return endSandbox(child.pid)
+  child.once('exit', () => {
+    if (!command.inNamespaces) return endSandbox(child.pid)
     // a sandbox that was made ends with bubblewrap, and its last words are still on their way
     const drained = Promise.race([ended, delay(LAST_OUTPUT_MS, undefined, { ref: false })])
     void drained.then(() => endSandbox(child.pid))
@@ -137,9 +139,11 @@ async function runIn(
     watch.end()
     if (first !== undefined) await gone(first)
     const { cpuMs, peakBytes, oomKilled } = await program.used()
-    const exitCode = code ?? 128 + (signal === 'SIGKILL' ? 9 : 15)
+    const exitCode = code ?? 128 + constants.signals[signal ?? 'SIGTERM']
     const isMissing = missingProgram(logs.kept.stderr) !== undefined
-    const hasRun = !command.inNamespaces || isMissing || status.includes('"exit-code"')
+    // bubblewrap tells no exit code where a signal of the app to its group has ended it too
+    const hasRun =
+      !command.inNamespaces || isMissing || status.includes(signal === null ? '"exit-code"' : '"child-pid"')
     if (!hasRun && watch.stopped === undefined && !oomKilled)
       throw new Error(logs.kept.stderr.trim().slice(-500) || `the sandbox ended with code ${exitCode}`)
     const usage = { wallMs, cpuMs, peakMemoryBytes: peakBytes }
