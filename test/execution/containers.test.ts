@@ -391,13 +391,14 @@ it('an image counts with all copies that an engine makes of its layers', async (
 })
 
 it.each([
-  ['1', 'systemd', ['name=rootless'], false],
-  ['2', 'systemd', ['name=rootless'], true],
-  ['2', 'cgroupfs', ['name=rootless'], false],
-  ['2', 'cgroupfs', [], true],
-  ['1', 'cgroupfs', [], process.getuid?.() === 0]
+  ['1', 'systemd', { SecurityOptions: ['name=rootless'] }, false],
+  ['2', 'systemd', { SecurityOptions: ['name=rootless'] }, true],
+  ['2', 'cgroupfs', { SecurityOptions: ['name=rootless'] }, false],
+  ['2', 'cgroupfs', { Rootless: true }, false],
+  ['2', 'cgroupfs', {}, true],
+  ['1', 'cgroupfs', {}, process.getuid?.() === 0]
 ])('an engine with control groups %s by %s and %j limits memory: %s', async (version, by, options, limits) => {
-  const info = { MemoryLimit: true, CgroupVersion: version, CgroupDriver: by, SecurityOptions: options }
+  const info = { MemoryLimit: true, CgroupVersion: version, CgroupDriver: by, ...options }
   const answer = JSON.stringify(info)
   const socket = join(tmpdir(), `nightshift-engine-${process.pid}.sock`)
   const server = createServer((_, response) => response.setHeader('connection', 'close').end(answer)).listen(socket)

@@ -41,6 +41,8 @@ const ANSWER_MS = 10_000
 /** The part of an engine's answer that is used here. */
 interface InfoAnswer {
   readonly SecurityOptions?: readonly string[] | null
+  /** an older Podman says it only here */
+  readonly Rootless?: boolean
   readonly CgroupVersion?: string
   readonly CgroupDriver?: string
   readonly Driver?: string
@@ -60,7 +62,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
       abortable(api.version(), within)
     ])
     const options = info.SecurityOptions ?? []
-    const rootless = options.some(option => option.includes('rootless'))
+    const rootless = info.Rootless === true || options.some(option => option.includes('rootless'))
     const isRoot = process.getuid?.() === 0
     // a rootless Podman says that it does in any case, and may drop them without a word
     const setsLimits = !rootless || (info.CgroupVersion === '2' && info.CgroupDriver === 'systemd')
