@@ -192,6 +192,14 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(await answers()).toEqual(['198.51.100.2:53'])
   })
 
+  it("is told the machine's name servers under another runtime, as gVisor does not reach the engine's", async () => {
+    useNameServers('127.0.0.53', '10.213.77.2')
+    const other = await openRig({ egress: true, runtime: 'runc' })
+    onTestFinished(async () => await other.close())
+    const { log } = await other.run(image, 'cat /etc/resolv.conf', { container: { network: 'egress' } })
+    expect(log).toBe('nameserver 10.213.77.2\n')
+  })
+
   it('opens no more connections to a name server than to others', async () => {
     useNameServers('10.213.77.2')
     const flood =

@@ -1,7 +1,9 @@
 import { execFile } from 'node:child_process'
 import { Resolver } from 'node:dns'
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
+import { chmod, writeFile } from 'node:fs/promises'
 import { isIPv4 } from 'node:net'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import pLimit from 'p-limit'
 import { errorMessage } from '../../model/errors.ts'
@@ -46,16 +48,22 @@ const NEW_CONNECTIONS = 200
 const NAME_SERVER = '127.0.0.11'
 const NAME_PACKETS = 100
 
+/** Names the servers that systemd's own, which is on loopback, asks. */
+const SYSTEMD_RESOLVER = '/run/systemd/resolve/resolv.conf'
+
 /** The network of tasks that may reach the internet. */
 export interface Egress {
   /** the engine's name for it */
   readonly network: string
+  /** the `/etc/resolv.conf` for runtimes with a network stack of their own, from which `NAME_SERVER` is out of reach */
+  readonly resolver: string
   /** to be called before each task: a node that closes takes away what no task uses, and this machine may have moved */
   readonly prepare: () => Promise<void>
   readonly close: () => Promise<void>
 }
 
 interface EgressOptions {
+  readonly scratchDir: string
   readonly onTraffic: (bytes: number) => void
   readonly log: (message: string) => void
 }
@@ -67,7 +75,7 @@ interface EgressOptions {
  */
 export async function openEgress(
   engine: ContainerEngine,
-  { onTraffic, log }: EgressOptions
+  { scratchDir, onTraffic, log }: EgressOptions
 ): Promise<Egress | undefined> {
   if (engine.info.name !== 'docker' || engine.info.rootless || process.getuid?.() !== 0) {
     log('Tasks get no network: the fence around it needs Docker Engine and a node run by root')
@@ -79,12 +87,14 @@ export async function openEgress(
     hasBegun = true
     // two at once would both make the network
     const inTurn = pLimit(1)
-    const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine)
+    const resolver = join(scratchDir, 'resolv.conf')
+    const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine, resolver)
     await prepare()
     const connections = new ConnectionTable(async () => await subnetOf(engine))
     const watch = new EgressWatch({ bridge: BRIDGE, connections, onTraffic, log })
     return {
       network: NETWORK,
+      resolver,
       prepare,
       close: async () => {
         watch.close()
@@ -101,11 +111,18 @@ export async function openEgress(
   }
 }
 
-async function prepareEgress(engine: ContainerEngine): Promise<void> {
+async function prepareEgress(engine: ContainerEngine, resolver: string): Promise<void> {
   await makeNetwork(engine)
   // an engine in a virtual machine, or outside of this node's container, is behind another firewall
   if (!hasBridge()) throw new Error('the engine has another network than this node')
   await raiseFence()
+  const settings = nameServers()
+    .map(server => `nameserver ${server}\n`)
+    .join('')
+  // tasks that run would find it empty for a moment
+  if (existsSync(resolver) && readFileSync(resolver, 'utf8') === settings) return
+  await writeFile(resolver, settings)
+  await chmod(resolver, 0o644)
 }
 
 /** All rules are replaced in one step, so their order is always the same. */
@@ -206,8 +223,11 @@ function rulesOf(hook: Hook): readonly string[] {
 
 /** The engine asks these from inside the network of a task, and those on loopback from outside. */
 function nameServers(): readonly string[] {
+  const isOutside = (server: string): boolean => isIPv4(server) && !server.startsWith('127.')
   // only a new resolver reads the settings again
-  return new Resolver().getServers().filter(server => isIPv4(server) && !server.startsWith('127.'))
+  const named = new Resolver().getServers().filter(isOutside)
+  if (named.length > 0 || !existsSync(SYSTEMD_RESOLVER)) return named
+  return (readFileSync(SYSTEMD_RESOLVER, 'utf8').match(/(?<=^nameserver )\S+/gm) ?? []).filter(isOutside)
 }
 
 /** Drops what comes from or goes to one address beyond so many packets a second, after a first thousand. */

@@ -164,7 +164,11 @@ class ContainerRun {
     const { host, task, image, container, folders, devices } = this.#input
     const { workspace, labels, init } = host
     if (isFenced(container)) await workspace.egress?.prepare()
-    const hosts = container.network === 'none' ? [{ host: workspace.hosts, target: '/etc/hosts', writable: false }] : []
+    const runtime = host.runtime ?? container.runtime
+    const mounts = [...folders.mounts]
+    if (container.network === 'none') mounts.push({ host: workspace.hosts, target: '/etc/hosts', writable: false })
+    if (isFenced(container) && runtime !== undefined && workspace.egress !== undefined)
+      mounts.push({ host: workspace.egress.resolver, target: '/etc/resolv.conf', writable: false })
     try {
       return await workspace.engine.api.createContainer(
         containerSpec(
@@ -176,13 +180,13 @@ class ContainerRun {
             imageLabels: image.labels ?? [],
             command,
             env: folders.env,
-            mounts: [...folders.mounts, ...hosts],
+            mounts,
             user: workspace.user,
             cores: this.#cores(),
             labels: { ...labels, [LABEL.task]: task.id },
             egressNetwork: workspace.egress?.network,
             systemCalls: workspace.systemCalls,
-            runtime: host.runtime ?? container.runtime,
+            runtime,
             devices: devices.map(({ id }) => id),
             niceness: host.niceness,
             init
