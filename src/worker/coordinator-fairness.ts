@@ -62,7 +62,12 @@ export const EXCUSED = 0.05
  * These come of what a user does, or the app: else one user could have all workers take an honest coordinator for
  * unfair. What it saw of such results, and never paid, lowers its credit all the same.
  */
-const CAUSED_BY_USERS: readonly (string | undefined)[] = ['JOB_ENDED', 'CHUNK_FAILED', 'BANNED']
+const CAUSED_BY_USERS: readonly (string | undefined)[] = [
+  'JOB_ENDED',
+  'CHUNK_FAILED',
+  'BANNED',
+  'RESULT_CHECKER_FAILED'
+]
 
 /**
  * The coordinator recalls an attempt without having decided it. That is late when it has seen the result, or knows that

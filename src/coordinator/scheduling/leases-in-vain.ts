@@ -1,6 +1,6 @@
 import { type Reason, reason } from '../../model/reasons.ts'
 import { TokenBucket } from '../../util/token-bucket.ts'
-import { hostOf } from '../attempt.ts'
+import { type Attempt, hostOf } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -18,11 +18,15 @@ export function earnLeases({ earnedLeases }: Job, worker: string, count: number)
   earnedLeases.set(worker, (earnedLeases.get(worker) ?? 0) + count)
 }
 
+export function hasEarnedLeases({ earnedLeases }: Job, worker: string): boolean {
+  return (earnedLeases.get(worker) ?? 0) > 0
+}
+
 /** Counts a lease. The award of a worker ends with the last one that it may have. */
 export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): void {
   const { peer } = worker
   if (isNamed(state, peer)) return
-  if ((job.earnedLeases.get(peer) ?? 0) > 0) earnLeases(job, peer, -1)
+  if (hasEarnedLeases(job, peer)) earnLeases(job, peer, -1)
   else {
     const left = job.unearnedLeases.get(hostOf(worker)) ?? new TokenBucket(UNEARNED.perSecond, UNEARNED.atOnce, now)
     left.take(1, now)
@@ -31,15 +35,31 @@ export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): 
   if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(peer)
 }
 
+/** What a result costs that the result checker could not read: it may have kept the coordinator for minutes. */
+const UNREADABLE_LEASES = 60
+
+/** @returns false when its worker has not earned that much: its host then has no lease left for five minutes */
+export function payForUnreadable({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
+  const { worker } = attempt
+  if (isNamed(state, worker)) return true
+  const earned = job.earnedLeases.get(worker) ?? 0
+  earnLeases(job, worker, -Math.min(earned, UNREADABLE_LEASES))
+  if (earned >= UNREADABLE_LEASES) return true
+  const left = new TokenBucket(UNEARNED.perSecond, UNEARNED.atOnce, now)
+  left.take(UNEARNED.atOnce + UNREADABLE_LEASES, now)
+  job.unearnedLeases.set(hostOf(attempt), left)
+  return false
+}
+
 const USED_UP = reason(
   'LEASES_EXPIRED',
-  `its host took ${UNEARNED.atOnce} leases of this job that have come to no result: ` +
-    `it may have one every ${1 / UNEARNED.perSecond} s, and more for each result`
+  `its host took ${UNEARNED.atOnce} leases of this job that have come to no result, or gave one that the result ` +
+    `checker cannot read: it may have one every ${1 / UNEARNED.perSecond} s, and more for each result`
 )
 
 /** Why a worker gets no lease of the job for now; undefined when it may. */
 export function noLeaseLeft(state: CoordinatorState, job: Job, worker: WorkerView, now: number): Reason | undefined {
   const { peer } = worker
   const isUsedUp = (job.unearnedLeases.get(hostOf(worker))?.take(0, now) ?? 0) > 0
-  return isUsedUp && (job.earnedLeases.get(peer) ?? 0) === 0 && !isNamed(state, peer) ? USED_UP : undefined
+  return isUsedUp && !hasEarnedLeases(job, peer) && !isNamed(state, peer) ? USED_UP : undefined
 }

@@ -18,7 +18,9 @@ const MOST_VERDICTS = 64
 /** Starts the result checks that decisions wait for, as many as run at a time, once their files are here. */
 export function startResultChecks(turn: Turn, job: Job): void {
   const awaited = new Map<string, number>()
-  for (const [index, notBefore] of job.resultChecksDue) {
+  // these tell whose results cannot be read, and would wait behind all other results of that host
+  const isDisputed = ([index]: readonly [number, number]): number => Number(job.chunks[index]?.disputed === true)
+  for (const [index, notBefore] of [...job.resultChecksDue].sort((a, b) => isDisputed(b) - isDisputed(a))) {
     const key = `${job.record.id}/${index}`
     const chunk = job.chunks[index]
     if (notBefore > turn.now || turn.state.resultChecks.has(key)) continue

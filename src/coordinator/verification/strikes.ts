@@ -1,5 +1,5 @@
 import { peerAccount } from '../../ledger/accounts.ts'
-import { reason } from '../../model/reasons.ts'
+import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import { type Evidence, evidenceOf } from '../../verification/evidence.ts'
 import {
@@ -11,7 +11,15 @@ import {
   withoutPasses,
   withStrike
 } from '../../verification/worker-reputation.ts'
-import { agreedFiles, attemptsIn, become, openAttempts, type RevealedAttempt } from '../attempt.ts'
+import {
+  agreedFiles,
+  type Attempt,
+  attemptsIn,
+  become,
+  hostOf,
+  openAttempts,
+  type RevealedAttempt
+} from '../attempt.ts'
 import { removeUnpaid } from '../payment/settlement.ts'
 import { endAttempt, endUnneeded, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
@@ -22,7 +30,9 @@ import type { CoordinatorState, Incident } from '../state.ts'
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
-import { checksEachResult } from './checker-verdicts.ts'
+import { awardedWorkers } from '../scheduling/eligibility.ts'
+import { hasEarnedLeases, payForUnreadable } from '../scheduling/leases-in-vain.ts'
+import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
 import { type Blame, weighSupport } from './decide.ts'
 import { doubtPaidResults } from './paid-results.ts'
 
@@ -54,6 +64,22 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
   const why = reason(code, `${text}; no worker is struck, because ${BLAMELESS[fault]}`)
   endAttempt(turn, found, 'REJECTED', why, { evidence })
   doubtWorker(turn, found)
+  const isUnreadable = verdictAbout(found.job, found.chunk, found.attempt, accepted) === 'failed'
+  if (isUnreadable && !payForUnreadable(turn, found.job, found.attempt)) recallHost(turn, found)
+}
+
+/** A host that answers at once can have most chunks of a job, and each would be run here, one after the other. */
+function recallHost(turn: Turn, { job, chunk: decided, attempt }: Found): void {
+  // keys that have earned leases answer for themselves: they may be honest neighbours
+  const isMeant = (key: string, host: string): boolean => host === hostOf(attempt) && !hasEarnedLeases(job, key)
+  for (const worker of awardedWorkers(turn.state, job))
+    if (isMeant(worker.peer, hostOf(worker))) job.awards.delete(worker.peer)
+  const why = reason(
+    'RESULT_CHECKER_FAILED',
+    "the app's result checker gave no answer about another result of its host"
+  )
+  const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
+  recallUndecided(turn, job, others, other => isMeant(other.worker, hostOf(other)), why)
 }
 
 /**
@@ -255,14 +281,24 @@ function recallWhereBanned(turn: Turn, reputation: WorkerReputation): void {
   for (const job of turn.state.jobs.values()) {
     if (!isBanned(reputation, turn.now, accuserIn(turn.state, job))) continue
     job.awards.delete(worker)
-    for (const chunk of chunksAt(job, [...job.active, ...job.late])) {
-      for (const attempt of chunk.attempts) {
-        const isUndecided = attemptIsLive(attempt.state) || attempt.state === 'REVEALED'
-        if (attempt.worker !== worker || !isUndecided) continue
-        const why = reason('BANNED', 'this worker is banned here for wrong results')
-        endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
-        requeue(turn, job, chunk)
-      }
+    const why = reason('BANNED', 'this worker is banned here for wrong results')
+    recallUndecided(turn, job, chunksAt(job, [...job.active, ...job.late]), attempt => attempt.worker === worker, why)
+  }
+}
+
+function recallUndecided(
+  turn: Turn,
+  job: Job,
+  chunks: readonly Chunk[],
+  isMeant: (attempt: Attempt) => boolean,
+  why: Reason
+): void {
+  for (const chunk of chunks) {
+    for (const attempt of chunk.attempts) {
+      const isUndecided = attemptIsLive(attempt.state) || attempt.state === 'REVEALED'
+      if (!isMeant(attempt) || !isUndecided) continue
+      endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+      requeue(turn, job, chunk)
     }
   }
 }
