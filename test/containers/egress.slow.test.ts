@@ -198,6 +198,10 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     onTestFinished(async () => await other.close())
     const { log } = await other.run(image, 'cat /etc/resolv.conf', { container: { network: 'egress' } })
     expect(log).toBe('nameserver 10.213.77.2\n')
+    // other runtimes do reach it
+    useNameServers('127.0.0.1')
+    const again = await other.run(image, 'cat /etc/resolv.conf', { container: { network: 'egress' } })
+    expect(again.log).toMatch(/^nameserver /)
   })
 
   it('opens no more connections to a name server than to others', async () => {

@@ -116,9 +116,8 @@ async function prepareEgress(engine: ContainerEngine, resolver: string): Promise
   // an engine in a virtual machine, or outside of this node's container, is behind another firewall
   if (!hasBridge()) throw new Error('the engine has another network than this node')
   await raiseFence()
-  const settings = nameServers()
-    .map(server => `nameserver ${server}\n`)
-    .join('')
+  const servers = nameServers()
+  const settings = (servers.length > 0 ? servers : [NAME_SERVER]).map(server => `nameserver ${server}\n`).join('')
   // tasks that run would find it empty for a moment
   if (existsSync(resolver) && readFileSync(resolver, 'utf8') === settings) return
   await writeFile(resolver, settings)
