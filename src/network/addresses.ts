@@ -1,4 +1,5 @@
 import { isIPv4, isIPv6 } from 'node:net'
+import type { Connection } from '@libp2p/interface'
 import { isPrivateIp } from '@libp2p/utils'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -81,6 +82,11 @@ export const publicNetwork = remembering((address): string | undefined => {
   const ip = isRelayed(address) ? undefined : endpointOf(address)?.ip
   return ip === undefined || scopeOf(ip) !== 'public' ? undefined : siteOf(hostNetwork(ip))
 })
+
+/** Who is at the other end of a connection: its site where that is known, as keys cost nothing. */
+export function hostOrPeer({ remoteAddr, remotePeer }: Connection): string {
+  return publicNetwork(remoteAddr) ?? remotePeer.toString()
+}
 
 /** Remembers what `find` says of an address: whenever a peer comes, a node asks it of all that are connected. */
 export function remembering<T>(find: (address: Multiaddr) => T): (address: Multiaddr) => T {

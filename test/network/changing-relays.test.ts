@@ -7,9 +7,7 @@ import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 interface Inside {
   readonly components: {
     readonly addressManager: { readonly transportAddresses: { readonly addresses: ReadonlyMap<string, unknown> } }
-    readonly transportManager: {
-      readonly getTransports: () => { readonly reservationStore?: { listenerCount: (name: string) => number } }[]
-    }
+    readonly transportManager: { readonly getListeners: () => unknown[] }
   }
 }
 
@@ -31,12 +29,10 @@ async function listenAt(peer: RawPeer, host: string, named = host): Promise<RawP
 describe('a stranger that serves as a relay, and leaves', () => {
   it('leaves no listener behind', async () => {
     const peer = await rawPeer()
-    await listenAt(peer, '11.22.33.44')
-    await peer.node.services.relays.closeListeners()
-    const [store] = inside(peer)
-      .transportManager.getTransports()
-      .flatMap(({ reservationStore }) => reservationStore ?? [])
-    expect(store?.listenerCount('relay:created-reservation')).toBe(0)
+    const before = inside(peer).transportManager.getListeners().length
+    const relay = await listenAt(peer, '11.22.33.44')
+    await relay.node.stop()
+    await until(() => inside(peer).transportManager.getListeners().length === before)
   })
 
   it('takes no address of another relay with it, and leaves none behind', async () => {

@@ -5,6 +5,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { base58btc } from 'multiformats/bases/base58'
 import * as varint from 'uint8-varint'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { RELAY_LIMITS } from '../../src/network/reach/relay-server.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { carrier, FRAME, frameHead, sendEncrypted, stopReading } from './support/carrier.ts'
@@ -205,21 +206,17 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     ['a name that grows too long as a text', Buffer.concat([Uint8Array.of(53, 100), Buffer.alloc(100, 0xff)])]
   ])('as its relay, with %s in an address when it renews the reservation', async (_, address) => {
     const [IS_STATUS, OK, EXPIRES] = [Uint8Array.of(0x08, 2), Uint8Array.of(0x28, 100), Uint8Array.of(0x08)]
-    const [peer, now, later] = [await rawPeer(), Math.floor(Date.now() / 1000), setTimeout]
-    // libp2p renews five minutes before the end
-    const soon = (run: () => void, ms = 0, ...about: []) =>
-      later(run, ms > 230_000 && ms <= 240_000 ? 200 : ms, ...about)
-    const timers = vi.spyOn(globalThis, 'setTimeout').mockImplementation(soon)
-    onTestFinished(() => timers.mockRestore())
-    const reservations = [[varint.encode(now + 540)], [varint.encode(now + 3600), ...field(2, address)]]
+    const peer = await rawPeer()
+    const limits = vi.spyOn(RELAY_LIMITS as { reservationMs: number }, 'reservationMs', 'get').mockReturnValue(1200)
+    onTestFinished(() => limits.mockRestore())
+    let asked = 0
     await peer.node.handle('/libp2p/circuit/relay/0.2.0/hop', stream => {
-      const reservation = Buffer.concat([EXPIRES, ...(reservations.shift() ?? [])])
+      const reservation = Buffer.concat([EXPIRES, varint.encode(1), ...(asked++ === 0 ? [] : field(2, address))])
       stream.send(framed(Buffer.concat([IS_STATUS, ...field(3, reservation), OK])))
     })
     const a = await startNode({ role: 'coordinator', listen: [], peers: peer.node.getMultiaddrs().map(String) })
-    await until(() => a.transport.reachability().relay?.expires === (now + 3600) * 1000, 4000)
     // an error that nothing handles would end the process, and fails this run
-    await new Promise(resolve => later(resolve, 100))
+    await until(() => asked > 2)
     expect(a.transport.addresses()).toEqual([expect.stringContaining(`/p2p/${peer.peerId}/p2p-circuit`)])
   })
 

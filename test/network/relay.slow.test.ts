@@ -252,7 +252,7 @@ describe('a relay', () => {
   it('is not looked for each time that a peer says it is one', async () => {
     const getConnections = vi.fn(() => [])
     const node = Object.assign(new EventTarget(), { getConnections })
-    const relays = { listeners: 0, closeListeners: () => Promise.resolve() }
+    const relays = { held: () => [], closeListeners: () => Promise.resolve() }
     const init = { node, own: { relayed: () => [] }, relays, clock: { now: () => 0 }, log: {} }
     const keeper = new RelayKeeper(init as unknown as ConstructorParameters<typeof RelayKeeper>[0])
     keeper.start()

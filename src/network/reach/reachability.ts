@@ -5,7 +5,7 @@ import type { AddressReach, Reachability } from '../../model/machine.ts'
 import type { Clock, Random } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
-import { multiaddrText, endpointOf, isRelayed, parsedAddress, publicNetwork, scopeOf } from '../addresses.ts'
+import { multiaddrText, endpointOf, hostOrPeer, isRelayed, parsedAddress, scopeOf } from '../addresses.ts'
 import { askPeer } from '../questions.ts'
 import { DIAL_BACK, type DialBackResult, MAX_CLAIMS, OUTCOMES } from './dial-back.ts'
 import type { OwnAddresses } from './own-addresses.ts'
@@ -87,7 +87,7 @@ export class ReachabilityCheck {
     const next = connections().find(
       connection =>
         !isRelayed(connection.remoteAddr) &&
-        !fresh.includes(hostOf(connection)) &&
+        !fresh.includes(hostOrPeer(connection)) &&
         (this.#notBefore.get(connection.remotePeer.toString()) ?? 0) <= now
     )
     if (next !== undefined) void this.#ask(next, claims)
@@ -126,9 +126,9 @@ export class ReachabilityCheck {
       const { results } = await askPeer(connection, DIAL_BACK, { addresses: [...claims] }, this.#stop.signal)
       if (claims === this.#claims) {
         const plausible = plausibleResults(results, claims, this.#init.local)
-        this.#testimonies.set(hostOf(connection), { by: peer, at: clock.now(), results: plausible })
+        this.#testimonies.set(hostOrPeer(connection), { by: peer, at: clock.now(), results: plausible })
         const seen = plausible.flatMap(it => (it.outcome === 'DIALED' && isFar(it.address, claims) ? it.address : []))
-        if (seen.length > 0) this.#seenBy.set(hostOf(connection), seen)
+        if (seen.length > 0) this.#seenBy.set(hostOrPeer(connection), seen)
         wait = FRESH_MS
         this.#tell()
       }
@@ -186,10 +186,6 @@ export class ReachabilityCheck {
 /** True for a public address that is none of those of this node, such as that of its router. */
 function isFar(address: string, claims: readonly string[]): boolean {
   return !claims.includes(address) && scopeOf(endpointOf(multiaddr(address))?.ip ?? '') === 'public'
-}
-
-function hostOf({ remoteAddr, remotePeer }: Connection): string {
-  return publicNetwork(remoteAddr) ?? remotePeer.toString()
 }
 
 /**

@@ -3,16 +3,16 @@ import {
   type CircuitRelayTransportComponents,
   RELAY_V2_HOP_CODEC
 } from '@libp2p/circuit-relay-v2'
-import type { Connection, IdentifyResult, Libp2p, Listener, PeerId, StreamHandler, Transport } from '@libp2p/interface'
-import { peerIdFromString } from '@libp2p/peer-id'
+import type { Connection, IdentifyResult, Libp2p, PeerId, StreamHandler, Transport } from '@libp2p/interface'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { errorMessage } from '../../model/errors.ts'
 import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
-import { endpointOf, isRelayed, publicNetwork, relayOf, scopeOf } from '../addresses.ts'
+import { hostOrPeer, isRelayed } from '../addresses.ts'
 import { toError } from '../stream-io.ts'
 import type { OwnAddresses } from './own-addresses.ts'
+import { RelayPlace } from './relay-place.ts'
 import { RELAY_LIMITS } from './relay-server.ts'
 
 const LOOK_MS = 10_000
@@ -22,8 +22,6 @@ const SOON_MS = 500
 const RELAYS = 3
 /** While there is another relay, one that refused is not asked again for so long. */
 const REFUSED_MS = 10 * 60_000
-/** Listeners are closed all together, so those that lost their relay stay until there are so many. */
-const MOST_LISTENERS = 64
 
 interface RelayKeeperInit {
   readonly node: Libp2p
@@ -34,8 +32,8 @@ interface RelayKeeperInit {
 }
 
 /**
- * Keeps reservations at a few relays while this node cannot be dialled, so that others reach it there. libp2p does not
- * renew a reservation after its relay was away, so this looks every ten seconds and whenever a peer connects.
+ * Keeps reservations at a few relays while this node cannot be dialled, so that others reach it there. One ends with its
+ * connection, so this looks every ten seconds and whenever a peer connects.
  */
 export class RelayKeeper {
   readonly #init: RelayKeeperInit
@@ -50,7 +48,7 @@ export class RelayKeeper {
     if (!this.#wanted || !detail.protocols.includes(RELAY_V2_HOP_CODEC)) return
     this.#soon ??= setTimeout(() => {
       this.#soon = undefined
-      if (this.#held().size < RELAYS) this.look()
+      if (this.#init.relays.held().length < RELAYS) this.look()
     }, SOON_MS).unref()
   }
 
@@ -80,20 +78,8 @@ export class RelayKeeper {
 
   /** The first relay in use and when its reservation ends; undefined without one. */
   view(): { readonly peer: string; readonly expires: number } | undefined {
-    const [first] = this.#wanted ? this.#held() : []
-    return first === undefined ? undefined : { peer: first[0], expires: first[1] }
-  }
-
-  /** When the reservation at each relay ends. */
-  #held(): ReadonlyMap<string, number> {
-    const { own, relays } = this.#init
-    const held = new Map<string, number>()
-    for (const address of own.relayed()) {
-      const peer = relayOf(address)
-      const expires = peer === undefined ? undefined : relays.reservationEnd(peer)
-      if (peer !== undefined && expires !== undefined) held.set(peer, expires)
-    }
-    return held
+    const [first] = this.#wanted ? this.#init.relays.held() : []
+    return first === undefined ? undefined : { peer: first.connection.remotePeer.toString(), expires: first.expires }
   }
 
   /** Finds relays if some are missing, or gives them back if they are not wanted. */
@@ -108,42 +94,31 @@ export class RelayKeeper {
 
   async #look(): Promise<void> {
     const { own, relays, log, clock } = this.#init
-    // a listener that lost its relay never listens again
-    if (!this.#wanted || this.#held().size === 0 || relays.listeners > MOST_LISTENERS) await relays.closeListeners()
-    if (!this.#wanted || this.#held().size >= RELAYS) return
+    if (!this.#wanted) return await relays.closeListeners()
+    if (relays.held().length >= RELAYS) return
     // each may take seconds to refuse, and a host can have any number of them
     const refusing = new Set<string>()
     for (const connection of await this.#candidates()) {
       const peer = connection.remotePeer.toString()
-      const host = publicNetwork(connection.remoteAddr) ?? peer
-      const held = this.#held()
-      if (this.#stopped || held.size >= RELAYS) return
-      if (refusing.has(host)) continue
-      if (held.size > 0 && (held.has(peer) || this.#isOnHostOf(held, connection) || this.#hasRefused(peer))) continue
+      const host = hostOrPeer(connection)
+      const held = relays.held().map(place => hostOrPeer(place.connection))
+      if (this.#stopped || held.length >= RELAYS) return
+      if (refusing.has(host) || held.includes(host) || relays.reservationEnd(peer) !== undefined) continue
+      if (held.length > 0 && this.#hasRefused(peer)) continue
       try {
         await own.listen(`${withId(connection.remoteAddr, connection.remotePeer)}/p2p-circuit`)
-        if (!this.#held().has(peer)) throw new Error('it names no address')
         this.#refused.delete(peer)
         log.info({ relay: peer, addresses: own.relayed().map(String) }, 'others reach this node through a relay')
       } catch (error) {
         refusing.add(host)
         this.#refused.set(peer, clock.now())
         log.debug({ relay: peer, why: errorMessage(toError(error)) }, 'a relay gives no reservation')
-        if (held.size === 0) await relays.closeListeners()
       }
     }
   }
 
   #hasRefused(peer: string): boolean {
     return this.#init.clock.now() - (this.#refused.get(peer) ?? -Infinity) < REFUSED_MS
-  }
-
-  #isOnHostOf(relays: ReadonlyMap<string, number>, { remoteAddr }: Connection): boolean {
-    const host = publicNetwork(remoteAddr)
-    if (host === undefined) return false
-    return this.#init.node
-      .getConnections()
-      .some(other => relays.has(other.remotePeer.toString()) && publicNetwork(other.remoteAddr) === host)
   }
 
   /** Connected peers that serve as relays. Those that refused come last, so that a full relay does not block others. */
@@ -171,46 +146,18 @@ function withId(address: Multiaddr, peer: PeerId): string {
   return `${address.toString().replace(/\/p2p\/[^/]+$/, '')}/p2p/${peer.toString()}`
 }
 
-/** True for a host and port of a relay. libp2p throws for many other addresses, where nothing catches it. */
-function leadsTo(relay: PeerId, bytes: Uint8Array): boolean {
-  try {
-    const [host, port, id, ...more] = multiaddr(bytes).getComponents()
-    const isEndpoint = /^(ip[46]|dns[46]?)$/.test(host?.name ?? '') && host?.value !== undefined && port?.name === 'tcp'
-    return isEndpoint && more.length === 0 && (id === undefined || (id.name === 'p2p' && id.value === relay.toString()))
-  } catch {
-    return false
-  }
-}
-
-/** From where an address of a relay can be reached. */
-function reachOf(bytes: Uint8Array): string | undefined {
-  const endpoint = endpointOf(multiaddr(bytes))
-  return endpoint === undefined ? undefined : scopeOf(endpoint.ip)
-}
-
-/** Addresses of this node at one relay. Others try eight, and must not find only those of one. */
-const MOST_ADDRESSES = 2
-
-/** libp2p's classes have these properties, their types do not. */
+/** libp2p's class has these properties, its type does not. */
 interface WithReservations {
-  readonly reservationStore: EventTarget & { getReservation: (peer: PeerId) => { readonly expire: bigint } | undefined }
+  readonly reservationStore: { hasReservation: (peer: PeerId) => boolean }
   onStop: StreamHandler
-}
-interface AtRelay {
-  readonly _onAddRelayPeer: () => void
-  addedRelay: (relay: {
-    readonly relay: PeerId
-    readonly details: { readonly reservation: { addrs: readonly Uint8Array[] } }
-  }) => void
 }
 
 const nothing = (): void => undefined
 
 /** Dials through relays, and knows which listeners are theirs. */
 export class RelayTransport {
-  readonly #listeners = new Set<Listener>()
+  readonly #places = new Set<RelayPlace>()
   readonly #countDial: (address: Multiaddr, options: object) => Promise<void>
-  #transport: (Transport & WithReservations) | undefined
 
   /** @param countDial rejects when there were too many through the host of a relay */
   constructor(countDial: (address: Multiaddr, options: object) => Promise<void>) {
@@ -218,17 +165,16 @@ export class RelayTransport {
   }
 
   readonly create = (components: CircuitRelayTransportComponents): Transport => {
-    // `RelayKeeper` chooses relays. libp2p would remember for good each key that says it is one, or turns out not to be
+    // `RelayKeeper` chooses relays. libp2p would remember for good each key that says it is one
     const transport = circuitRelayTransport({
       maxInboundStopStreams: RELAY_LIMITS.connectionsTo,
       discoveryFilter: { has: () => true, add: nothing, remove: nothing }
     })(components) as Transport & WithReservations
-    Object.assign(transport.reservationStore, { relayFilter: { has: () => false, add: nothing } })
+    transport.reservationStore.hasReservation = peer => this.reservationEnd(peer.toString()) !== undefined
     const serve = transport.onStop
     transport.onStop = async (stream, connection) => {
       // libp2p would take any peer that asks as its relay
-      if (transport.reservationStore.getReservation(connection.remotePeer) !== undefined)
-        await serve(stream, connection)
+      if (transport.reservationStore.hasReservation(connection.remotePeer)) await serve(stream, connection)
       else stream.abort(new Error('this node did not choose the peer as its relay'))
     }
     const dial = transport.dial.bind(transport)
@@ -244,44 +190,27 @@ export class RelayTransport {
       await this.#countDial(through, options)
       return await dial(through, options)
     }
-    const createListener = transport.createListener.bind(transport)
-    transport.createListener = options => {
-      const listener = createListener(options) as Listener & AtRelay
-      // see `OwnAddresses`
-      Object.assign(listener, { addressManager: { confirmObservedAddr: nothing, removeObservedAddr: nothing } })
-      const add = listener.addedRelay.bind(listener)
-      listener.addedRelay = relay => {
-        const { reservation } = relay.details
-        const addresses = reservation.addrs.filter(bytes => leadsTo(relay.relay, bytes))
-        // the first is the one that this node has reached the relay at
-        const [reached] = addresses.map(reachOf)
-        reservation.addrs = addresses.filter(bytes => reachOf(bytes) === reached).slice(0, MOST_ADDRESSES)
-        add(relay)
-      }
-      this.#listeners.add(listener)
-      listener.addEventListener('close', () => {
-        this.#listeners.delete(listener)
-        // libp2p would keep it for good, and a stranger can have two made each second
-        transport.reservationStore.removeEventListener('relay:created-reservation', listener._onAddRelayPeer)
-      })
-      return listener
+    transport.createListener = () => {
+      const place = new RelayPlace(components.connectionManager)
+      this.#places.add(place)
+      place.addEventListener('close', () => this.#places.delete(place))
+      return place
     }
-    this.#transport = transport
     return transport
   }
 
-  get listeners(): number {
-    return this.#listeners.size
+  /** The reservations that this node has. */
+  held(): readonly NonNullable<RelayPlace['held']>[] {
+    return [...this.#places].flatMap(({ held }) => held ?? [])
   }
 
   /** Stops to listen on relays, which ends the reservations. */
   async closeListeners(): Promise<void> {
-    await Promise.all([...this.#listeners].map(async listener => await listener.close()))
+    await Promise.all([...this.#places].map(async place => await place.close()))
   }
 
   /** When the reservation at a relay ends, milliseconds since the epoch; undefined without one. */
   reservationEnd(relay: string): number | undefined {
-    const reservation = this.#transport?.reservationStore.getReservation(peerIdFromString(relay))
-    return reservation === undefined ? undefined : Number(reservation.expire) * 1000
+    return this.held().find(({ connection }) => connection.remotePeer.toString() === relay)?.expires
   }
 }

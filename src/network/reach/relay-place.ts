@@ -1,0 +1,130 @@
+import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
+import { type Connection, type Listener, type ListenerEvents, TypedEventEmitter } from '@libp2p/interface'
+import type { ConnectionManager } from '@libp2p/interface-internal'
+import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
+// the package does not export this file
+import { HopMessage, Status } from '../../../node_modules/@libp2p/circuit-relay-v2/dist/src/pb/index.js'
+import { deadline } from '../../util/deadline.ts'
+import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
+import { finish, framed, StreamReader, toError, write } from '../stream-io.ts'
+import { RELAY_LIMITS } from './relay-server.ts'
+
+const ANSWER = { ms: 5000, bytes: 16 * 1024 } as const
+/** Within the time of a reservation, so that a relay may be busy now and then. */
+const RENEWALS = 6
+/** Addresses of this node at one relay. Others try eight, and must not find only those of one. */
+const MOST_ADDRESSES = 2
+
+/**
+ * A reservation at one relay, which ends with its connection. In libp2p's own store one can outlast that for weeks, and
+ * the answer of one relay makes it forget the questions that wait for others.
+ */
+export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Listener {
+  /** undefined before the relay has given the place, and after its end. `expires`: milliseconds since the epoch */
+  held: { readonly connection: Connection; readonly expires: number } | undefined
+  readonly #connections: Pick<ConnectionManager, 'openConnection'>
+  readonly #stop = new AbortController()
+  #addresses: Multiaddr[] = []
+  #timer: NodeJS.Timeout | undefined
+  readonly #end = (): void => {
+    if (this.#stop.signal.aborted) return
+    this.#stop.abort(new Error('the place at the relay has ended'))
+    clearInterval(this.#timer)
+    this.held?.connection.removeEventListener('close', this.#end)
+    this.held = undefined
+    this.#addresses = []
+    // not while libp2p goes through its listeners to close them: it would skip one
+    queueMicrotask(() => this.safeDispatchEvent('close'))
+  }
+
+  constructor(connections: Pick<ConnectionManager, 'openConnection'>) {
+    super()
+    this.#connections = connections
+  }
+
+  async listen(address: Multiaddr): Promise<void> {
+    try {
+      const signal = deadline(ANSWER.ms, this.#stop.signal)
+      const connection = await this.#connections.openConnection(address.decapsulate('/p2p-circuit'), { signal })
+      if (isRelayed(connection.remoteAddr)) throw new Error('the relay is behind another')
+      await this.#reserve(connection)
+      const renew = (): void => {
+        this.#reserve(connection).catch(() => {
+          if (Date.now() >= (this.held?.expires ?? 0)) this.#end()
+        })
+      }
+      if (this.held !== undefined) this.#timer = setInterval(renew, RELAY_LIMITS.reservationMs / RENEWALS).unref()
+    } catch (error) {
+      this.#end()
+      throw error
+    }
+  }
+
+  getAddrs(): Multiaddr[] {
+    return this.#addresses
+  }
+
+  updateAnnounceAddrs(): void {
+    // all come from the relay
+  }
+
+  async close(): Promise<void> {
+    this.#end()
+    await Promise.resolve()
+  }
+
+  async #reserve(connection: Connection): Promise<void> {
+    const addresses = addressesAt(connection, await askForPlace(connection, this.#stop.signal))
+    this.#stop.signal.throwIfAborted()
+    if (connection.status !== 'open') throw new Error('the relay is gone')
+    if (addresses.length === 0) throw new Error('the relay names no address')
+    if (this.held === undefined) connection.addEventListener('close', this.#end)
+    this.held = { connection, expires: Date.now() + RELAY_LIMITS.reservationMs }
+    this.#addresses = addresses
+    this.safeDispatchEvent('listening')
+  }
+}
+
+/** Resolves with the addresses that the relay names as its own. */
+async function askForPlace(connection: Connection, stop: AbortSignal): Promise<readonly Uint8Array[]> {
+  const signal = deadline(ANSWER.ms, stop)
+  const stream = await connection.newStream(RELAY_V2_HOP_CODEC, { signal })
+  try {
+    const reader = new StreamReader(stream, ANSWER.bytes)
+    await write(stream, framed(HopMessage.encode({ type: HopMessage.Type.RESERVE })), signal)
+    const answer = HopMessage.decode((await reader.readMessage(ANSWER.bytes, signal)) ?? new Uint8Array())
+    if (answer.status !== Status.OK) throw new Error(`the relay refuses: ${answer.status ?? 'it does not say why'}`)
+    await finish(stream, signal)
+    return answer.reservation?.addrs ?? []
+  } catch (error) {
+    stream.abort(toError(error))
+    throw toError(error)
+  }
+}
+
+/** First where this node has reached the relay, then what that names and can be reached from as far. */
+function addressesAt({ remoteAddr, remotePeer }: Connection, named: readonly Uint8Array[]): Multiaddr[] {
+  const places = new Set([remoteAddr.bytes, ...named].flatMap(bytes => placeOf(bytes, remotePeer.toString()) ?? []))
+  const all = [...places].map(place => `${place}/p2p/${remotePeer.toString()}/p2p-circuit`)
+  const reachOf = (address = ''): string | undefined => {
+    const endpoint = endpointOf(multiaddr(address))
+    return endpoint === undefined ? undefined : scopeOf(endpoint.ip)
+  }
+  const reached = reachOf(all[0])
+  return all
+    .filter(address => reachOf(address) === reached)
+    .slice(0, MOST_ADDRESSES)
+    .map(address => multiaddr(address))
+}
+
+/** A host and port of a relay; undefined for other addresses. libp2p throws for many, where nothing catches it. */
+function placeOf(bytes: Uint8Array, relay: string): string | undefined {
+  try {
+    const [, place, id = relay] = PLACE.exec(multiaddr(bytes).toString()) ?? []
+    return place === undefined || id !== relay ? undefined : multiaddr(place).toString()
+  } catch {
+    return undefined
+  }
+}
+
+const PLACE = /^(\/(?:ip[46]|dns[46]?)\/[\w.:-]+\/tcp\/\d+)(?:\/p2p\/(\w+))?$/

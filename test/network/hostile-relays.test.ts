@@ -1,0 +1,77 @@
+import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
+import type { Connection, MessageStream, Stream } from '@libp2p/interface'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { RELAY_LIMITS } from '../../src/network/reach/relay-server.ts'
+import { framed, StreamReader } from '../../src/network/stream-io.ts'
+import { until } from './support/nodes.ts'
+import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+
+/** What a relay says that gives a place, until the year 2242. */
+const RESERVED = Buffer.of(0x08, 2, 0x1a, 6, 0x08, 0x80, 0x80, 0x80, 0x80, 0x20, 0x28, 100)
+
+/** A relay that leaves it to the test what is done with a question. */
+async function falseRelay(onAsked: (stream: Stream, connection: Connection) => void): Promise<RawPeer> {
+  const relay = await rawPeer()
+  await relay.node.handle(RELAY_V2_HOP_CODEC, async (stream, connection) => {
+    await new StreamReader(stream).readMessage(100)
+    onAsked(stream, connection)
+  })
+  return relay
+}
+
+function addressOf({ node }: RawPeer): string {
+  return String(node.getMultiaddrs()[0])
+}
+
+async function listenAt({ node }: RawPeer, relay: RawPeer): Promise<void> {
+  await node.services.own.listen(`${addressOf(relay)}/p2p-circuit`)
+}
+
+describe('a stranger that serves as a relay', () => {
+  it('keeps no place when its connection ends with its answer', async () => {
+    const peer = await rawPeer()
+    const relay = await falseRelay((stream, connection) => {
+      const { maConn, muxer } = connection as Connection & {
+        readonly maConn: { readonly socket: { cork: () => void; uncork: () => void } }
+        readonly muxer: { readonly maConn: MessageStream }
+      }
+      maConn.socket.cork()
+      stream.send(framed(RESERVED))
+      muxer.maConn.send(Buffer.alloc(12, 9))
+      setImmediate(() => maConn.socket.uncork())
+    })
+    await listenAt(peer, relay).catch(() => undefined)
+    await until(() => peer.node.getConnections().length === 0)
+    expect(peer.node.services.relays.reservationEnd(relay.peerId)).toBeUndefined()
+    expect(peer.node.services.own.relayed()).toEqual([])
+  })
+
+  it('has no question to another relay forgotten by a late answer', async () => {
+    const [peer, honest] = [await rawPeer(), await rawPeer({ serveRelay: true })]
+    const asked = Promise.withResolvers<Stream>()
+    const late = listenAt(peer, await falseRelay(asked.resolve))
+    const stream = await asked.promise
+    await peer.node.dial(honest.node.getMultiaddrs())
+    void listenAt(peer, honest)
+    stream.send(framed(RESERVED))
+    await late
+    await until(() => peer.node.services.relays.reservationEnd(honest.peerId) !== undefined, 4000)
+  })
+})
+
+describe('a place at a relay', () => {
+  it('is renewed, also after a refusal, and given up when it has run out', async () => {
+    const limits = vi.spyOn(RELAY_LIMITS as { reservationMs: number }, 'reservationMs', 'get').mockReturnValue(1500)
+    onTestFinished(() => limits.mockRestore())
+    const peer = await rawPeer()
+    const hadPlace: boolean[] = []
+    const relay = await falseRelay(stream => {
+      hadPlace.push(peer.node.services.own.relayed().length > 0)
+      if (hadPlace.length === 1 || hadPlace.length === 3) stream.send(framed(RESERVED))
+      else stream.abort(new Error('busy'))
+    })
+    await listenAt(peer, relay)
+    await until(() => peer.node.services.own.relayed().length === 0, 4000)
+    expect(hadPlace.slice(0, 4)).toEqual([false, true, true, true])
+  })
+})
