@@ -276,7 +276,8 @@ export class Dialer {
     // also between two short connections: each of them puts the next dial off
     if ((open().length === 0 && !strayed) || open().some(connection => this.#asTold.has(connection))) return
     // else two that name each other would take turns without end
-    if (open().some(({ direction }) => direction === 'inbound') && outranks?.(peer) !== true) return
+    const isDialled = open().some(({ direction, remoteAddr }) => direction === 'inbound' && !isRelayed(remoteAddr))
+    if (isDialled && outranks?.(peer) !== true) return
     try {
       const { remotePeer } = await this.#openTold(target, direct, { force: true })
       // at an address without an id, another may answer by now

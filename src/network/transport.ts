@@ -193,6 +193,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     clock,
     random,
     log,
+    isTold: peer => dialer.isTold(peer),
     sessions: () => control.sessions(),
     onFound: peer => dialer.addDiscovered(peer)
   })

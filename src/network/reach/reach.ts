@@ -25,6 +25,8 @@ interface ReachInit {
   /** part of a private network when set */
   readonly protector: Protector | undefined
   readonly policy: DialPolicy
+  /** whether the owner named an address of a peer */
+  readonly isTold: (peer: string) => boolean
   readonly sessions: () => readonly ControlSession[]
   readonly onFound: (peer: PeerInfo) => void
   readonly clock: Clock
@@ -63,7 +65,7 @@ export class Reach {
       own,
       onChange: dialable => this.#publish(dialable)
     })
-    this.#relay = new RelayKeeper({ node, own, relays, clock, log })
+    this.#relay = new RelayKeeper({ node, own, relays, isTold: init.isTold, clock, log })
     this.#exchange = new PeerExchange({
       node,
       clock,

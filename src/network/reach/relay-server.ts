@@ -87,12 +87,20 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
           connection.abort(new Error('this relay is full, and others have fewer places here'))
       }
     }
-    return reserve(peer, address)
+    const answer = reserve(peer, address)
+    // libp2p keeps that of the first connection
+    Object.assign(server.reservations.get(peer) ?? {}, { addr: address })
+    return answer
   }
   const get = server.reservationStore.get.bind(server.reservationStore)
   server.reservationStore.get = peer => (isOfKey(peer) ? get(peer) : undefined)
   const [asked, pieces] = [new HostRates(RELAY_LIMITS.asked), new HostRates(RELAY_LIMITS.pieces)]
   const memory = new RelayMemory()
+  // libp2p takes the oldest connection to a peer: that may be dead, or a stranger may be passing it on
+  const reservedOn = (oldest: Connection): Connection =>
+    components.connectionManager
+      .getConnections(oldest.remotePeer)
+      .find(({ remoteAddr }) => remoteAddr === server.reservations.get(oldest.remotePeer)?.addr) ?? oldest
   server.onHop = async (stream, connection) => {
     const host = publicNetwork(connection.remoteAddr)
     const now = performance.now()
@@ -102,12 +110,13 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     const over = new AbortController()
     const stopHop: RelayServer['stopHop'] = async (to, options) => {
       if (host !== undefined && hopsOf(components, host) > RELAY_LIMITS.connectionsPerHost) return undefined
-      const other = await server.stopHop(to, options)
+      const onward = reservedOn(to.connection)
+      const other = await server.stopHop({ ...to, connection: onward }, options)
       if (other === undefined) return undefined
       const site = host ?? connection.remotePeer.toString()
       readOnce(stream)
       joinPieces(stream, pieces.shareAt(connection.remoteAddr))
-      joinPieces(other, pieces.shareAt(to.connection.remoteAddr))
+      joinPieces(other, pieces.shareAt(onward.remoteAddr))
       holdBack(stream, other, bytes => memory.set(site, other, bytes))
       holdBack(other, stream, bytes => memory.set(site, stream, bytes))
       for (const end of [stream, other])

@@ -27,6 +27,8 @@ interface RelayKeeperInit {
   readonly node: Libp2p
   readonly own: OwnAddresses
   readonly relays: RelayTransport
+  /** whether the owner named a peer; default: none */
+  readonly isTold?: (peer: string) => boolean
   readonly clock: Clock
   readonly log: Logger
 }
@@ -48,7 +50,7 @@ export class RelayKeeper {
     if (!this.#wanted || !detail.protocols.includes(RELAY_V2_HOP_CODEC)) return
     this.#soon ??= setTimeout(() => {
       this.#soon = undefined
-      if (this.#init.relays.held().length < RELAYS) this.look()
+      this.look()
     }, SOON_MS).unref()
   }
 
@@ -93,18 +95,18 @@ export class RelayKeeper {
   }
 
   async #look(): Promise<void> {
-    const { own, relays, log, clock } = this.#init
+    const { own, relays, isTold, log, clock } = this.#init
     if (!this.#wanted) return await relays.closeListeners()
-    if (relays.held().length >= RELAYS) return
     // each may take seconds to refuse, and a host can have any number of them
     const refusing = new Set<string>()
     for (const connection of await this.#candidates()) {
       const peer = connection.remotePeer.toString()
       const host = hostOrPeer(connection)
       const held = relays.held().map(place => hostOrPeer(place.connection))
-      if (this.#stopped || held.length >= RELAYS) return
-      if (refusing.has(host) || held.includes(host) || relays.reservationEnd(peer) !== undefined) continue
-      if (held.length > 0 && this.#hasRefused(peer)) continue
+      if (this.#stopped) return
+      if (!this.#isNeeded(connection)) continue
+      const isSpare = refusing.has(host) || held.includes(host) || (held.length > 0 && this.#hasRefused(peer))
+      if (isSpare && isTold?.(peer) !== true) continue
       try {
         await own.listen(`${withId(connection.remoteAddr, connection.remotePeer)}/p2p-circuit`)
         this.#refused.delete(peer)
@@ -117,6 +119,13 @@ export class RelayKeeper {
     }
   }
 
+  /** One that the owner named always is: workers were given the address there, and strangers could fill all places. */
+  #isNeeded({ remotePeer }: Connection): boolean {
+    const { relays, isTold } = this.#init
+    const peer = remotePeer.toString()
+    return relays.reservationEnd(peer) === undefined && (relays.held().length < RELAYS || isTold?.(peer) === true)
+  }
+
   #hasRefused(peer: string): boolean {
     return this.#init.clock.now() - (this.#refused.get(peer) ?? -Infinity) < REFUSED_MS
   }
@@ -126,7 +135,9 @@ export class RelayKeeper {
     const { node } = this.#init
     const direct = node
       .getConnections()
-      .filter(connection => !isRelayed(connection.remoteAddr) && connection.limits === undefined)
+      .filter(
+        connection => !isRelayed(connection.remoteAddr) && connection.limits === undefined && this.#isNeeded(connection)
+      )
     const serving = await Promise.all(direct.map(async connection => await serves(node, connection.remotePeer)))
     const refusedAt = (connection: Connection): number => this.#refused.get(connection.remotePeer.toString()) ?? 0
     return direct.filter((_, index) => serving[index] === true).sort((a, b) => refusedAt(a) - refusedAt(b))
