@@ -146,6 +146,17 @@ export function relayOf(address: Multiaddr): string | undefined {
   return /\/p2p\/([^/]+)\/p2p-circuit/.exec(address.toString())?.[1]
 }
 
+/** An address through a relay has the id of that, too. */
+export function withPeer(address: Multiaddr, peer: string): Multiaddr {
+  return address.getComponents().at(-1)?.name === 'p2p' ? address : address.encapsulate(`/p2p/${peer}`)
+}
+
+/** These addresses and those of the relays that they lead through, each once. */
+export function withRelays(addresses: readonly Multiaddr[]): Multiaddr[] {
+  const relays = addresses.flatMap(it => (relayOf(it) === undefined ? [] : it.decapsulate('/p2p-circuit')))
+  return [...new Map([...addresses, ...relays].map(it => [String(it), it])).values()]
+}
+
 /** An address through a relay has two peer ids; this leaves room to spare. */
 export const MAX_ADDRESS_CHARS = 300
 

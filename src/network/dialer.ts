@@ -8,7 +8,7 @@ import { type Backoff, backoff } from '../util/backoff.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
-import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, remembering } from './addresses.ts'
+import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, remembering, withPeer } from './addresses.ts'
 import { TOLD } from './limits/dial-policy.ts'
 import { type DialTrouble, dialTrouble } from './dial-trouble.ts'
 import { toError } from './stream-io.ts'
@@ -273,6 +273,9 @@ export class Dialer {
     const direct = target.told.filter(address => !isRelayed(address))
     if (peer === undefined || direct.length === 0) return
     const open = (): Connection[] => node.getConnections().filter(({ remotePeer }) => remotePeer.toString() === peer)
+    // it may have been opened as the relay of another
+    const isNamed = (c: Connection): boolean => c.direction === 'outbound' && direct.some(a => a.equals(c.remoteAddr))
+    if (open().length > 0 && open().every(isNamed)) return void (target.isAway = false)
     // also between two short connections: each of them puts the next dial off
     if ((open().length === 0 && !strayed) || open().some(connection => this.#asTold.has(connection))) return
     // else two that name each other would take turns without end
@@ -392,9 +395,4 @@ function countByHost(targets: readonly Target[]): ReadonlyMap<string, number> {
   const counts = new Map<string, number>()
   for (const target of targets) for (const host of hostsOf(target)) counts.set(host, (counts.get(host) ?? 0) + 1)
   return counts
-}
-
-/** An address through a relay has the id of that, too. */
-function withPeer(address: Multiaddr, peer: string): Multiaddr {
-  return address.getComponents().at(-1)?.name === 'p2p' ? address : address.encapsulate(`/p2p/${peer}`)
 }

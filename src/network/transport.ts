@@ -3,7 +3,7 @@ import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
-import { parseAddresses, publicNetwork, sharedAddress } from './addresses.ts'
+import { parseAddresses, publicNetwork, sharedAddress, withRelays } from './addresses.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
 import { type Authorize, BlobServer } from './blob-server.ts'
@@ -238,7 +238,8 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     await close()
     throw error
   }
-  dialer.start(peers)
+  // a relay on the way is named too: a stranger could pass the connection to it on, and let nothing through
+  dialer.start(withRelays(peers))
   reach.start()
   forwarding?.start()
   setImmediate(ready.resolve)
