@@ -8,7 +8,7 @@ import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
-import { type DialPolicy, dialToldApart, TOLD } from './limits/dial-policy.ts'
+import { type DialPolicy, dialToldApart, isToldDial } from './limits/dial-policy.ts'
 import { hostNetwork, isRelayed, plainIp } from './addresses.ts'
 import { hostAt, HostRates } from './limits/host-rates.ts'
 import { identifyPushService, identifyService } from './identify.ts'
@@ -130,7 +130,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
 /** Dials are counted by the transports: the gater is also asked about addresses that are never dialled. */
 async function countDial(policy: DialPolicy | undefined, address: Multiaddr, options: object): Promise<void> {
   // strangers cannot use up the dials that the owner asked for
-  if ('priority' in options && options.priority === TOLD) return
+  if (isToldDial(options)) return
   if (policy?.takeDial(address, performance.now()) !== false) return
   // libp2p stores each failure and tries the next address: without a wait nothing else would run meanwhile
   await delay(REFUSAL_MS)

@@ -15,6 +15,8 @@ const REMEMBERED = 1024
 const LOOKED_AT = 32
 /** Dials of one host. A single answer of the DHT can name thousands of its ports. */
 const DIALS = { perSecond: 2, atOnce: 64 } as const
+/** Through a relay: half of what that answers. The rest is for this node's place there, and what its owner named. */
+const RELAYED_DIALS = { perSecond: 1, atOnce: 16 } as const
 
 /**
  * Decides which addresses may be dialled. Strangers publish addresses, in the DHT and in lists of peers, and must not
@@ -31,6 +33,7 @@ export class DialPolicy {
   readonly #lists = new Set<string>()
   readonly #announced = new BoundedMap<string, true>(REMEMBERED)
   readonly #dials = new HostRates(DIALS)
+  readonly #relayedDials = new HostRates(RELAYED_DIALS)
 
   /**
    * @param local many nodes on one machine: everything may be dialled
@@ -78,7 +81,8 @@ export class DialPolicy {
 
   /** Counts a dial; false when its host has had too many. Also at an address of the owner: strangers can name it. */
   takeDial(address: Multiaddr, now: number): boolean {
-    return this.#local || this.#dials.of(hostAt(address), now).tryTake(now)
+    const dials = isRelayed(address) ? this.#relayedDials : this.#dials
+    return this.#local || dials.of(hostAt(address), now).tryTake(now)
   }
 
   /** Picks at most eight of a stranger's addresses: IP addresses that may be dialled, directly or through a relay. */
@@ -132,6 +136,10 @@ const NAMES = ['dns', 'dns4', 'dns6']
 /** The priority of dials to addresses that the owner named. It is passed on to that of a relay on their way. */
 export const TOLD = 100
 
+export function isToldDial(options: object = {}): boolean {
+  return 'priority' in options && options.priority === TOLD
+}
+
 /** libp2p's class has this property, its type does not. */
 interface Dialing {
   readonly getConnections: (peer: PeerId) => readonly Connection[]
@@ -153,7 +161,7 @@ export function dialToldApart(
   const { dial } = dialQueue
   const apart: unknown = Object.create(dialQueue, { queue: { value: new PriorityQueue() } })
   dialQueue.dial = async (target, options) => {
-    if (options?.priority === TOLD) return await dial.call(apart, target, options)
+    if (isToldDial(options)) return await dial.call(apart, target, options)
     const peers = isPeerId(target) ? [target] : [target].flat().flatMap(address => idAt(address) ?? [])
     // libp2p would dial again where the connection leads through a relay
     const open = peers.flatMap(peer => manager.getConnections(peer)).find(({ status }) => status === 'open')

@@ -29,8 +29,8 @@ export const RELAY_LIMITS = {
   waitingBytes: 1024 * 1024,
   /** of all relayed connections together */
   memoryBytes: 128 * 1024 * 1024,
-  /** relayed connections at a time from one peer, and to one peer */
-  connectionsFrom: 4,
+  /** relayed connections at a time from one peer, and to one peer. Its question for a place counts as one from it */
+  connectionsFrom: 8,
   connectionsTo: 64,
   /** from nodes that share a public address: a host has more keys here than those that it dials with */
   connectionsPerHost: 64,

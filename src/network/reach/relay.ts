@@ -10,6 +10,7 @@ import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { hostOrPeer, isRelayed } from '../addresses.ts'
+import { isToldDial } from '../limits/dial-policy.ts'
 import { toError } from '../stream-io.ts'
 import type { OwnAddresses } from './own-addresses.ts'
 import { RelayPlace } from './relay-place.ts'
@@ -163,11 +164,16 @@ interface WithReservations {
   onStop: StreamHandler
 }
 
+/** So long a relay may still count a connection that was closed. */
+const CLOSING_MS = 3000
+
 const nothing = (): void => undefined
 
 /** Dials through relays, and knows which listeners are theirs. */
 export class RelayTransport {
   readonly #places = new Set<RelayPlace>()
+  /** the connections that strangers have this node keep, or open, by their relay */
+  readonly #ofStrangers = new Set<{ readonly relay: string }>()
   readonly #countDial: (address: Multiaddr, options: object) => Promise<void>
 
   /** @param countDial rejects when there were too many through the host of a relay */
@@ -199,7 +205,8 @@ export class RelayTransport {
       const through = multiaddr(`${withId(remoteAddr, remotePeer)}/p2p-circuit${peer}`)
       // libp2p dials a neighbour in the DHT again as soon as it hangs up, and each time costs a handshake
       await this.#countDial(through, options)
-      return await dial(through, options)
+      if (isToldDial(options)) return await dial(through, options)
+      return await this.#asStranger(remotePeer.toString(), async () => await dial(through, options))
     }
     transport.createListener = () => {
       const place = new RelayPlace(components.connectionManager)
@@ -208,6 +215,25 @@ export class RelayTransport {
       return place
     }
     return transport
+  }
+
+  /** Strangers get half of what a relay gives this node: with all, it would lose its place there, or its coordinator. */
+  async #asStranger(relay: string, dial: () => Promise<Connection>): Promise<Connection> {
+    if ([...this.#ofStrangers].filter(other => other.relay === relay).length >= RELAY_LIMITS.connectionsFrom / 2)
+      throw new Error('enough strangers are connected through its relay')
+    const one = { relay }
+    const end = (): void => void this.#ofStrangers.delete(one)
+    this.#ofStrangers.add(one)
+    try {
+      const connection = await dial()
+      const onClose = (): void => void setTimeout(end, CLOSING_MS).unref()
+      if (connection.status === 'open') connection.addEventListener('close', onClose, { once: true })
+      else onClose()
+      return connection
+    } catch (error) {
+      end()
+      throw error
+    }
   }
 
   /** The reservations that this node has. */

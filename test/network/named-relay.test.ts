@@ -1,0 +1,138 @@
+import { peerIdFromString } from '@libp2p/peer-id'
+import { multiaddr } from '@multiformats/multiaddr'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { Dice } from '../../src/cluster/chaos/dice.ts'
+import { Link } from '../../src/cluster/chaos/proxy.ts'
+import { Dialer } from '../../src/network/dialer.ts'
+import { DialPolicy, TOLD } from '../../src/network/limits/dial-policy.ts'
+import { HostRates } from '../../src/network/limits/host-rates.ts'
+import { RELAY_LIMITS } from '../../src/network/reach/relay-server.ts'
+import { startNode, type TestNode, until } from './support/nodes.ts'
+import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+import { behindRelay } from './support/relayed.ts'
+
+const addressOf = ({ node }: RawPeer): string => String(node.getMultiaddrs()[0])
+const portOf = (address: string): number => Number(/\/tcp\/(\d+)/.exec(address)?.[1])
+const at = ({ port }: Link, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
+const isAt = ({ transport }: TestNode, relay: string): boolean =>
+  transport.addresses().some(address => address.includes(`/p2p/${relay}/p2p-circuit`))
+
+/** Passes all on to a port; to nothing by default. */
+async function linkTo(port = 1): Promise<Link> {
+  const link = await Link.open(port, new Dice(1))
+  onTestFinished(async () => await link.close())
+  return link
+}
+
+/** Returns what waits for a condition, while nodes look again and again for relays and for what their owners named. */
+function fastLooks(): (condition: () => boolean) => Promise<void> {
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  onTestFinished(() => void vi.useRealTimers())
+  return async condition =>
+    await vi.waitFor(
+      () => {
+        if (condition()) return
+        vi.advanceTimersByTime(10_000)
+        throw new Error(`never true: ${condition.toString()}`)
+      },
+      { timeout: 10_000, interval: 300 }
+    )
+}
+
+/** A node that listens nowhere, and what has it dial a peer that strangers named. */
+async function hidden(role: 'coordinator' | 'worker', peers: string[]): Promise<[TestNode, (to: string) => void]> {
+  const start = vi.spyOn(Dialer.prototype, 'start')
+  const node = await startNode({ role, listen: [], peers })
+  const [dialer] = start.mock.contexts as Dialer[]
+  start.mockRestore()
+  const find = (to: string): void =>
+    dialer?.addDiscovered({ id: peerIdFromString(to.split('/').at(-1) ?? ''), multiaddrs: [multiaddr(to)] })
+  return [node, find]
+}
+
+describe('a coordinator gets its place at the relay that its owner named', () => {
+  it('when strangers have taken all places while that was away', async () => {
+    const [looked, named] = [fastLooks(), await linkTo()]
+    const relay = await startNode({ serveRelay: true })
+    const [coordinator, find] = await hidden('coordinator', [at(named, relay.transport.self)])
+    const strangers = await Promise.all([1, 2, 3].map(async () => await startNode({ serveRelay: true })))
+    for (const { address } of strangers) find(address)
+    await looked(() => strangers.every(({ transport }) => isAt(coordinator, transport.self)))
+    named.retarget(portOf(relay.address))
+    await looked(() => isAt(coordinator, relay.transport.self))
+  }, 30_000)
+
+  it('when that has come through the relay of a stranger first', async () => {
+    const [looked, named] = [fastLooks(), await linkTo()]
+    const [stranger, first] = [await startNode({ serveRelay: true }), await startNode()]
+    const { self } = first.transport
+    await first.transport.close()
+    const [coordinator, find] = await hidden('coordinator', [at(named, self)])
+    find(stranger.address)
+    await looked(() => isAt(coordinator, stranger.transport.self))
+    const relay = await startNode({
+      serveRelay: true,
+      dataDir: first.dataDir,
+      peers: coordinator.transport.addresses()
+    })
+    await until(() => coordinator.transport.peers().includes(self))
+    named.retarget(portOf(relay.address))
+    await looked(() => isAt(coordinator, self))
+  }, 30_000)
+})
+
+// a stranger can have the other one opened, pass it on, and then let nothing through
+it('a relay reaches a node on the connection by which that asked for its place', async () => {
+  const [relay, far, near] = [await rawPeer({ serveRelay: true }), await rawPeer(), await rawPeer()]
+  const circuit = `${addressOf(relay)}/p2p-circuit`
+  await far.node.services.own.listen(circuit)
+  await far.node.services.relays.closeListeners()
+  const [held] = relay.node.getConnections()
+  const [old] = far.node.getConnections()
+  Object.assign(held ?? {}, { newStream: () => Promise.reject(new Error('it is held up')) })
+  Object.assign(old ?? {}, { limits: {} })
+  await far.node.dial(multiaddr(addressOf(relay)), { force: true })
+  await far.node.services.own.listen(circuit)
+  await near.node.dial(multiaddr(`${circuit}/p2p/${far.peerId}`))
+})
+
+it('a worker goes back to the relay in the address that its owner named', async () => {
+  const looked = fastLooks()
+  const { relay, far } = await behindRelay()
+  const [named, between] = [await linkTo(), await linkTo(portOf(addressOf(relay)))]
+  const [, find] = await hidden('worker', [`${at(named, relay.peerId)}/p2p-circuit/p2p/${far.peerId}`])
+  find(at(between, relay.peerId))
+  await until(() => relay.node.getConnections().length === 2)
+  const [, passedOn] = relay.node.getConnections()
+  named.retarget(portOf(addressOf(relay)))
+  await looked(() => passedOn?.status !== 'open')
+  await until(() => far.node.getConnections().length === 2)
+}, 30_000)
+
+describe('strangers that a node dials through a relay', () => {
+  it('leave it room there for its own place, and for what its owner named', async () => {
+    const { relay, address } = await behindRelay()
+    const [{ node }, circuit] = [await rawPeer(), `${addressOf(relay)}/p2p-circuit`]
+    const strangers = await Promise.all(Array.from({ length: 9 }, async () => await rawPeer()))
+    for (const stranger of strangers) await stranger.node.services.own.listen(circuit)
+    const dial = async ({ peerId }: RawPeer) => await node.dial(multiaddr(`${circuit}/p2p/${peerId}`))
+    const dialled = await Promise.allSettled(strangers.map(dial))
+    await node.services.own.listen(circuit)
+    await node.dial(multiaddr(address), { priority: TOLD } as object)
+    const open = dialled.flatMap(result => (result.status === 'fulfilled' ? result.value : []))
+    expect(open).toHaveLength(4)
+    for (const connection of open) connection.abort(new Error('others may come'))
+    await vi.waitFor(async () => await Promise.all(strangers.slice(-4).map(dial)), 5000)
+  }, 30_000)
+
+  it('leave it questions that the relay answers', () => {
+    const [policy, relay] = [new DialPolicy(false), new HostRates(RELAY_LIMITS.asked).of('11.22.33.1', 0)]
+    const address = multiaddr(
+      '/ip4/11.22.33.44/tcp/1/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN/p2p-circuit'
+    )
+    for (let now = 0; now < 600_000; now += 100) {
+      while (policy.takeDial(address, now)) relay.tryTake(now)
+      if (now % 2000 === 0) expect(relay.tryTake(now)).toBe(true)
+    }
+  })
+})
