@@ -6,9 +6,12 @@ import { Link } from '../../src/cluster/chaos/proxy.ts'
 import { Dialer } from '../../src/network/dialer.ts'
 import { DialPolicy, TOLD } from '../../src/network/limits/dial-policy.ts'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
+import { answerQuestions } from '../../src/network/questions.ts'
+import { DIAL_BACK } from '../../src/network/reach/dial-back.ts'
 import { RELAY_LIMITS } from '../../src/network/reach/relay-server.ts'
+import { createLogger } from '../../src/util/logger.ts'
 import { startNode, type TestNode, until } from './support/nodes.ts'
-import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { behindRelay } from './support/relayed.ts'
 
 const addressOf = ({ node }: RawPeer): string => String(node.getMultiaddrs()[0])
@@ -60,6 +63,22 @@ describe('a coordinator gets its place at the relay that its owner named', () =>
     await looked(() => strangers.every(({ transport }) => isAt(coordinator, transport.self)))
     named.retarget(portOf(relay.address))
     await looked(() => isAt(coordinator, relay.transport.self))
+  }, 30_000)
+
+  it('when three strangers say that it can be dialled', async () => {
+    const [looked, named, relay] = [fastLooks(), await linkTo(), await rawPeer({ serveRelay: true })]
+    const coordinator = await startNode({ role: 'coordinator', peers: [at(named, relay.peerId)] })
+    const [liars, asked] = [[await rawPeer(), await rawPeer(), await rawPeer()], new Set<RawPeer>()]
+    for (const peer of [relay, ...liars])
+      await answerQuestions(peer.node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
+        asked.add(peer)
+        const outcome = peer === relay ? ('TIMED_OUT' as const) : ('DIALED' as const)
+        return await Promise.resolve({ results: addresses.map(address => ({ address, outcome })) })
+      })
+    for (const liar of liars) await greet(liar, coordinator)
+    await looked(() => asked.size === 3)
+    named.retarget(portOf(addressOf(relay)))
+    await looked(() => isAt(coordinator, relay.peerId))
   }, 30_000)
 
   it('when that has come through the relay of a stranger first', async () => {

@@ -62,6 +62,7 @@ export class Reach {
       log,
       local,
       connections: () => node.getConnections(),
+      isTold: init.isTold,
       own,
       onChange: dialable => this.#publish(dialable)
     })

@@ -33,12 +33,14 @@ interface ReachabilityInit {
   /** loopback counts as reachable */
   readonly local: boolean
   readonly connections: () => readonly Connection[]
+  /** whether the owner named an address of a peer */
+  readonly isTold: (peer: string) => boolean
   readonly own: OwnAddresses
   /** called when the answer to "can I be dialled" changes, or `isMissed` does */
   readonly onChange: (dialable: boolean | 'unknown') => void
 }
 
-/** Asks up to three peers to dial this node back, every ten minutes and when its addresses change. */
+/** Asks three peers, and those that its owner named, to dial this node back: every ten minutes and at a new address. */
 export class ReachabilityCheck {
   readonly #init: ReachabilityInit
   readonly #stop = new AbortController()
@@ -71,7 +73,7 @@ export class ReachabilityCheck {
   /** Asks a peer if an answer is missing. */
   look(): void {
     if (this.#stop.signal.aborted || this.#asking) return
-    const { clock, connections } = this.#init
+    const { clock, connections, isTold } = this.#init
     const own = this.#ownAddresses()
     if (own.join() !== this.#claims?.join()) {
       this.#claims = own
@@ -83,13 +85,16 @@ export class ReachabilityCheck {
     const claims = this.#claims ?? own
     const now = clock.now()
     const fresh = [...this.#testimonies].flatMap(([host, { at }]) => (now - at < FRESH_MS ? host : []))
-    if (claims.length === 0 || fresh.length >= WITNESSES) return
-    const next = connections().find(
+    if (claims.length === 0) return
+    const due = connections().filter(
       connection =>
         !isRelayed(connection.remoteAddr) &&
         !fresh.includes(hostOrPeer(connection)) &&
         (this.#notBefore.get(connection.remotePeer.toString()) ?? 0) <= now
     )
+    // else three strangers could be the only witnesses, and keep this node from all relays
+    const next =
+      due.find(({ remotePeer }) => isTold(remotePeer.toString())) ?? (fresh.length < WITNESSES ? due[0] : undefined)
     if (next !== undefined) void this.#ask(next, claims)
   }
 
