@@ -90,10 +90,6 @@ interface RevealRequest {
   askedAt?: number
   /** when it was asked for first since the worker last showed it; default: `askedAt` */
   since?: number
-  /** requests since then */
-  asks: number
-  /** how often it was then waited for in vain; default 0 */
-  inVain?: number
   /** the result was shown, and its content is on its way */
   isComing?: boolean
   /** times its content could not be had after it was shown */
@@ -179,7 +175,7 @@ export function mayShowAtOnce({ state, showsAtOnce, trusted }: Attempt): boolean
 }
 
 export function commitAttempt(attempt: Attempt, id: AttemptId, commitment: Commitment): CommittedAttempt {
-  return become<CommittedAttempt>(attempt, id, { state: 'COMMITTED', commitment, reveal: { asks: 0, lost: 0 } })
+  return become<CommittedAttempt>(attempt, id, { state: 'COMMITTED', commitment, reveal: { lost: 0 } })
 }
 
 export function revealAttempt(attempt: Attempt, id: AttemptId, result: Result): RevealedAttempt {

@@ -289,7 +289,7 @@ function continueChunk(turn: Turn, job: Job, chunk: Chunk): void {
     if (attempt.worker !== self) {
       // its worker can be heard only from now on, however long the start took
       attempt.expiresAt = turn.now + Math.max(config.leaseTtlMs, RETURN_MS)
-      if (attempt.state === 'COMMITTED') attempt.reveal = { asks: 0, lost: attempt.reveal.lost }
+      if (attempt.state === 'COMMITTED') attempt.reveal = { lost: attempt.reveal.lost }
     } else if (attempt.state === 'RUNNING') {
       const why = reason('WORKER_GONE', 'the coordinator was restarted during its reference run')
       endAttempt(turn, { job, chunk, attempt }, 'EXPIRED', why)

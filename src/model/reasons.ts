@@ -100,7 +100,6 @@ export const REASON_CODES = [
   'RESULT_CHECKER_REJECTED',
   'WRONG_RESULT',
   'BAD_REVEAL',
-  'NO_REVEAL',
   'NO_AGREEMENT',
   'REVOKED'
 ] as const

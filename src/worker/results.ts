@@ -27,7 +27,7 @@ import {
 } from './attempts.ts'
 import { recordOf } from './coordinator-records.ts'
 import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
-import { EXCUSED, expectDraw, noteDeed, noteFault, noteRecall } from './coordinator-fairness.ts'
+import { expectDraw, noteDeed, noteFault, noteRecall } from './coordinator-fairness.ts'
 import { giveBackWaiting, hasRoomForList } from './leases.ts'
 import { runShareOf } from './owner/allowance.ts'
 import { endRun, slotsTakenBy } from './run-queue.ts'
@@ -300,9 +300,6 @@ function noteRejectedResult(
   const { coordinator, id, outcome } = attempt
   if (why?.code === 'REVOKED') return
   const evidence = shown === undefined ? undefined : evidenceAgainstMe(turn, coordinator, shown)
-  // the result, or the request for it, was lost on the way
-  if (why?.code === 'NO_REVEAL' && attempt.state === 'COMMITTED')
-    return noteFault(turn, attempt, 'unexplained', EXCUSED)
   const isOfThisResult =
     evidence !== undefined &&
     evidence.jobId === id.jobId &&

@@ -39,7 +39,7 @@ describe('reveals that point to more', () => {
             state: 'COMMITTED',
             expiresAt: 1e12,
             commitment: { hash: '', at: 1 },
-            reveal: { askedAt: 1, asks: 1, lost: 0 }
+            reveal: { askedAt: 1, lost: 0 }
           }
         ]
       }

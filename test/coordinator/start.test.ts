@@ -73,7 +73,7 @@ describe('a coordinator that was away', () => {
         worker: 'w2',
         state: 'COMMITTED',
         commitment: { hash: 'bb', at: storedAt },
-        reveal: { asks: 0, lost: 0 }
+        reveal: { lost: 0 }
       }
     ]
     job.late.add(0)

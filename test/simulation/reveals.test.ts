@@ -113,6 +113,18 @@ describe('what a worker shows', () => {
     expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
     expect(network.earned('holder')).toBe(0n)
   })
+  // somebody in between need only hold up the requests, and let its heartbeats through
+  it('earns its worker no strike when it does not come, and others run the chunk', () => {
+    const network = new SimulatedNetwork(55, { platforms: [] })
+    network.addWorker('held', { taskMs: 10, hides: true })
+    network.submit(simulatedJob(ID, { replicas: 1 }), 4)
+    network.run(35_000)
+    network.addWorker('w1', { taskMs: 100 })
+    network.run(40_000)
+    expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
+    expect(network.coordinator.reputations.get('held')?.strikes ?? []).toEqual([])
+    expect(network.earned('held')).toBe(0n)
+  })
   it('keeps its chunk no longer than a late run would when it comes too slowly', () => {
     const network = new SimulatedNetwork(57, { platforms: [] })
     network.addWorker('slow', { taskMs: 100, losesReveals: 3 })

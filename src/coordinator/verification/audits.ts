@@ -87,7 +87,7 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
     commitment.batch = { id, place }
     if (drawn.has(place))
       commitment.auditBy = isTrustedAudit(lotOf(seed, idOf(found)), hashOf(attempt)) ? 'trusted' : 'any'
-    attempt.reveal = { askedAt: turn.now, asks: 1, lost: 0 }
+    attempt.reveal = { askedAt: turn.now, lost: 0 }
     turn.askReveal(worker, id, { ...idOf(found), commitment: commitment.hash }, { drawFollows: true })
     turn.saveChunk(job, chunk)
   }

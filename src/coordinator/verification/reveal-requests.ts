@@ -123,7 +123,6 @@ export function askForReveal(turn: Turn, found: Found<CommittedAttempt>): void {
   const { worker, commitment, reveal } = found.attempt
   reveal.since ??= reveal.askedAt ?? turn.now
   reveal.askedAt = turn.now
-  reveal.asks++
   turn.askReveal(worker, commitment.batch?.id ?? '', { ...idOf(found), commitment: commitment.hash })
 }
 

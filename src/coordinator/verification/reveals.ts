@@ -48,7 +48,7 @@ function takeAtOnce(turn: Turn, worker: string, id: AttemptId | undefined): Foun
   const found = findAttempt(turn.state, worker, id)
   if (found === undefined || !mayShowAtOnce(found.attempt)) return undefined
   const attempt = noteCommit(turn, found, '')
-  attempt.reveal = { askedAt: turn.now, asks: 1, lost: 0 }
+  attempt.reveal = { askedAt: turn.now, lost: 0 }
   return { ...found, attempt }
 }
 
@@ -117,41 +117,31 @@ export function onRevealLost(turn: Turn, worker: string, id: AttemptId): void {
     retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
     return
   }
-  // it did show the result: requests before that do not count towards a strike
-  found.attempt.reveal = { asks: 0, lost }
+  // it did show the result: its time begins again
+  found.attempt.reveal = { lost }
   askForReveal(turn, found)
 }
 
 /** A result that was asked for is asked for again after this long. */
 const ASK_AGAIN_MS = 10_000
-/** After so many waits in vain the worker is struck: a request may be lost. */
-const MOST_WAITS = 3
-/** After so many requests it is struck even if it reconnected each time. */
-const MOST_ASKS_IN_ALL = 30
 /** Then others run the chunk: a worker is asked again whenever it says that it is done, or comes back. */
 const MOST_REVEAL_MS = 60_000
 
-/** Asks again for results that are overdue, and strikes a worker that is there and does not show its result. */
+/**
+ * Asks again for results that are overdue, and gives them up in the end. That earns no strike: somebody in between can
+ * hold up the requests, and let the heartbeats through.
+ */
 export function chaseReveals(turn: Turn, job: Job): void {
   for (const chunk of chunksAt(job, job.active)) {
     for (const attempt of attemptsIn(chunk, 'COMMITTED')) {
       const found = { job, chunk, attempt }
-      const { askedAt, asks, isComing, since = askedAt } = attempt.reveal
+      const { askedAt, isComing, since = askedAt } = attempt.reveal
       if (askedAt === undefined || since === undefined || isComing === true) continue
       if (turn.state.workers.get(attempt.worker)?.connected !== true) continue
       if (turn.now - since >= MOST_REVEAL_MS) {
         const text = `it did not show its result within ${MOST_REVEAL_MS / 1000} s`
         retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
-        continue
-      }
-      // the lease of a long task outlasts the silence of its worker, as of one that waits for its pay
-      if (attempt.expiresAt <= turn.now) continue
-      if (turn.now - askedAt < ASK_AGAIN_MS && asks < MOST_ASKS_IN_ALL) continue
-      const inVain = (attempt.reveal.inVain ?? 0) + 1
-      attempt.reveal.inVain = inVain
-      if (inVain < MOST_WAITS && asks < MOST_ASKS_IN_ALL) askForReveal(turn, found)
-      else
-        rejectAndStrike(turn, found, 'NO_REVEAL', `committed, but did not show its result although asked ${asks} times`)
+      } else if (turn.now - askedAt >= ASK_AGAIN_MS) askForReveal(turn, found)
     }
     // a result that was waited for may have ended without one, or its worker been banned
     if (chunk.disputed || awaitsReveals(turn.state, job, chunk)) reviewChunk(turn, job, chunk)

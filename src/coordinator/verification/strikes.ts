@@ -135,7 +135,7 @@ const BLAMELESS = {
 export function rejectAndStrike(
   turn: Turn,
   found: Found,
-  code: 'WRONG_RESULT' | 'BAD_REVEAL' | 'NO_REVEAL',
+  code: 'WRONG_RESULT' | 'BAD_REVEAL',
   text: string,
   evidence?: Evidence
 ): void {
@@ -184,7 +184,7 @@ export function strike(turn: Turn, incident: Incident): void {
 
 /**
  * On whose word a worker is struck; undefined: on that of the coordinator itself. Whatever goes wrong in the job of a
- * member may be the doing of that member, also a result that is not shown, or not as it should be.
+ * member may be the doing of that member, also a result that is not shown as it should be.
  */
 function accuserFor(state: CoordinatorState, { jobId, reason: { code } }: Incident): string | undefined {
   const job = state.jobs.get(jobId)
