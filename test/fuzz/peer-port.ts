@@ -40,8 +40,8 @@ export function joinsAndSecrets(): Target {
   }
 }
 
-const withLength = (...parts: Uint8Array[]): Uint8Array => framed(Buffer.concat(parts)).subarray()
-const field = (id: number, ...parts: Uint8Array[]): Uint8Array =>
+export const withLength = (...parts: Uint8Array[]): Uint8Array => framed(Buffer.concat(parts)).subarray()
+export const field = (id: number, ...parts: Uint8Array[]): Uint8Array =>
   Buffer.concat([Buffer.of((id << 3) | 2), withLength(...parts)])
 const opening = (protocol: string): Uint8Array =>
   Buffer.concat(['/multistream/1.0.0', protocol].map(line => withLength(Buffer.from(`${line}\n`))))
@@ -62,7 +62,7 @@ function firstMessages(peer: NetworkNode): readonly (readonly [string, Uint8Arra
   ]
 }
 
-async function started(): Promise<NetworkNode> {
+export async function started(): Promise<NetworkNode> {
   const node = await createNode({
     privateKey: await generateKeyPair('Ed25519'),
     listen: ['/ip4/127.0.0.1/tcp/0'],

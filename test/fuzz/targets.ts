@@ -5,6 +5,7 @@ import { assemblers, partitioners } from './engines.ts'
 import { blockFolders, endpoints, identities, journals, mirrors } from './files.ts'
 import { workerHttp } from './http-worker.ts'
 import { http, rawHttp } from './http.ts'
+import { peerAnswers } from './peer-answers.ts'
 import { joinsAndSecrets, peerPort } from './peer-port.ts'
 import { evidence, jobReceipts, joinCodes, layers, workerReceipts } from './received-files.ts'
 import type { Target } from './run.ts'
@@ -44,6 +45,7 @@ export const targets: readonly Listed[] = [
   listed('answers of a router', routers),
   listed('joins and secrets', joinsAndSecrets),
   listed('bytes to the port for peers', peerPort),
+  listed('answers of relays and the directory', peerAnswers),
   listed('receipts', receipts),
   listed('result lists', resultLists),
   listed('task specifications', specs),
