@@ -174,9 +174,9 @@ function corrupt(message: string): NightshiftError {
 /** Turns any error into one that a fetch may end with. */
 function fetchError(peer: string, error: Error): Error {
   if (error instanceof PeerFault)
-    return error.reason === 'FRAME_TRUNCATED'
-      ? unreachable(peer, error.message, error)
-      : corrupt(`the peer ${peer} broke the protocol: ${error.message}`)
+    return error.offence
+      ? corrupt(`the peer ${peer} broke the protocol: ${error.message}`)
+      : unreachable(peer, error.message, error)
   return error instanceof NightshiftError ? error : unreachable(peer, error.message, error)
 }
 

@@ -172,7 +172,7 @@ function spender({ stream }: Encrypted, share: Share, isRelay: () => boolean): (
     const ms = share.take(cost, performance.now())
     if (ms > 0 && !waits) wait(ms)
     else if (waits && (late += cost) > mostLate && (late > MOST_LATE_OF_RELAY || !isRelay()))
-      throw new PeerFault('MISBEHAVED', 'the peer keeps this node too busy')
+      throw new PeerFault('TOO_BUSY', 'the peer keeps this node too busy')
   }
 }
 

@@ -12,10 +12,16 @@ type FaultReason =
   | 'HELLO_REPEATED'
   | 'VERSION_MISMATCH'
   | 'DEADLINE_PASSED'
+  | 'TOO_BUSY'
   | 'MISBEHAVED'
 
 /** Faults that happen to honest peers too, and so do not count towards a ban. */
-const FORGIVEN: ReadonlySet<FaultReason> = new Set(['VERSION_MISMATCH', 'DEADLINE_PASSED', 'FRAME_TRUNCATED'])
+const FORGIVEN: ReadonlySet<FaultReason> = new Set([
+  'VERSION_MISMATCH',
+  'DEADLINE_PASSED',
+  'FRAME_TRUNCATED',
+  'TOO_BUSY'
+])
 
 /** A breach of the protocol by a peer. It ends the connection to the peer, never the node. */
 export class PeerFault extends NightshiftError {
