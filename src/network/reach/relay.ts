@@ -35,8 +35,8 @@ interface RelayKeeperInit {
 }
 
 /**
- * Keeps reservations at a few relays while this node cannot be dialled, so that others reach it there. One ends with its
- * connection, so this looks every ten seconds and whenever a peer connects.
+ * Keeps reservations at a few relays while this node cannot be dialled, so that others reach it there. One ends with
+ * its connection, so this looks every ten seconds and whenever a peer connects.
  */
 export class RelayKeeper {
   readonly #init: RelayKeeperInit
@@ -96,7 +96,7 @@ export class RelayKeeper {
   }
 
   async #look(): Promise<void> {
-    const { own, relays, isTold, log, clock } = this.#init
+    const { node, own, relays, isTold, log, clock } = this.#init
     if (!this.#wanted) return await relays.closeListeners()
     // each may take seconds to refuse, and a host can have any number of them
     const refusing = new Set<string>()
@@ -106,7 +106,9 @@ export class RelayKeeper {
       const held = relays.held().map(place => hostOrPeer(place.connection))
       if (this.#stopped) return
       if (!this.#isNeeded(connection)) continue
-      const isSpare = refusing.has(host) || held.includes(host) || (held.length > 0 && this.#hasRefused(peer))
+      // any connection to it may be the one that is used
+      const isHeld = node.getConnections(connection.remotePeer).some(any => held.includes(hostOrPeer(any)))
+      const isSpare = refusing.has(host) || isHeld || (held.length > 0 && this.#hasRefused(peer))
       if (isSpare && isTold?.(peer) !== true) continue
       try {
         await own.listen(`${withId(connection.remoteAddr, connection.remotePeer)}/p2p-circuit`)
@@ -217,7 +219,7 @@ export class RelayTransport {
     return transport
   }
 
-  /** Strangers get half of what a relay gives this node: with all, it would lose its place there, or its coordinator. */
+  /** Strangers get half of what a relay gives this node: else it would lose its place there, or its coordinator. */
   async #asStranger(relay: string, dial: () => Promise<Connection>): Promise<Connection> {
     if ([...this.#ofStrangers].filter(other => other.relay === relay).length >= RELAY_LIMITS.connectionsFrom / 2)
       throw new Error('enough strangers are connected through its relay')
