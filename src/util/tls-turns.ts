@@ -3,7 +3,9 @@ import { Duplex } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { TLSSocket } from 'node:tls'
 import { buildConnector } from 'undici'
+import { BoundedMap } from './bounded-map.ts'
 import { rest } from './breaks.ts'
+import { TokenBucket } from './token-bucket.ts'
 
 /** Longest time until a connection is encrypted, milliseconds. */
 const HANDSHAKE_MS = 10_000
@@ -50,7 +52,12 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
   const socket = secure(stream)
   // it takes this from the stream: once its server had ended it, it would stay in the pool for the next request
   socket.allowHalfOpen = false
-  tcp.connect(address, () => stream.uncork())
+  let site = ''
+  tcp.connect(address, () => {
+    // an address, or the network of a customer on IPv6
+    site = (tcp.remoteAddress ?? '').split(':', 3).join()
+    stream.uncork()
+  })
   const fail = (error: Error): void => void socket.destroy(error)
   const late = setTimeout(() => {
     // the libraries for buckets try again after this code
@@ -60,7 +67,9 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
   let isSecure = false
   const pass = (piece: Buffer): void => {
     leaveLine = undefined
-    const start = performance.now()
+    const [start, cpu] = [performance.now(), isSecure ? undefined : process.cpuUsage()]
+    if (!isSecure && isInDebt(site))
+      return fail(new Error('handshakes with its server take too much work: try again in five minutes'))
     try {
       stream.push(piece)
     } catch (error) {
@@ -69,13 +78,15 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
     }
     const ms = performance.now() - start
     if (ms > COSTLY_MS) calmAt = start + 2 * ms
+    // a busy machine is no fault of the server
+    if (cpu !== undefined) countStall(site, Math.min(ms, process.cpuUsage(cpu).user / 1000))
     if (tcp.readableEnded) stream.push(null)
   }
   tcp.on('data', (piece: Buffer) => {
     // a second handshake would bring certificates again
     if (hasHandshake(piece) && isSecure) return fail(new Error('its server begins with TLS a second time'))
     if (isSecure && performance.now() > calmAt) pass(piece)
-    else leaveLine = inTurn(tcp.remoteAddress ?? '', () => pass(piece))
+    else leaveLine = inTurn(site, () => pass(piece))
     if (leaveLine !== undefined || stream.isPaused()) tcp.pause()
   })
   tcp.on('end', () => leaveLine === undefined && stream.push(null)).on('error', fail)
@@ -93,15 +104,31 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
   return Object.assign(socket, { ref: () => tcp.ref() && socket, unref: () => tcp.unref() && socket })
 }
 
+/** No honest piece of a handshake takes so long, milliseconds. */
+const STALL_MS = 100
+/** A site has so many milliseconds for such pieces. With turns alone, all other handshakes would be too late. */
+const STALLS = { perSecond: 10, atOnce: 1000 }
+const stalls = new BoundedMap<string, TokenBucket>(4096)
+
+function countStall(site: string, ms: number): void {
+  if (ms <= STALL_MS) return
+  const left = stalls.get(site) ?? new TokenBucket(STALLS.perSecond, STALLS.atOnce, performance.now())
+  left.take(ms, performance.now())
+  stalls.set(site, left)
+}
+
+function isInDebt(site: string): boolean {
+  return (stalls.get(site)?.take(0, performance.now()) ?? 0) > 0
+}
+
 /** Pieces share a turn until it has taken so long, milliseconds: on a busy node, turns are too few for one each. */
 const TURN_MS = 20
-/** An address, or a site on IPv6, has one place in the line: other servers need not wait for all its connections. */
+/** A site has one place in the line: other servers need not wait for all its connections. */
 const line = new Map<string, Set<() => void>>()
 let isServing = false
 
 /** Returns what takes the work out of the line. */
-function inTurn(ip: string, work: () => void): () => void {
-  const site = ip.split(':', 3).join()
+function inTurn(site: string, work: () => void): () => void {
   const ofSite = line.get(site) ?? new Set()
   line.set(site, ofSite.add(work))
   if (!isServing) void serveLine()

@@ -118,6 +118,25 @@ it('a server at another address does not wait for all connections of one', async
   expect(ended.indexOf('127.0.0.2')).toBeLessThan(AT_ONCE / 2)
 })
 
+it('a server whose handshake has stalled the process gets no other for a while, and other servers do', async () => {
+  const secure = async (host: string, port: number): Promise<unknown> =>
+    await once(
+      connectInTurns({ host, port }, socket => connect({ socket, host: '127.0.0.1', ca: pem })),
+      'secureConnect'
+    )
+  const serveAt = async (host: string): Promise<number> => await listen(createTlsServer({ key: pem, cert: pem }), host)
+  const [costly, honest] = [await serveAt('127.0.0.3'), await serveAt('127.0.0.4')]
+  const stall = (): undefined => {
+    for (const start = process.cpuUsage(); process.cpuUsage(start).user < 1_500_000;) takeLong()
+  }
+  const slow = connectInTurns({ host: '127.0.0.3', port: costly }, socket =>
+    connect({ socket, ca: pem, checkServerIdentity: stall })
+  )
+  await once(slow, 'secureConnect')
+  await expect(secure('127.0.0.3', costly)).rejects.toThrow('take too much work')
+  await secure('127.0.0.4', honest)
+})
+
 it('a server that stays silent fails with the code on which the libraries for buckets try again', async () => {
   const port = await listen(createServer())
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
