@@ -28,6 +28,7 @@ interface OpenCommand extends CommandOptions {
 async function open({ output, data, worker, browser }: OpenCommand): Promise<void> {
   const link = await pageLink({ data, isWorker: worker === true })
   printResult(output, link, link.url)
+  for (const line of tunnelLines(link.url)) say(line)
   if (!browser) return
   const isOpened = await openInBrowser(link.url)
   say(
@@ -45,6 +46,15 @@ export async function pageLink({ data, isWorker = false }: { readonly data?: str
   )
   // a coordinator may be anybody's: its answer does not decide which page a browser opens
   return { url: new URL(url.slice(url.indexOf('#')), client.pageUrl).href, expiresAt }
+}
+
+/** How a browser reaches the link where the user has come by ssh. */
+export function tunnelLines(url: string, env = process.env): readonly string[] {
+  const [, , address, sshPort = '22'] = env['SSH_CONNECTION']?.split(' ') ?? []
+  const { hostname, port } = new URL(url)
+  if (address === undefined || hostname !== '127.0.0.1') return []
+  const login = `${sshPort === '22' ? '' : `-p ${sshPort} `}${env['USER'] ?? 'USER'}@${address}`
+  return [`on your own machine, first run: ssh -N -L ${port}:127.0.0.1:${port} ${login}`]
 }
 
 const OPENERS: Partial<Record<NodeJS.Platform, readonly string[]>> = {

@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { findCoordinator } from '../api/client/connect.ts'
 import { newJoinCode, placeHere, startFirstMachine, startWorkerHere, workerHere } from '../cluster/own-machine.ts'
 import { dataFolder } from '../util/paths.ts'
-import { pageLink } from './open.ts'
+import { pageLink, tunnelLines } from './open.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
 import { goesOnLines, nextMachineLines, workerLine } from './machine-lines.ts'
@@ -42,6 +42,7 @@ async function up(command: CommandOptions & { readonly name?: string }): Promise
     'To see your jobs and machines in the browser:',
     `  ${page.url}`,
     '  (works once, within ten minutes; "nightshift open" makes another)',
+    ...tunnelLines(page.url).map(line => `  (${line})`),
     '',
     'What to do next:',
     ...(await nextSteps()),

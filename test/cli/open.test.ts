@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
 import { writeEndpoint } from '../../src/api/endpoint.ts'
-import { pageLink } from '../../src/cli/open.ts'
+import { pageLink, tunnelLines } from '../../src/cli/open.ts'
 import { freePort } from '../support/data-servers.ts'
 import { folder } from '../support/folder.ts'
 import { localNetwork } from '../support/network.ts'
@@ -33,3 +33,12 @@ it('opens the page apart from the lasting port, where an open tab may have met a
   await close()
   await expect(fetch(origin)).rejects.toThrow('fetch failed')
 }, 60_000)
+
+it('says how to reach a link on loopback by ssh, to a user who came so', () => {
+  const env = { SSH_CONNECTION: '192.0.2.1 50000 192.0.2.2 2222', USER: 'ana' }
+  expect(tunnelLines('http://127.0.0.1:40001/#link=a', env)).toEqual([
+    'on your own machine, first run: ssh -N -L 40001:127.0.0.1:40001 -p 2222 ana@192.0.2.2'
+  ])
+  expect(tunnelLines('https://jobs.example/#link=a', env)).toEqual([])
+  expect(tunnelLines('http://127.0.0.1:40001/#link=a', {})).toEqual([])
+})
