@@ -26,6 +26,14 @@ export async function answerInOrder({ raw: { socket } }: FastifyRequest, { raw }
   waiting.delete(socket)
 }
 
+/** HTTP/1.0 knows no such header, and health checks of proxies still speak it. */
+export async function requireHost({ raw: { httpVersion, headers } }: FastifyRequest): Promise<void> {
+  if (httpVersion === '1.1' && headers.host === undefined)
+    throw new NightshiftError('NS_E_USAGE', 'the request is not valid HTTP: it names no host', {
+      remedy: 'send the header Host'
+    })
+}
+
 /** Answers that one connection may have open. Two are allowed, and the end of others may not have been told yet. */
 const MOST_OPEN = 8
 const openAnswers = new WeakMap<Socket, { count: number }>()

@@ -13,7 +13,7 @@ import { ConnectionLimit } from './connection-limit.ts'
 import { writeEndpoint } from './endpoint.ts'
 import { isTyped, sendPage } from './routes/page.ts'
 import { type PageAccess, sessionOf } from './routes/sessions.ts'
-import { answerInOrder, CountedAnswer, endSilentBody, endWithHead } from './request-limits.ts'
+import { answerInOrder, CountedAnswer, endSilentBody, endWithHead, requireHost } from './request-limits.ts'
 import { JoiningRequest, readBodies } from './request-body.ts'
 import { answerBrokenRequest, errorBody, fromHttp, sendError } from './errors.ts'
 
@@ -28,6 +28,8 @@ const HEADERS_MS = 10_000
 const LIMITS = {
   headersTimeout: HEADERS_MS,
   connectionsCheckingInterval: HEADERS_MS / 2,
+  // see `requireHost`: Node's own refusal says nothing
+  requireHostHeader: false,
   IncomingMessage: JoiningRequest,
   ServerResponse: CountedAnswer
 }
@@ -121,6 +123,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   server.addHook('onRequest', async ({ url }, reply) => {
     if (!isOpenFile(url)) void reply.header('cache-control', 'no-store')
   })
+  server.addHook('onRequest', requireHost)
   server.addHook('onSend', endWithHead)
   // a request that comes this far has passed the hooks that ask for a token
   server.addHook('preParsing', async request => {

@@ -94,6 +94,7 @@ describe('the port of the API', () => {
 
   it.each([
     ['no HTTP', 'hello\r\n\r\n', '400'],
+    ['a request without a host', 'GET /v1/computing/status HTTP/1.1\r\nConnection: close\r\n\r\n', '400'],
     ['a header without end', `GET / HTTP/1.1\r\nX: ${'x'.repeat(100_000)}`, '431']
   ])('answers %s as it answers everything it refuses', async (_, text, status) => {
     expect(await sent(text)).toEqual({
