@@ -3,7 +3,7 @@ import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
-import { parseAddresses, publicNetwork, sharedAddress, withRelays } from './addresses.ts'
+import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress, withRelays } from './addresses.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
 import { type Authorize, BlobServer } from './blob-server.ts'
@@ -89,8 +89,10 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   parseAddresses([...options.listen, ...(options.announce ?? [])])
   const identity = await loadIdentity(options.dataDir)
   const protector = options.networkKey === undefined ? undefined : await loadNetworkKey(options.networkKey)
-  const isNamedOrTold = (peer: string): boolean => isNamed(peer) || dialer.isTold(peer)
-  const bans = new Bans(clock, isNamedOrTold)
+  // the relay in a named address can be a stranger's: it is kept, and has the bounds of one
+  const onTheWay = new Set(peers.map(relayOf).filter(relay => !peers.some(address => peerOf(address) === relay)))
+  const isNamedOrTold = (peer: string): boolean => isNamed(peer) || (dialer.isTold(peer) && !onTheWay.has(peer))
+  const bans = new Bans(clock, (peer): boolean => isNamed(peer) || dialer.isTold(peer))
   const traffic = new Traffic()
   const policy = new DialPolicy(local)
   for (const address of peers) policy.allow(address)

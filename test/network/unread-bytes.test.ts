@@ -44,3 +44,16 @@ it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
   await until(() => a.downs.length > 0, 5000)
   expect(a.downs.map(({ peer }) => peer)).toEqual([greedy.peerId])
 })
+
+// a coordinator shows its addresses at the relays of strangers as ways to join it
+it('the relay in an address that the owner named is within that budget', async () => {
+  const limit = vi.spyOn(UNREAD as { mostBytes: number }, 'mostBytes', 'get').mockReturnValue(500 * KIB)
+  onTestFinished(() => limit.mockRestore())
+  const [relay, far] = [await rawPeer(), await rawPeer()]
+  const away = `/ip4/127.0.0.1/tcp/1/p2p/${relay.peerId}/p2p-circuit/p2p/${far.peerId}`
+  const a = await startNode({ role: 'coordinator', profile: 'open', peers: [away] })
+  await greet(relay, a)
+  await until(() => a.ups.length === 1)
+  sendHalfFrame(relay, 600 * KIB)
+  await until(() => a.downs.length > 0, 5000)
+})
