@@ -1,4 +1,4 @@
-import { type FileHandle, mkdir, open, readdir, rename, rm, truncate } from 'node:fs/promises'
+import { type FileHandle, mkdir, open, readdir, rename, rm, stat, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
@@ -74,7 +74,10 @@ export class Mirror {
     if (last === undefined) return new Mirror(dir, START)
     let position = await firstPositionOf(last)
     let whole = 0
+    const { size } = await stat(last.path)
     for await (const { batch, end } of batchesIn(last.path, position, { tornEnd: true })) {
+      // it lacks its newline, so the next line would join it
+      if (end > size) break
       position = batch.position
       whole = end
     }

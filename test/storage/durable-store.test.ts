@@ -176,7 +176,8 @@ describe('a store with a mirror', () => {
 
   it.each([
     ['was not written', (text: string) => text.slice(0, text.lastIndexOf('{"hash"', text.length - 3000))],
-    ['was written as zeros', (text: string) => text.slice(0, -3000) + '\0'.repeat(3000)]
+    ['was written as zeros', (text: string) => text.slice(0, -3000) + '\0'.repeat(3000)],
+    ['lost its last newline', (text: string) => text.slice(0, -1)]
   ])('gives the mirror its end back, which %s before a power loss', async (_, lose) => {
     const expected = await fill(50)
     const file = (await readdir(join(dir, 'mirror'))).find(name => name.startsWith('batches')) ?? ''
