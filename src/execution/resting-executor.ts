@@ -46,7 +46,8 @@ export class RestingExecutor implements Executor {
   async expectTask(): Promise<void> {
     // while tasks run, a start would take processor time from them
     if (this.#running > 0 || this.#isToldToRest || this.#isClosed) return
-    this.#restLater()
+    // only tasks put the rest off: a stranger's announcements would keep all sandboxes in memory
+    if (this.#isResting) this.#restLater()
     await this.#rest(false)
     if (!this.#isResting) await this.#inner.expectTask?.()
   }

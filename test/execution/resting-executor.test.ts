@@ -86,6 +86,14 @@ describe('an executor without work', () => {
     expect(told).toEqual(['ready', 'expect', 'rest', 'rest'])
   })
 
+  it('rests in time however many tasks are expected, as a stranger can announce jobs without end', async () => {
+    await runOnce()
+    await vi.advanceTimersByTimeAsync(999)
+    await executor.expectTask()
+    await vi.advanceTimersByTimeAsync(1)
+    expect(told.at(-1)).toBe('rest')
+  })
+
   it('leaves nothing behind when it is closed', async () => {
     await executor.close()
     expect(vi.getTimerCount()).toBe(0)
