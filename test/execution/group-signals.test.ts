@@ -5,11 +5,13 @@ import { hostTask, run, scratch } from './support/tasks.ts'
 test.runIf(process.platform === 'linux').each([
   ['TERM', 143],
   ['HUP', 129],
-  ['KILL', 137]
+  ['KILL', 137],
+  // Node has no name for it, and tells the exit code 0
+  ['40', 128]
 ])('an app that sends %s to its whole group has failed by itself, and its node has not', async (signal, exitCode) => {
   const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1, scratchDir: scratch() })
   onTestFinished(async () => await executor.close())
   const { outcome } = await run(executor, hostTask(`sleep 60 & echo last words; kill -${signal} 0`))
   expect(outcome).toMatchObject({ failureClass: 'app', code: 'EXIT_NONZERO', exitCode })
-  if (signal !== 'KILL') expect(outcome.logs.stdout).toBe('last words\n')
+  if (['TERM', 'HUP'].includes(signal)) expect(outcome.logs.stdout).toBe('last words\n')
 })

@@ -139,11 +139,13 @@ async function runIn(
     watch.end()
     if (first !== undefined) await gone(first)
     const { cpuMs, peakBytes, oomKilled } = await program.used()
-    const exitCode = code ?? 128 + constants.signals[signal ?? 'SIGTERM']
-    const isMissing = missingProgram(logs.kept.stderr) !== undefined
     // bubblewrap tells no exit code where a signal of the app to its group has ended it too
-    const hasRun =
-      !command.inNamespaces || isMissing || status.includes(signal === null ? '"exit-code"' : '"child-pid"')
+    const isTold = !command.inNamespaces || status.includes('"exit-code"')
+    // for a signal without a name, Node tells the code 0
+    const isSignalled = code === null || (code === 0 && !isTold)
+    const exitCode = isSignalled ? 128 + (signal === null ? 0 : constants.signals[signal]) : code
+    const isMissing = missingProgram(logs.kept.stderr) !== undefined
+    const hasRun = isTold || isMissing || (isSignalled && status.includes('"child-pid"'))
     if (!hasRun && watch.stopped === undefined && !oomKilled)
       throw new Error(logs.kept.stderr.trim().slice(-500) || `the sandbox ended with code ${exitCode}`)
     const usage = { wallMs, cpuMs, peakMemoryBytes: peakBytes }
