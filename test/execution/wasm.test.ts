@@ -210,7 +210,9 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
 
   it('collects results once, also when a task that waits is cancelled meanwhile', async () => {
     const task = wasmTask(copy)
-    await Promise.all(Array.from({ length: 200 }, () => run(executor, task)))
+    // only after short ones do tasks wait in the pipe of the runner, and on a busy machine none is short
+    vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    await run(executor, task)
     const stop = new AbortController()
     let collected = 0
     const input = { directory: 'TASK_DIR' as const, files: [inMemory('data.bin', new Uint8Array(9 * MIB))] }
