@@ -18,7 +18,7 @@ export function earnLeases({ earnedLeases }: Job, worker: string, count: number)
   earnedLeases.set(worker, (earnedLeases.get(worker) ?? 0) + count)
 }
 
-export function hasEarnedLeases({ earnedLeases }: Job, worker: string): boolean {
+function hasEarnedLeases({ earnedLeases }: Job, worker: string): boolean {
   return (earnedLeases.get(worker) ?? 0) > 0
 }
 

@@ -6,6 +6,7 @@ import {
   hostName,
   isBanned,
   isStruckFor,
+  passesOf,
   type WorkerReputation,
   withCatch,
   withoutPasses,
@@ -31,7 +32,7 @@ import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { awardedWorkers } from '../scheduling/eligibility.ts'
-import { hasEarnedLeases, payForUnreadable } from '../scheduling/leases-in-vain.ts'
+import { noLeaseLeft, payForUnreadable } from '../scheduling/leases-in-vain.ts'
 import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
 import { type Blame, weighSupport } from './decide.ts'
 import { doubtPaidResults } from './paid-results.ts'
@@ -70,16 +71,24 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
 
 /** A host that answers at once can have most chunks of a job, and each would be run here, one after the other. */
 function recallHost(turn: Turn, { job, chunk: decided, attempt }: Found): void {
-  // keys that have earned leases answer for themselves: they may be honest neighbours
-  const isMeant = (key: string, host: string): boolean => host === hostOf(attempt) && !hasEarnedLeases(job, key)
-  for (const worker of awardedWorkers(turn.state, job))
-    if (isMeant(worker.peer, hostOf(worker))) job.awards.delete(worker.peer)
+  const { state, now } = turn
+  const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
+  // a liar can tell that it is audited, and must not be rid of that for nothing
+  const inBatch = others
+    .flatMap(openAttempts)
+    .find(({ worker, commitment }) => worker === attempt.worker && commitment?.batch !== undefined)
+  if (inBatch !== undefined) doubtWorker(turn, { job, chunk: decided, attempt: inBatch })
+  turn.saveReputation(withoutPasses(reputationOf(state, attempt.worker), job.appClass))
+  for (const worker of awardedWorkers(state, job))
+    if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(worker.peer)
+  // keys that had results accepted answer for themselves: they may be honest neighbours
+  const isMeant = (other: Attempt): boolean =>
+    hostOf(other) === hostOf(attempt) && passesOf(reputationOf(state, other.worker), job.appClass, now) === 0
   const why = reason(
     'RESULT_CHECKER_FAILED',
     "the app's result checker gave no answer about another result of its host"
   )
-  const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
-  recallUndecided(turn, job, others, other => isMeant(other.worker, hostOf(other)), why)
+  recallUndecided(turn, job, others, isMeant, why)
 }
 
 /**
