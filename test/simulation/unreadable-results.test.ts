@@ -77,3 +77,10 @@ it('a worker that is rid of its audits in that way has to prove itself again', (
   expect([job.batches.size, passes()]).toEqual([0, 0])
   expect(net.coordinator.reputations.get('host one')?.strikes).toHaveLength(1)
 })
+
+it('a host with many keys keeps a checker busy with few wrong results', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  for (let i = 0; i < 12; i++) net.addWorker(`liar${i}`, { taskMs: 50, lies: true, network: 'one' })
+  expect(runWithSlowChecks(net, SELF_CHECKED).record.state).toBe('COMPLETED')
+  expect(net.resultChecks.filter(verdict => verdict === 'no').length).toBeLessThan(6)
+})

@@ -27,34 +27,34 @@ export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): 
   const { peer } = worker
   if (isNamed(state, peer)) return
   if (hasEarnedLeases(job, peer)) earnLeases(job, peer, -1)
-  else {
-    const left = job.unearnedLeases.get(hostOf(worker)) ?? new TokenBucket(UNEARNED.perSecond, UNEARNED.atOnce, now)
-    left.take(1, now)
-    job.unearnedLeases.set(hostOf(worker), left)
-  }
+  else unearnedOf(job, hostOf(worker), now).take(1, now)
   if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(peer)
 }
 
-/** What a result costs that the result checker could not read: it may have kept the coordinator for minutes. */
-const UNREADABLE_LEASES = 60
+/** What a result costs that the result checker refused or could not read: it may have taken minutes here. */
+const REFUSED_LEASES = 60
+/** What its host pays where its worker has not earned that. Two wrong results ban a key: a third is of another. */
+const REFUSED_OF_HOST = { no: UNEARNED.atOnce / 2.5, failed: Infinity } as const
 
-/** @returns false when its worker has not earned that much: its host then has no lease left for five minutes */
-export function payForUnreadable({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
+/** @returns false when neither its worker nor its host can pay: that has no lease left for five minutes then */
+export function payForRefused({ state, now }: Turn, job: Job, attempt: Attempt, verdict: 'no' | 'failed'): boolean {
   const { worker } = attempt
   if (isNamed(state, worker)) return true
   const earned = job.earnedLeases.get(worker) ?? 0
-  earnLeases(job, worker, -Math.min(earned, UNREADABLE_LEASES))
-  if (earned >= UNREADABLE_LEASES) return true
-  const left = new TokenBucket(UNEARNED.perSecond, UNEARNED.atOnce, now)
-  left.take(UNEARNED.atOnce + UNREADABLE_LEASES, now)
-  job.unearnedLeases.set(hostOf(attempt), left)
-  return false
+  earnLeases(job, worker, -Math.min(earned, REFUSED_LEASES))
+  return earned >= REFUSED_LEASES || unearnedOf(job, hostOf(attempt), now).take(REFUSED_OF_HOST[verdict], now) === 0
+}
+
+function unearnedOf({ unearnedLeases }: Job, host: string, now: number): TokenBucket {
+  const left = unearnedLeases.get(host) ?? new TokenBucket(UNEARNED.perSecond, UNEARNED.atOnce, now)
+  unearnedLeases.set(host, left)
+  return left
 }
 
 const USED_UP = reason(
   'LEASES_EXPIRED',
-  `its host took ${UNEARNED.atOnce} leases of this job that have come to no result, or gave one that the result ` +
-    `checker cannot read: it may have one every ${1 / UNEARNED.perSecond} s, and more for each result`
+  `its host took ${UNEARNED.atOnce} leases of this job that have come to no result, or gave some that the result ` +
+    `checker refuses or cannot read: it may have one every ${1 / UNEARNED.perSecond} s, and more for each result`
 )
 
 /** Why a worker gets no lease of the job for now; undefined when it may. */

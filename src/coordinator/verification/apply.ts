@@ -26,7 +26,7 @@ import { askForFiles, noteFilesHere } from './awaited-files.ts'
 import { checksEachResult, hasResultChecker } from './checker-verdicts.ts'
 import { decideAuditedResult, decideChunk, decideLateResults, isSuspect, type Plan } from './decide.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
-import { doubtWorker, rejectAndStrike, rejectWrongResult, revokeResult } from './strikes.ts'
+import { chargeHost, doubtWorker, rejectAndStrike, rejectWrongResult, revokeResult } from './strikes.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -75,6 +75,7 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       for (const attempt of plan.attempts) {
         const text = `the app's checker finds its result ${attempt.result.value.slice(0, 12)} wrong`
         rejectAndStrike(turn, { job, chunk, attempt }, 'WRONG_RESULT', text)
+        chargeHost(turn, { job, chunk, attempt }, 'no')
       }
       return true
     case 'accept':

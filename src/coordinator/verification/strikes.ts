@@ -32,7 +32,7 @@ import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { awardedWorkers } from '../scheduling/eligibility.ts'
-import { noLeaseLeft, payForUnreadable } from '../scheduling/leases-in-vain.ts'
+import { noLeaseLeft, payForRefused } from '../scheduling/leases-in-vain.ts'
 import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
 import { type Blame, weighSupport } from './decide.ts'
 import { doubtPaidResults } from './paid-results.ts'
@@ -65,12 +65,15 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
   const why = reason(code, `${text}; no worker is struck, because ${BLAMELESS[fault]}`)
   endAttempt(turn, found, 'REJECTED', why, { evidence })
   doubtWorker(turn, found)
-  const isUnreadable = verdictAbout(found.job, found.chunk, found.attempt, accepted) === 'failed'
-  if (isUnreadable && !payForUnreadable(turn, found.job, found.attempt)) recallHost(turn, found)
+  if (verdictAbout(found.job, found.chunk, found.attempt, accepted) === 'failed') chargeHost(turn, found, 'failed')
 }
 
-/** A host that answers at once can have most chunks of a job, and each would be run here, one after the other. */
-function recallHost(turn: Turn, { job, chunk: decided, attempt }: Found): void {
+/**
+ * Takes its chunks from a host that cannot pay for a result that was refused. One that answers at once can have most
+ * chunks of a job, under many keys, and each would be checked or run here, one after the other.
+ */
+export function chargeHost(turn: Turn, { job, chunk: decided, attempt }: Found, verdict: 'no' | 'failed'): void {
+  if (payForRefused(turn, job, attempt, verdict)) return
   const { state, now } = turn
   const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
   // a liar can tell that it is audited, and must not be rid of that for nothing
@@ -84,10 +87,7 @@ function recallHost(turn: Turn, { job, chunk: decided, attempt }: Found): void {
   // keys that had results accepted answer for themselves: they may be honest neighbours
   const isMeant = (other: Attempt): boolean =>
     hostOf(other) === hostOf(attempt) && passesOf(reputationOf(state, other.worker), job.appClass, now) === 0
-  const why = reason(
-    'RESULT_CHECKER_FAILED',
-    "the app's result checker gave no answer about another result of its host"
-  )
+  const why = reason('RESULT_CHECKER_FAILED', "the app's result checker did not pass another result of its host")
   recallUndecided(turn, job, others, isMeant, why)
 }
 
