@@ -63,7 +63,7 @@ it('a worker does not start on the records of another identity: it would blame c
   })
 })
 
-it('a brief result of an own machine is stored once the worker commits to it: it would be struck for not showing it', () => {
+it('a brief result of an own machine is stored once the worker commits to it: it has to show it after a restart', () => {
   const bench = new Bench()
   bench.meet()
   bench.lease(0, 1n, 1, { showAtOnce: true })
