@@ -11,7 +11,7 @@ const FILE = { path: 'a', size: 1, sha256: 'a'.repeat(64) }
 const LEASE = { trusted: false, price: 1n, holdId: '', leasedAt: 0, ahead: 0, expiresAt: 1e12 }
 
 function asked(worker: string, epoch: number): Attempt {
-  const reveal = { askedAt: 1, asks: 1, lost: 0 }
+  const reveal = { askedAt: 1, lost: 0 }
   return { ...LEASE, worker, epoch, state: 'COMMITTED', commitment: { hash: '', at: 1 }, reveal }
 }
 
@@ -39,4 +39,28 @@ it.each([
   }
   const lastOf = (name: string) => bench.posted.findLast(event => 'peer' in event && event.peer === name)?.kind
   await vi.waitFor(() => expect(workers.map(lastOf)).toEqual(['reveal-lost', 'message']), { timeout: 30_000 })
+})
+
+it('undecided files are counted again only when so many have come that a host may have too many', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const job = await bench.job(JOB, 'RUNNING')
+  const result = { value: '', attestation: '', files: Array<FileRef>(960_000).fill(FILE) }
+  const shown: Attempt = { ...LEASE, worker: 'other', epoch: 20, state: 'REVEALED', result }
+  const attempts = Array.from({ length: 20 }, (_, epoch) => asked('worker', epoch))
+  job.chunks[0] = { ...newChunk(0, FILE, 2), attempts: [...attempts, shown] }
+  job.active.add(0)
+  const counts = vi.fn(() => job.active.values())
+  job.active[Symbol.iterator] = counts
+  const inbox = new RevealInbox(bench.io)
+  const files = Array.from({ length: 1000 }, (_, i) => ({ path: `f${i}`, content: refToWire(FILE) }))
+  const bytes = new Uint8Array(32)
+  for (const { epoch } of attempts) {
+    const attempt = { jobId: JOB, chunk: 0, epoch }
+    const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files, attestation: bytes }
+    inbox.receive({ peer: 'worker', messages: [{ reveal }] })
+  }
+  const taken = () => bench.posted.filter(({ kind }) => kind === 'message')
+  await vi.waitFor(() => expect(taken()).toHaveLength(20), { timeout: 30_000 })
+  expect(counts).toHaveBeenCalledTimes(2)
 })

@@ -53,6 +53,8 @@ export class RevealInbox {
   /** reveals being completed, by worker and attempt, and when they came, milliseconds */
   readonly #coming = new Map<string, number>()
   readonly #lists: ResultLists
+  /** files that may still come from any host before the undecided ones are counted again */
+  #sureRoom = 0
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -98,10 +100,10 @@ export class RevealInbox {
       this.#io.post(stored.length === 0 ? event : { ...event, stored })
     }
     try {
-      requireRoomForList(this.#io.state, peer, reveal)
+      this.#takeRoom(peer, reveal, reveal.files)
       const files = reveal.fileList === undefined ? reveal.files : await this.#filesOf(peer, reveal.fileList, key)
       // the lists of other keys may have come meanwhile
-      if (reveal.fileList !== undefined) requireRoomForList(this.#io.state, peer, reveal)
+      if (reveal.fileList !== undefined) this.#takeRoom(peer, reveal, files)
       // all must have ended before `stored` is told: else they would stay for good
       const puts = await Promise.allSettled(
         files.map(async ({ content }) => {
@@ -124,6 +126,13 @@ export class RevealInbox {
       else post({ kind: 'reveal-lost', peer, attempt })
     }
     this.#unlockIfEnded(attempt.jobId)
+  }
+
+  /** To count takes a look at all chunks under way: too much for each result of a large job. */
+  #takeRoom(peer: string, reveal: Reveal, files: Reveal['files']): void {
+    if (!isListAbove(TINY_LIST, reveal)) return
+    if (this.#sureRoom <= 0) this.#sureRoom = requireRoomForList(this.#io.state, peer, reveal)
+    this.#sureRoom -= listSize(files)
   }
 
   async #filesOf(peer: string, list: Ref, key: string): Promise<Reveal['files']> {
@@ -150,10 +159,10 @@ function unlessFull(error: unknown): void {
 
 /**
  * A stranger's host has only as many files waiting for a decision as it leaves to all others.
+ * @returns how many more files leave room for any host
  * @throws NS_E_UNREACHABLE when it has more
  */
-function requireRoomForList(state: CoordinatorState, peer: string, reveal: Reveal): void {
-  if (!isListAbove(TINY_LIST, reveal)) return
+function requireRoomForList(state: CoordinatorState, peer: string, reveal: Reveal): number {
   const host = hostOf(findAttempt(state, peer, reveal.attempt)?.attempt ?? { peer })
   let [all, ofHost] = [0, 0]
   for (const job of state.openJobs)
@@ -163,7 +172,8 @@ function requireRoomForList(state: CoordinatorState, peer: string, reveal: Revea
         all += size
         if (!attempt.trusted && hostOf(attempt) === host) ofHost += size
       }
-  if (ofHost <= MOST_UNDECIDED_FILES - all || (ofHost <= SURE_OF_HOST && !isListAbove(SHORT_LIST, reveal))) return
+  if (ofHost <= MOST_UNDECIDED_FILES - all || (ofHost <= SURE_OF_HOST && !isListAbove(SHORT_LIST, reveal)))
+    return MOST_UNDECIDED_FILES / 2 - all
   throw new NightshiftError('NS_E_UNREACHABLE', 'its list has to wait: too many files wait for a decision', {
     remedy: 'it is asked for again; if that does not help, let tasks write fewer files'
   })
