@@ -1,4 +1,3 @@
-import { attemptIsLive } from '../../model/states.ts'
 import type { WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
@@ -56,11 +55,9 @@ export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value:
 
 /**
  * True while another worker could run a chunk, or may soon: all are asked for bids again from time to time, and find
- * their way back after a break of the coordinator. Else two that cheat together would wait for such a moment. One
- * that runs a disputed chunk is waited for too: it may be the last that can tell.
+ * their way back after a break of the coordinator. Else two that cheat together would wait for such a moment.
  */
 export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
-  if (chunk.disputed && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return true
   const { heardSince } = state
   const wasBreak = now < heardSince + RETURN_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < heardSince)
   return job.round !== undefined || wasBreak || canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk)
