@@ -72,13 +72,17 @@ export const BORROWED = new Collection<Borrowed>('borrowed')
 export const LONG_LISTS = new Collection<readonly FileRef[]>('list')
 export const SHORT_LIST = 256
 
+/** The files of a result, if they belong into `LONG_LISTS`. */
+export function longListOf({ result }: Attempt): readonly FileRef[] | undefined {
+  return result?.files !== undefined && listSize(result.files) > SHORT_LIST ? result.files : undefined
+}
+
 const PRICE: Codec<Attempt> = withBigints('price')
 const NONE: readonly never[] = []
 
 function attemptToJson(attempt: Attempt): unknown {
-  const { result } = attempt
-  if (result?.files === undefined || listSize(result.files) <= SHORT_LIST) return PRICE.toJson(attempt)
-  const { files: _, ...rest } = result
+  if (attempt.result === undefined || longListOf(attempt) === undefined) return PRICE.toJson(attempt)
+  const { files: _, ...rest } = attempt.result
   return PRICE.toJson({ ...attempt, result: { ...rest, isLong: true } })
 }
 

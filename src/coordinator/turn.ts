@@ -4,11 +4,10 @@ import type { Booking, EntryTransfer } from '../ledger/journal-entry.ts'
 import type { PostedHold } from '../ledger/payment-channel.ts'
 import type { Write } from '../model/services.ts'
 import { strikesInWindow, type WorkerReputation } from '../verification/worker-reputation.ts'
-import { listSize } from './attempt.ts'
 import type { CoordinatorEffect } from './events.ts'
 import { type Chunk, type Job, retired } from './job-state.ts'
 import type { CoordinatorState, Incident } from './state.ts'
-import { CHUNKS, INCIDENTS, JOBS, LONG_LISTS, REMOVED, REPUTATIONS, SHORT_LIST } from './tables.ts'
+import { CHUNKS, INCIDENTS, JOBS, LONG_LISTS, longListOf, REMOVED, REPUTATIONS } from './tables.ts'
 
 const PEER = peerAccount('')
 /** Incidents that are kept, the latest ones: with new keys strangers can cause any number. */
@@ -83,11 +82,12 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
 
   #keepLongLists({ record }: Job, { index, attempts }: Chunk): void {
     const { longLists } = this.state
-    for (const { epoch, result } of attempts) {
-      if (result?.files === undefined || listSize(result.files) <= SHORT_LIST) continue
-      if (longLists.get(result) === result.files) continue
-      this.write(LONG_LISTS.put([record.id, index, epoch], result.files))
-      longLists.set(result, result.files)
+    for (const attempt of attempts) {
+      const { epoch, result } = attempt
+      const files = longListOf(attempt)
+      if (result === undefined || files === undefined || longLists.get(result) === files) continue
+      this.write(LONG_LISTS.put([record.id, index, epoch], files))
+      longLists.set(result, files)
     }
   }
 
