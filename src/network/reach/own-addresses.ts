@@ -1,7 +1,7 @@
 import type { PeerId } from '@libp2p/interface'
 import type { AddressManager, NodeAddress, TransportManager } from '@libp2p/interface-internal'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import { endpointOf, isRelayed, dialTargetOf, scopeOf } from '../addresses.ts'
+import { endpointOf, isRelayed, dialTargetOf, scopeOf, withPeer } from '../addresses.ts'
 
 interface Components {
   readonly peerId: PeerId
@@ -89,8 +89,7 @@ export class OwnAddresses {
   }
 
   #withId(address: Multiaddr): Multiaddr {
-    const id = this.#components.peerId.toString()
-    return address.getComponents().at(-1)?.value === id ? address : address.encapsulate(`/p2p/${id}`)
+    return withPeer(address, this.#components.peerId.toString())
   }
 
   #known(): Multiaddr[] {
