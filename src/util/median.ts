@@ -25,8 +25,7 @@ export class Median {
 
   /** The source with most values, once `next` has one more. */
   #most(next: string | undefined): string | undefined {
-    const counts = new Map<string | undefined, number>()
-    for (const source of [...this.#sources, next]) counts.set(source, (counts.get(source) ?? 0) + 1)
+    const counts = countsOf([...this.#sources, next])
     const countOf = (source: string | undefined): number => counts.get(source) ?? 0
     return this.#sources.reduce((most, source) => (countOf(source) > countOf(most) ? source : most), this.#sources[0])
   }
@@ -53,9 +52,27 @@ export class Median {
     return this.#values.reduce((sum, value) => sum + value, 0) / Math.max(1, this.count)
   }
 
-  /** The value that this share of the last ones does not exceed; 0 while there is none. */
+  /**
+   * The value that this share of the last ones does not exceed; 0 while there is none. Three sources or more weigh the
+   * same: one must not fill the places that the others leave empty, and so decide alone.
+   */
   quantile(share: number): number {
-    const sorted = [...this.#values].sort((a, b) => a - b)
-    return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0
+    const counts = countsOf(this.#sources)
+    const weightAt = (place: number): number => (counts.size < 3 ? 1 : 1 / (counts.get(this.#sources[place]) ?? 1))
+    const sorted = [...this.#values.entries()].sort(([, a], [, b]) => a - b)
+    let left = share * (counts.size < 3 ? this.count : counts.size) + ROUNDING
+    for (const [place, value] of sorted) {
+      left -= weightAt(place)
+      if (left < 0) return value
+    }
+    return sorted.at(-1)?.[1] ?? 0
   }
+}
+
+const ROUNDING = 1e-9
+
+function countsOf<T>(all: readonly T[]): ReadonlyMap<T, number> {
+  const counts = new Map<T, number>()
+  for (const one of all) counts.set(one, (counts.get(one) ?? 0) + 1)
+  return counts
 }

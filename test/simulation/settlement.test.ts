@@ -153,6 +153,19 @@ describe('pay', () => {
     expect(paidSeconds).toBeLessThan((16 * 50) / 4)
   })
 
+  it('does not follow the sleep of a host that takes nearly all chunks, so that others show few times', () => {
+    const network = new SimulatedNetwork(8, { unchecked: true })
+    for (let i = 0; i < 3; i++) network.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `host ${i}` })
+    network.addWorker('sleeper', { taskMs: 20_000, slots: 100, cores: 100, network: 'one host' })
+    network.quiet(1000)
+    const app = { determinism: 'self-checked', checker: 'app.wasm' } as const
+    network.submit(simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n, app), 100)
+    network.run(HOUR)
+    expect(job(network).record.state).toBe('COMPLETED')
+    expect(network.ran.get('sleeper')).toBeGreaterThan(80)
+    expect(Number(network.earned('sleeper')) / 1e6).toBeLessThan(100 * 7)
+  })
+
   it('never comes to more than the budget, nor a chunk to more than the ceiling', () => {
     fc.assert(
       fc.property(
