@@ -6,6 +6,7 @@ import { type Chunk, type Job, newChunk } from '../../src/coordinator/job-state.
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
 import { decideAuditedResult, decideChunk, type Plan } from '../../src/coordinator/verification/decide.ts'
 import { EMPTY_LEDGER, Ledger } from '../../src/ledger/ledger.ts'
+import { newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { namedSigner } from '../support/signer.ts'
 
@@ -22,6 +23,20 @@ describe('the decision on a chunk', () => {
     expect(decide(differing)).toEqual({ kind: 'dispute' })
     expect(decide(differing, { disputed: true, platforms: ['wasm'] })).toEqual({ kind: 'wait', for: 'run' })
     expect(decide(differing, { disputed: true })).toEqual({ kind: 'run-again' })
+  })
+
+  it('waits for the last worker that runs it where votes are tied, however credible one is, and else for none', () => {
+    const byVeteran: typeof decideChunk = (state, job, chunk, now) => {
+      const apps = { [job.appClass]: { passes: 200, at: now } }
+      state.reputations.set('a', { ...newWorkerReputation('a'), apps })
+      return decideChunk(state, { ...job, record: simulatedJob(job.record.id, { replicas: undefined }) }, chunk, now)
+    }
+    const tied = [revealed('a', 'x'), revealed('b', 'y')]
+    const { commitment: _, result: __, ...lease } = revealed('c', '')
+    const last: Attempt = { ...lease, state: 'RUNNING', isCheck: true }
+    expect(decide([...tied, last], { disputed: true, quorum: 3 }, byVeteran).kind).toBe('ask-for-reveals')
+    for (const attempts of [tied, [...tied, revealed('d', 'x'), last]])
+      expect(decide(attempts, { disputed: true }, byVeteran)).toMatchObject({ kind: 'accept', value: 'x' })
   })
 
   it('goes by the reference run, and blames the worker that differs from it', () => {

@@ -1,3 +1,4 @@
+import { attemptIsLive } from '../../model/states.ts'
 import type { WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
@@ -30,6 +31,9 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   // those that voted may have left, to make the hosts look few
   const hosts = new Set([...workersThere(state, job).map(hostOf), ...voters.map(hostOf)])
   if (checks >= checksOfNewcomers(job, hosts.size) && outvotes(state, job, chunk, value, now)) return true
+  // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
+  const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
+  if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
   return !othersMayCome(state, job, chunk, now)
 }
 
