@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { available, userAccount } from '../../src/ledger/accounts.ts'
+import { newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -32,6 +33,23 @@ describe('machines of the owner', () => {
     expect(purse(net)).toBe(before)
     expect(record?.ownWork).toBeGreaterThan(0n)
     expect(net.earned('laptop') + net.earned('desktop')).toBe(record?.ownWork)
+  })
+
+  it('catch a proven stranger that lies in the copy of their late chunk, though they sign nothing', () => {
+    const net = new SimulatedNetwork(1, { platforms: [] })
+    let runs = 0
+    net.addWorker('laptop', { taskMs: () => (runs++ === 0 ? 20_000 : 100), slots: 2 })
+    net.quiet(100)
+    net.onCoordinator({ kind: 'own-machine', peer: 'laptop', isOwn: true })
+    net.submit(simulatedJob(ID, ADAPTIVE), 10)
+    net.quiet(5000)
+    const apps = { [net.coordinator.jobs.get(ID)?.appClass ?? '']: { passes: 20, at: net.now } }
+    net.coordinator.reputations.set('liar', { ...newWorkerReputation('liar'), apps })
+    net.addWorker('liar', { taskMs: 100, lies: true, network: 'one' })
+    net.run(60_000)
+    expect(net.wrong(ID)).toEqual([])
+    expect(net.coordinator.jobs.get(ID)?.record.checks.audits).toBe(1)
+    expect(net.coordinator.reputations.get('host one')?.strikes).toHaveLength(1)
   })
 
   it('are not struck when the app gives different results each time: its owner is told', () => {

@@ -44,6 +44,7 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
   // without another worker's signature nothing would show the worker that it was wrong
   if (fault === 'none' || ((fault === 'worker' || fault === 'unclear') && !hasWitness(found, accepted))) {
     endUnneeded(turn, found)
+    if (fault !== 'none') doubtWorker(turn, found)
     return
   }
   const text = `its result ${short(found.attempt.result.value)} differs from the accepted ${short(accepted)}`
