@@ -84,3 +84,34 @@ it('a host with many keys keeps a checker busy with few wrong results', () => {
   expect(runWithSlowChecks(net, SELF_CHECKED).record.state).toBe('COMPLETED')
   expect(net.resultChecks.filter(verdict => verdict === 'no').length).toBeLessThan(6)
 })
+
+it('a worker without passes is not rid of its audits by another key of its host', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  const liar = { taskMs: 2000, lies: true, sendsMs: 500_000, network: 'one' }
+  net.addWorker('garbler', { taskMs: 2000, garbles: true, bits: 'g', sendsMs: 50_000, network: 'one' })
+  for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 2000, network: `host ${i}` })
+  const job = submit(net, FUZZY, 30)
+  net.quiet(4000)
+  prove(net, job, 'liar')
+  net.addWorker('liar', liar)
+  net.quiet(40_000)
+  expect(job.batches.size).toBe(1)
+  // as after a result that could not be read in another job of the app
+  net.coordinator.reputations.set('liar', newWorkerReputation('liar'))
+  net.quiet(20_000)
+  expect(job.batches.size).toBe(0)
+  expect(net.coordinator.reputations.get('host one')?.strikes).toHaveLength(1)
+})
+
+it('a host with many keys has few chunks run at the coordinator by wrong results', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  for (let i = 0; i < 12; i++) net.addWorker(`liar${i}`, { taskMs: 20, lies: true, network: 'one' })
+  for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 300, slots: 4, network: `host ${i}` })
+  net.quiet(500)
+  net.submit(simulatedJob(ID, { replicas: 2 }, BUDGET), 60)
+  net.run(60_000)
+  const record = net.coordinator.jobs.get(ID)?.record
+  expect(record?.state).toBe('COMPLETED')
+  expect(net.wrong(ID)).toEqual([])
+  expect(record?.referenceRuns).toBeLessThan(6)
+})

@@ -31,7 +31,7 @@ export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): 
   if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(peer)
 }
 
-/** What a result costs that the result checker refused or could not read: it may have taken minutes here. */
+/** What a result costs that was wrong, or that the result checker could not read: it may have taken minutes here. */
 const REFUSED_LEASES = 60
 /** What its host pays where its worker has not earned that. Two wrong results ban a key: a third is of another. */
 const REFUSED_OF_HOST = { no: UNEARNED.atOnce / 2.5, failed: Infinity } as const
@@ -53,8 +53,8 @@ function unearnedOf({ unearnedLeases }: Job, host: string, now: number): TokenBu
 
 const USED_UP = reason(
   'LEASES_EXPIRED',
-  `its host took ${UNEARNED.atOnce} leases of this job that have come to no result, or gave some that the result ` +
-    `checker refuses or cannot read: it may have one every ${1 / UNEARNED.perSecond} s, and more for each result`
+  `its host took ${UNEARNED.atOnce} leases of this job that have come to no result, or gave some that were ` +
+    `wrong or could not be read: it may have one every ${1 / UNEARNED.perSecond} s, and more for each result`
 )
 
 /** Why a worker gets no lease of the job for now; undefined when it may. */

@@ -25,13 +25,13 @@ import { removeUnpaid } from '../payment/settlement.ts'
 import { endAttempt, endUnneeded, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
 import { attestationOf } from '../scheduling/task.ts'
-import { accuserIn, isAdaptive, isTrusted, reputationOf } from '../scheduling/trust.ts'
+import { accuserIn, canRunReference, isAdaptive, isTrusted, reputationOf } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState, Incident } from '../state.ts'
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
-import { awardedWorkers } from '../scheduling/eligibility.ts'
+import { attemptsWanted, awardedWorkers, canBeTaken } from '../scheduling/eligibility.ts'
 import { noLeaseLeft, payForRefused } from '../scheduling/leases-in-vain.ts'
 import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
 import { type Blame, weighSupport } from './decide.ts'
@@ -51,6 +51,7 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
   const evidence = evidenceAgainst(turn, found, accepted)
   if (fault === 'worker') {
     rejectAndStrike(turn, found, 'WRONG_RESULT', text, evidence)
+    chargeHost(turn, found, 'no')
     return
   }
   if (fault === 'own-machine') {
@@ -77,19 +78,22 @@ export function chargeHost(turn: Turn, { job, chunk: decided, attempt }: Found, 
   if (payForRefused(turn, job, attempt, verdict)) return
   const { state, now } = turn
   const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
-  // a liar can tell that it is audited, and must not be rid of that for nothing
-  const inBatch = others
-    .flatMap(openAttempts)
-    .find(({ worker, commitment }) => worker === attempt.worker && commitment?.batch !== undefined)
-  if (inBatch !== undefined) doubtWorker(turn, { job, chunk: decided, attempt: inBatch })
   turn.saveReputation(withoutPasses(reputationOf(state, attempt.worker), job.appClass))
   for (const worker of awardedWorkers(state, job))
     if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(worker.peer)
   // keys that had results accepted answer for themselves: they may be honest neighbours
   const isMeant = (other: Attempt): boolean =>
     hostOf(other) === hostOf(attempt) && passesOf(reputationOf(state, other.worker), job.appClass, now) === 0
-  const why = reason('RESULT_CHECKER_FAILED', "the app's result checker did not pass another result of its host")
-  recallUndecided(turn, job, others, isMeant, why)
+  // a liar can tell that it is audited, and must not be rid of that for nothing
+  const inBatches = others.flatMap(openAttempts).filter(other => other.commitment?.batch !== undefined)
+  for (const other of new Map(inBatches.filter(isMeant).map(other => [other.worker, other])).values())
+    doubtWorker(turn, { job, chunk: decided, attempt: other })
+  recallUndecided(turn, job, others, isMeant, HOST_REFUSED[verdict])
+}
+
+const HOST_REFUSED = {
+  no: reason('BANNED', 'too many other results of its host were wrong'),
+  failed: reason('RESULT_CHECKER_FAILED', "the app's result checker could not read another result of its host")
 }
 
 /**
@@ -308,9 +312,18 @@ function recallUndecided(
       const isUndecided = attemptIsLive(attempt.state) || attempt.state === 'REVEALED'
       if (!isMeant(attempt) || !isUndecided) continue
       endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+      if (chunk.disputed && isLeftToWorkers(turn.state, job, chunk)) chunk.disputed = false
       requeue(turn, job, chunk)
     }
   }
+}
+
+/**
+ * True where another worker takes the place of a result that was recalled, and the coordinator need not. Without
+ * reputation a quick liar gets to most chunks before it is caught.
+ */
+function isLeftToWorkers(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  return !isAdaptive(job) && canRunReference(state, job) && attemptsWanted(chunk) > 0 && canBeTaken(state, job, chunk)
 }
 
 function short(hash: string): string {
