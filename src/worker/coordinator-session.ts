@@ -51,17 +51,22 @@ function greet(turn: WorkerTurn, view: CoordinatorView): void {
   const receipt = highest(channel)
   turn.send(view.peer, {
     resume: {
-      live: liveAttempts(turn.state, view.peer),
+      // heartbeats name the other results
+      live: liveAttempts(turn.state, view.peer).slice(0, MOST_NAMED),
       ...(receipt === undefined ? {} : { receipt: receiptToWire(receipt) }),
       ...(agreedStart === undefined ? {} : { seen: incarnationToWire(agreedStart) })
     }
   })
 }
 
-/** Attempts a coordinator may still want. An accepted one only waits for its receipt. */
+/** Attempts that one message names: a member can leave more results here than fit into it. */
+const MOST_NAMED = 4096
+
+/** Attempts a coordinator may still want, those without a result first. An accepted one only waits for its receipt. */
 function liveAttempts(state: WorkerState, coordinator: string): AttemptId[] {
   return [...state.attempts.values()]
     .filter(attempt => attempt.coordinator === coordinator && attempt.state !== 'ACCEPTED')
+    .sort((a, b) => Number(isFinished(a)) - Number(isFinished(b)))
     .map(({ id }) => id)
 }
 
@@ -210,7 +215,8 @@ export function sendHeartbeats(turn: WorkerTurn): void {
     if (live.length === 0 && view.nextHeartbeatMs + IDLE_MS > turn.now) continue
     view.nextHeartbeatMs = turn.now + HEARTBEAT_MS
     repeatCommits(turn, peer)
-    turn.send(peer, { heartbeat: { live, sentAtMs: turn.now } })
+    do turn.send(peer, { heartbeat: { live: live.splice(0, MOST_NAMED), sentAtMs: turn.now } })
+    while (live.length > 0)
   }
 }
 
