@@ -249,7 +249,8 @@ function reveal(value: Reveal): void {
   attempt('reveal.attempt', value.attempt)
   bytes('reveal.resultHash', value.resultHash, 32)
   bytes('reveal.nonce', value.nonce, 32)
-  count('reveal.files', value.files, LIMITS.resultFiles)
+  // files beside a list would stay in memory for as long as their sender holds that list back
+  count('reveal.files', value.files, value.fileList === undefined ? LIMITS.resultFiles : 0)
   for (const file of value.files) {
     text('reveal.files.path', file.path, PATH_CHARS)
     ref('reveal.files.content', file.content)

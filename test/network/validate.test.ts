@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { openFrame } from '../../src/network/control-frames.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
 import { encodeBody } from '../../src/protocol/codec.ts'
-import { Frame, Message } from '../../src/protocol/control.ts'
+import { Frame, Message, type Reveal } from '../../src/protocol/control.ts'
 import { validateMessage } from '../../src/protocol/validate.ts'
 import { SAMPLES } from './support/samples.ts'
 
@@ -55,7 +55,9 @@ describe('messages', () => {
       return { reveal: { attempt, resultHash: hash, nonce: hash, exitCode: 0, attestation: new Uint8Array(64), files } }
     }
     validateMessage(carrying(32, 256))
+    const shown = carrying(1, 0).reveal as Reveal
     const refused: ReadonlyArray<readonly [Message, string]> = [
+      [{ reveal: { ...shown, fileList: shown.files[0]?.content } }, 'reveal.files has 1 elements, 0 are allowed'],
       [{ leaseAck: {} }, 'leaseAck.attempt is missing'],
       [{ leaseAck: { attempt: { ...attempt, jobId: 'j-../../x' } } }, 'no job id'],
       [{ leaseAck: { attempt: { ...attempt, chunk: 1_000_000 } } }, '999999'],

@@ -98,10 +98,10 @@ export const SAMPLES: readonly Message[] = [
       exitCode: 0,
       files: [{ path: 'a/b', content: ref }],
       usage: { wallMs: 1, cpuMs: 2, peakMemoryBytes: 3, outputBytes: 5 },
-      fileList: ref,
       attestation: signature
     }
   },
+  { reveal: { attempt, resultHash: hash, nonce: hash, exitCode: 0, files: [], fileList: ref, attestation: signature } },
   { failed: { attempt, failureClass: 'app', reason, exitCode: 3, stderrTail: 'oh' } },
   { resume: { live: [attempt], receipt, seen: claim } },
   { verdict: { attempt, accepted: true, reason, amount: 4n, evidence } },
