@@ -19,6 +19,8 @@ import { canRunReference, isAdaptive, isProven, passesFor, reputationLevelOf } f
 import { type Batch, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import { BATCHES, type StoredBatch } from '../tables.ts'
 import type { Turn } from '../turn.ts'
+import { owesAuditedFiles } from './awaited-files.ts'
+import { hasResultChecker } from './checker-verdicts.ts'
 
 // The results of an established worker are audited in batches. A batch is open while it fills. When it is closed, lots
 // decide which of its results other workers run again. Once these agree, all of it counts.
@@ -127,6 +129,9 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
     if (drawn.length === 0 && batch.passed > 0) {
+      const last = members.at(-1) as Member
+      batch.dirty = hasResultChecker(job) && owesAuditedFiles(turn.state, job, last.attempt)
+      if (batch.dirty) continue
       yield members
       endBatch(turn, job, batch)
       continue
