@@ -137,18 +137,19 @@ export class Dialer {
     if (free.length > 0 && this.#hasRoomFor(target)) this.#add(target)
   }
 
-  /** When there are too many, the host that has most of them gives one up: its keys cost it nothing. */
+  /**
+   * When there are too many, the host that has most of them gives up its latest: its keys cost it nothing. Strangers
+   * can name peers for any host, so one that is connected goes last, and keeps its connection.
+   */
   #hasRoomFor(target: Target): boolean {
     const discovered = [...this.#targets].filter(isDiscovered)
     if (discovered.length < MAX_DISCOVERED) return true
     const counts = countByHost(discovered)
     const countOf = (of: Target): number => Math.max(...[...hostsOf(of)].map(host => counts.get(host) ?? 0))
-    const most = discovered.reduce((one, other) => (countOf(other) > countOf(one) ? other : one))
+    const away = discovered.filter(({ connectedAt }) => connectedAt === undefined)
+    const most = (away.length > 0 ? away : discovered).reduce((a, b) => (countOf(b) >= countOf(a) ? b : a))
     if (countOf(most) <= countOf(target) + 1) return false
     this.#remove(most)
-    for (const connection of this.#init.node.getConnections())
-      if (connection.remotePeer.toString() === most.peer)
-        connection.abort(new Error('other hosts have fewer peers here'))
     return true
   }
 
