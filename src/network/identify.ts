@@ -7,6 +7,7 @@ import {
   type IdentifyPushComponents
 } from '@libp2p/identify'
 import type { IdentifyResult, StreamHandler } from '@libp2p/interface'
+import { TokenBucket } from '../util/token-bucket.ts'
 import { hostAt, HostRates } from './limits/host-rates.ts'
 
 /** Tells peers the addresses and protocols of this node when they connect, and asks for theirs. */
@@ -27,13 +28,30 @@ export function identifyService(components: IdentifyComponents): Identify {
 
 /** Of the nodes of one host. Each takes ten milliseconds and more, and a node has a few when it starts. */
 const CHANGES = { perSecond: 2, atOnce: 64 } as const
+/** Of this node. Each takes milliseconds for each peer, and a stranger can cause them, as a relay or in the DHT. */
+const OWN_CHANGES = { perSecond: 1 / 60, atOnce: 8, gatherMs: 1000 } as const
+
+/** libp2p's class has these properties, its type does not. */
+interface Pushing {
+  handleProtocol: StreamHandler
+  readonly sendPushMessage: () => Promise<void>
+}
 
 /** Tells connected peers when addresses or the part in the DHT change, and hears the same of them. */
 export function identifyPushService(local: boolean): (components: IdentifyPushComponents) => IdentifyPush {
   const changes = new HostRates(CHANGES, { local })
   return components => {
-    // libp2p's class has this property, its type does not
-    const service = identifyPush()(components) as IdentifyPush & { handleProtocol: StreamHandler }
+    const service = identifyPush()(components) as IdentifyPush & Pushing
+    const own = new TokenBucket(OWN_CHANGES.perSecond, OWN_CHANGES.atOnce, performance.now())
+    let due: NodeJS.Timeout | undefined
+    const tell = (): void => {
+      due = undefined
+      void service.sendPushMessage()
+    }
+    service.push = async () => {
+      due ??= setTimeout(tell, Math.max(OWN_CHANGES.gatherMs, own.take(1, performance.now()))).unref()
+      await Promise.resolve()
+    }
     const hear = service.handleProtocol
     service.handleProtocol = async (stream, connection) => {
       const now = performance.now()

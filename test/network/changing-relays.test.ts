@@ -1,5 +1,6 @@
+import { RecordEnvelope } from '@libp2p/peer-record'
 import { multiaddr } from '@multiformats/multiaddr'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
@@ -44,4 +45,20 @@ describe('a stranger that serves as a relay, and leaves', () => {
     expect(peer.node.getMultiaddrs().join()).toContain(`/ip4/11.22.33.44/tcp/4001/p2p/${honest.peerId}/p2p-circuit`)
     expect(inside(peer).addressManager.transportAddresses.addresses.size).toBe(0)
   })
+})
+
+// each time costs milliseconds for each peer. An answer of the DHT that names the node itself has the same effect
+it('a node tells its peers of changes seldom when a stranger keeps causing them, and of the last one too', async () => {
+  const { node } = await rawPeer({ dht: true })
+  const seal = vi.spyOn(RecordEnvelope, 'seal')
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  for (let port = 1; port <= 100; port++) {
+    await node.peerStore.merge(node.peerId, { multiaddrs: [multiaddr(`/ip4/11.22.33.66/tcp/${port}`)] })
+    await vi.advanceTimersByTimeAsync(1200)
+  }
+  const before = seal.mock.calls.length
+  await vi.advanceTimersByTimeAsync(60_000)
+  expect(before).toBeLessThan(12)
+  expect(seal).toHaveBeenCalledTimes(before + 1)
 })
