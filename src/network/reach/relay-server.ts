@@ -71,21 +71,18 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
   const reserve = server.reservationStore.reserve.bind(server.reservationStore)
   server.reservationStore.reserve = (peer, address) => {
     const host = publicNetwork(address)
-    const hosts = new Map<string | undefined, PeerId[]>([[host, []]])
-    for (const [other, { addr }] of server.reservations)
-      if (!other.equals(peer)) hosts.set(publicNetwork(addr), [...(hosts.get(publicNetwork(addr)) ?? []), other])
-    const own = hosts.get(host)?.length ?? 0
-    if (host !== undefined && own >= RELAY_LIMITS.reservationsPerHost) return { status: 'RESERVATION_REFUSED' }
-    if (!server.reservations.has(peer) && server.reservations.size >= RELAY_LIMITS.reservations) {
-      // else eight hosts could keep all others from this relay
-      const [most = []] = [...hosts.values()].sort((a, b) => b.length - a.length)
-      const last = most.length > own + 1 ? most.at(-1) : undefined
-      if (last !== undefined) {
-        server.reservationStore.removeReservation(last)
-        // that is how it learns of it
-        for (const connection of components.connectionManager.getConnections(last))
-          connection.abort(new Error('this relay is full, and others have fewer places here'))
-      }
+    const others = [...server.reservations].flatMap(([other, { addr }]) =>
+      other.equals(peer) ? [] : { host: publicNetwork(addr), one: other }
+    )
+    if (host !== undefined && others.filter(other => other.host === host).length >= RELAY_LIMITS.reservationsPerHost)
+      return { status: 'RESERVATION_REFUSED' }
+    // else eight hosts could keep all others from this relay
+    const last = others.length >= RELAY_LIMITS.reservations ? givingWayTo(host, others) : undefined
+    if (last !== undefined) {
+      server.reservationStore.removeReservation(last)
+      // that is how it learns of it
+      for (const connection of components.connectionManager.getConnections(last))
+        connection.abort(new Error('this relay is full, and others have fewer places here'))
     }
     const answer = reserve(peer, address)
     // libp2p keeps that of the first connection
@@ -96,6 +93,8 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
   server.reservationStore.get = peer => (isOfKey(peer) ? get(peer) : undefined)
   const [asked, pieces] = [new HostRates(RELAY_LIMITS.asked), new HostRates(RELAY_LIMITS.pieces)]
   const memory = new RelayMemory()
+  /** the site that asked for each stream to a node */
+  const askedBy = new WeakMap<Stream, string>()
   // libp2p takes the oldest connection to a peer: that may be dead, or a stranger may be passing it on
   const reservedOn = (oldest: Connection): Connection =>
     components.connectionManager
@@ -111,9 +110,14 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     const stopHop: RelayServer['stopHop'] = async (to, options) => {
       if (host !== undefined && hopsOf(components, host) > RELAY_LIMITS.connectionsPerHost) return undefined
       const onward = reservedOn(to.connection)
+      const site = host ?? connection.remotePeer.toString()
+      const taken = onward.streams.flatMap(one => (askedBy.has(one) ? { host: askedBy.get(one), one } : []))
+      // else one host could keep even the machines of its owner from a node
+      if (taken.length >= RELAY_LIMITS.connectionsTo)
+        givingWayTo(site, taken)?.abort(new Error('other hosts have fewer connections to this node'))
       const other = await server.stopHop({ ...to, connection: onward }, options)
       if (other === undefined) return undefined
-      const site = host ?? connection.remotePeer.toString()
+      askedBy.set(other, site)
       readOnce(stream)
       joinPieces(stream, pieces.shareAt(connection.remoteAddr))
       joinPieces(other, pieces.shareAt(onward.remoteAddr))
@@ -129,6 +133,17 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     await onHop.call(Object.create(server, own), stream, connection)
   }
   return server
+}
+
+/** Of places that are all taken, the latest of the host that has most; undefined where that is no fairer. */
+function givingWayTo<T>(
+  newcomer: string | undefined,
+  places: readonly { readonly host: string | undefined; readonly one: T }[]
+): T | undefined {
+  const hosts = new Map<string | undefined, T[]>()
+  for (const { host, one } of places) hosts.set(host, [...(hosts.get(host) ?? []), one])
+  const [most = []] = [...hosts.values()].sort((a, b) => b.length - a.length)
+  return most.length > (hosts.get(newcomer)?.length ?? 0) + 1 ? most.at(-1) : undefined
 }
 
 /**
