@@ -82,6 +82,11 @@ export class ControlSession {
     return this.#hello
   }
 
+  /** False before the peer's Hello. */
+  get isOfOtherRole(): boolean {
+    return this.#hello !== undefined && this.#hello.role !== this.#context.hello().role
+  }
+
   /**
    * Queues a message; false when the queue is full or the stream has ended. Throws NS_E_PROTOCOL or NS_E_TOO_LARGE when
    * the peer would reject it.

@@ -120,7 +120,18 @@ export class ControlStreams {
       stream.abort(new Error('control streams are opened by the dialler'))
       return
     }
-    await this.#serve(new ControlSession(stream, connection, this.#init.context))
+    const session = new ControlSession(stream, connection, this.#init.context)
+    await this.#serve(session)
+    // nodes of one role keep their connection without a stream, for the DHT or a relay
+    if (session.isOfOtherRole && connection.status === 'open') this.#closeUnlessReopened(connection)
+  }
+
+  /** Somebody in between could hold its end back, and it would be taken for the way to the peer for good. */
+  #closeUnlessReopened(connection: Connection): void {
+    setTimeout(() => {
+      if (![...this.#running].some(session => session.connection === connection))
+        connection.abort(new Error('the peer has not opened its control stream again'))
+    }, OPEN_DEADLINE_MS).unref()
   }
 
   async #keepOpen(connection: Connection): Promise<void> {

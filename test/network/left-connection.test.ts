@@ -1,0 +1,38 @@
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { deadline } from '../../src/util/deadline.ts'
+import { startNode, type TestNode, until } from './support/nodes.ts'
+
+/** An address at which all is passed on to a node, but for the end of a connection. */
+async function withoutEnds({ address }: TestNode): Promise<string> {
+  const sockets: Socket[] = []
+  const server = createServer(from => {
+    const to = connect(Number(/\/tcp\/(\d+)/.exec(address)?.[1]), '127.0.0.1')
+    for (const socket of [from, to]) sockets.push(socket.on('error', () => undefined))
+    from.pipe(to, { end: false }).pipe(from)
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  onTestFinished(() => {
+    server.close()
+    for (const socket of sockets) socket.destroy()
+  })
+  return address.replace(/\/tcp\/\d+/, `/tcp/${(server.address() as AddressInfo).port}`)
+}
+
+// a stranger who has passed one on needs no key to keep it open, with a byte now and then
+it('a node gets the content of a peer that has come back, though the end of its old connection never came', async () => {
+  const far = await startNode({ role: 'coordinator', profile: 'open' })
+  const near = await startNode({ peers: [await withoutEnds(far)] })
+  await until(() => far.ups.length === 1 && near.ups.length === 1)
+  // as it does when nothing has come for a while
+  await near.transport.disconnect(far.transport.self, 'no sign of life')
+  await until(() => far.ups.length === 2)
+  expect(far.downs).toHaveLength(1)
+  const ref = await near.blobs.put(Buffer.from('a result'))
+  await vi.waitFor(async () => await far.transport.fetch(near.transport.self, ref, far.blobs, deadline(10_000)), {
+    timeout: 30_000,
+    interval: 500
+  })
+  expect(await far.blobs.has(ref.sha256)).toBe(true)
+})
