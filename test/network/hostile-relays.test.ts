@@ -46,6 +46,17 @@ describe('a stranger that serves as a relay', () => {
     expect(peer.node.services.own.relayed()).toEqual([])
   })
 
+  it('has only the first of its addresses looked at, as thousands take a fifth of a second', async () => {
+    const addresses = Array.from({ length: 1600 }, (_, i) => Buffer.of(0x12, 8, 4, 11, 9, i >> 8, i & 255, 6, 1, 1))
+    const reservation = framed(Buffer.concat([Buffer.of(0x08, 1), ...addresses])).subarray()
+    const answer = Buffer.concat([Buffer.of(0x08, 2, 0x1a), reservation, Buffer.of(0x28, 100)])
+    const [peer, relay] = [await rawPeer(), await falseRelay(stream => stream.send(framed(answer)))]
+    const { remoteAddr } = await peer.node.dial(relay.node.getMultiaddrs())
+    const reads = vi.spyOn(Object.getPrototypeOf(remoteAddr) as typeof remoteAddr, 'getComponents')
+    await listenAt(peer, relay)
+    expect(reads.mock.calls.length).toBeLessThan(800)
+  })
+
   it('has no question to another relay forgotten by a late answer', async () => {
     const [peer, honest] = [await rawPeer(), await rawPeer({ serveRelay: true })]
     const asked = Promise.withResolvers<Stream>()

@@ -14,6 +14,8 @@ const ANSWER = { ms: 5000, bytes: 16 * 1024 } as const
 const RENEWALS = 6
 /** Addresses of this node at one relay. Others try eight, and must not find only those of one. */
 const MOST_ADDRESSES = 2
+/** Of those that a relay names. An answer has room for so many that they would take a fifth of a second. */
+const LOOKED_AT = 32
 
 /**
  * A reservation at one relay, which ends with its connection. In libp2p's own store one can outlast that for weeks, and
@@ -95,7 +97,7 @@ async function askForPlace(connection: Connection, stop: AbortSignal): Promise<r
     const answer = HopMessage.decode((await reader.readMessage(ANSWER.bytes, signal)) ?? new Uint8Array())
     if (answer.status !== Status.OK) throw new Error(`the relay refuses: ${answer.status ?? 'it does not say why'}`)
     await finish(stream, signal)
-    return answer.reservation?.addrs ?? []
+    return answer.reservation?.addrs.slice(0, LOOKED_AT) ?? []
   } catch (error) {
     stream.abort(toError(error))
     throw toError(error)
