@@ -135,3 +135,26 @@ describe('peers', () => {
     expect(connection.streams.filter(({ protocol }) => protocol === PEERS.name)).toEqual([])
   })
 })
+
+// a list with thousands of addresses takes a third of a second, and can name the next key to be asked
+it('the keys of one host are asked for few lists, and those of others all the same', async () => {
+  const [{ node }, teller] = [await rawPeer(), await rawPeer()]
+  const log = createLogger('silent')
+  let lists = 0
+  await answerQuestions(teller.node, PEERS, log, () => {
+    lists++
+    return Promise.resolve({ records: [] })
+  })
+  const policy = new DialPolicy(false)
+  const clock = { now: () => 0 }
+  const exchange = new PeerExchange({ node, clock, log, policy, coordinators: () => [], onFound: () => undefined })
+  const connection = await node.dial(teller.node.getMultiaddrs())
+  const askAt = async (ip: string): Promise<void> => {
+    const remotePeer = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
+    await exchange.ask({ ...connection, remotePeer, remoteAddr: multiaddr(`/ip4/${ip}/tcp/4001`) })
+  }
+  for (let key = 0; key < 20; key++) await askAt('11.22.33.66')
+  expect(lists).toBe(4)
+  await askAt('11.22.33.3')
+  expect(lists).toBe(5)
+})

@@ -9,6 +9,7 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
 import type { DialPolicy } from '../limits/dial-policy.ts'
+import { hostAt, HostRates } from '../limits/host-rates.ts'
 import { answerQuestions, askPeer } from '../questions.ts'
 
 /** peers in one list */
@@ -36,6 +37,8 @@ const TELL_EVERY_MS = 10_000
 const ASK_EVERY_MS = 10 * 60_000
 const ASK_AGAIN_MS = 15_000
 const REMEMBERED = 1024
+/** Lists of one host. Each can take a third of a second, and name the next of its keys to be asked. */
+const LISTS = { perSecond: 1 / 15, atOnce: 4 } as const
 
 interface PeerExchangeInit {
   readonly node: Libp2p
@@ -57,6 +60,7 @@ export class PeerExchange {
   /** when each peer was told and asked last */
   readonly #told = new BoundedMap<string, number>(REMEMBERED)
   readonly #asked = new BoundedMap<string, number>(REMEMBERED)
+  readonly #lists = new HostRates(LISTS)
   /** To read the record of one peer takes milliseconds, and a host can ask with ten new keys a second. */
   readonly #signed = new WeakMap<Connection, Promise<string | undefined>>()
   readonly #onIdentify = ({ detail }: CustomEvent<IdentifyResult>): void => {
@@ -83,7 +87,7 @@ export class PeerExchange {
   }
 
   /**
-   * Asks a peer which coordinators it knows, unless it was asked within ten minutes. Never rejects.
+   * Asks a peer which coordinators it knows, unless it was asked within ten minutes or its host often. Never rejects.
    * @param missed this node has lost a coordinator: 15 s after the last request are enough
    */
   async ask(connection: Connection, { missed = false } = {}): Promise<void> {
@@ -91,6 +95,8 @@ export class PeerExchange {
     const peer = connection.remotePeer.toString()
     if (this.#stop.signal.aborted || !mayNow(this.#asked, peer, clock.now(), missed ? ASK_AGAIN_MS : ASK_EVERY_MS))
       return
+    const now = performance.now()
+    if (!this.#lists.of(hostAt(connection.remoteAddr), now).tryTake(now)) return void this.#asked.delete(peer)
     try {
       const { records } = await askPeer(connection, PEERS, {}, this.#stop.signal)
       for (const { id, multiaddrs } of await readPeers(records)) {
