@@ -207,8 +207,8 @@ describe('dial-back', () => {
       await until(() => lies(transport.addresses()).includes(ip))
       expect(lies(transport.addresses())).toEqual([ip])
     }
-    const { listenAddrs } = await liar.node.services.identify.identify(await liar.node.dial(remotePeer))
-    expect(lies(listenAddrs.map(String))).toEqual(['11.1.1.2'])
+    const { signedPeerRecord } = await liar.node.services.identify.identify(await liar.node.dial(remotePeer))
+    expect(lies(signedPeerRecord?.addresses.map(String) ?? [])).toEqual(['11.1.1.2'])
     expect(transport.addresses({ isSure: true })).toEqual([address])
   })
 

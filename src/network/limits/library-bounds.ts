@@ -3,8 +3,10 @@ import { peerIdFromPublicKey } from '@libp2p/peer-id'
 import { LengthPrefixedDecoder } from '@libp2p/utils'
 import { CODE_P2P, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
-// the package does not export this file
+// the packages do not export these files
+import { HopMessage, StopMessage } from '../../../node_modules/@libp2p/circuit-relay-v2/dist/src/pb/index.js'
 import { KeyType, PublicKey } from '../../../node_modules/@libp2p/crypto/dist/src/keys/keys.js'
+import { Identify } from '../../../node_modules/@libp2p/identify/dist/src/pb/message.js'
 import { PeerFault } from '../peer-faults.ts'
 
 // libp2p takes ids and addresses of any length from strangers, and turning them into text takes time by the square of
@@ -36,16 +38,37 @@ for (const codec of protocolsByCode.values()) {
   }
 }
 
+/** Has each message of a kind looked at before libp2p does. */
+function whenDecoded<T>(kind: { readonly decode: (...about: never[]) => T }, look: (message: T) => void): void {
+  const { decode } = kind
+  Object.assign(kind, {
+    decode: (...about: never[]) => {
+      const message = decode(...about)
+      look(message)
+      return message
+    }
+  })
+}
+
 // All keys of strangers pass here: those in handshakes, ids and records. libp2p's reader of keys for RSA can be sent
 // far beyond the end of one, so that thirty bytes take gigabytes and stop a node for long. Nodes use only Ed25519.
-const readKey = PublicKey.decode
-Object.assign(PublicKey, {
-  decode: (...about: Parameters<typeof readKey>) => {
-    const key = readKey(...about)
-    if (key.Type === KeyType.Ed25519) return key
-    throw new PeerFault('IDENTITY_UNSUPPORTED', 'the key of a peer is no Ed25519 key')
-  }
+whenDecoded(PublicKey, ({ Type }) => {
+  if (Type !== KeyType.Ed25519) throw new PeerFault('IDENTITY_UNSUPPORTED', 'the key of a peer is no Ed25519 key')
 })
+
+// libp2p reads every address in these messages, also those that it has no use for: a quarter of a second for one with
+// thousands, which a host can send on each of its connections. A node says its own in a signed record as well.
+
+/** Room for a hundred addresses. */
+const SIGNED_RECORD_BYTES = 4096
+
+whenDecoded(Identify, said => {
+  said.listenAddrs = []
+  delete said.observedAddr
+  if ((said.signedPeerRecord?.length ?? 0) > SIGNED_RECORD_BYTES) delete said.signedPeerRecord
+})
+whenDecoded(HopMessage, ({ peer }) => peer?.addrs.splice(0))
+whenDecoded(StopMessage, ({ peer }) => peer?.addrs.splice(0))
 
 // libp2p reads an id that is no key as a URL, before anybody can look at it. A host with letters of other scripts takes
 // time by the square of its length, too: a second for 64 KB.
