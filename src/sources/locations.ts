@@ -68,11 +68,15 @@ export function placeOf(location: DataLocation, login: Login | undefined): Place
   const endpoint = text('endpoint') || login?.params['endpoint'] || service.endpoint
   if (endpoint !== undefined && !URL.canParse(endpoint))
     throw new NightshiftError('NS_E_CONFIG', `the endpoint "${endpoint}" is no address`, { remedy: 'use https://HOST' })
+  const region = text('cloudRegion') || login?.params['region'] || service.region
+  // it becomes a part of the address
+  if (!/^[a-z\d][a-z\d-]{0,62}$/i.test(region))
+    throw new NightshiftError('NS_E_CONFIG', `"${region}" is no region`, { remedy: 'name one such as eu-west-1' })
   return {
     kind: 's3',
     bucket: required('bucketName'),
     path,
-    region: text('cloudRegion') || login?.params['region'] || service.region,
+    region,
     ...(endpoint === undefined ? {} : { endpoint }),
     ...known
   }

@@ -193,6 +193,8 @@ function checkConnections(agent: HttpAgent): void {
     try {
       checkNumbers(options.host ?? '')
     } catch (refused) {
+      // Node has begun a list of connections to it, and would keep that for good
+      Reflect.deleteProperty(agent.sockets, agent.getName(options))
       // the request fails with it, as with any error of a connection
       done?.(refused as Error, new Socket())
       return undefined

@@ -58,6 +58,8 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
   const client = new S3Client({
     region,
     followRegionRedirects: true,
+    // no signal would end the request for the session of a directory bucket
+    disableS3ExpressSessionAuth: true,
     ...(endpoint === undefined ? {} : { endpoint, forcePathStyle: true }),
     ...(login === undefined
       ? { credentials: { accessKeyId: '', secretAccessKey: '' }, signer: { sign: async request => request } }
@@ -66,6 +68,8 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
     responseChecksumValidation: 'WHEN_REQUIRED',
     requestHandler: { httpAgent, httpsAgent, connectionTimeout: CONNECT_MS, socketTimeout: SILENCE_MS }
   })
+  // its own keeps each region for good, with all of the text that it was cut out of
+  client.config.region = async () => region.replace(/^fips-|-fips$/, '')
   const send = client.send.bind(client)
   return Object.assign(client, {
     send: async (command: Command, options: { readonly abortSignal: AbortSignal }) => {

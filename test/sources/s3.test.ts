@@ -7,6 +7,8 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { type Bucket, bucketStore } from '../../src/sources/bucket.ts'
+import { placeOf } from '../../src/sources/locations.ts'
+import { openConnections } from '../../src/sources/network-guard.ts'
 import { openRemoteStore } from '../../src/sources/remote-stores.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { streamOf } from '../support/bytes.ts'
@@ -164,6 +166,44 @@ it('the path of a file does not keep the name of its folder in memory, as its jo
   await delay(0)
   expect(heapBytes() - before).toBeLessThan(4 * 2 ** 20)
   expect(paths).toHaveLength(2000)
+})
+
+it('keeps no region of a user, of which the library would collect all for good', async () => {
+  const signed: string[] = []
+  const { connections, endpoint } = await startService(({ headers }, response) => {
+    signed.push(headers.authorization?.split('/')[2] ?? '')
+    response.end('<ListBucketResult></ListBucketResult>')
+  })
+  const listIn = async (cloudRegion: string): Promise<unknown> => {
+    const location = { dataSourceDescriptor: 's3', params: { bucketName: 'b', endpoint, cloudRegion } }
+    const place = placeOf(location, { accessKey: 'key', secretKey: 'secret', params: {} })
+    return await (await openRemoteStore(place, connections)).list(deadline(20_000))
+  }
+  const added = vi.spyOn(Set.prototype, 'add')
+  onTestFinished(() => added.mockRestore())
+  await listIn('made-up-1')
+  expect(added.mock.calls.flat()).not.toContain('made-up-1')
+  expect(signed).toEqual(['made-up-1'])
+  for (const region of ['*', 'example.org/']) await expect(listIn(region)).rejects.toThrow(/is no region/)
+})
+
+it('asks a directory bucket for no session, whose request nothing could stop', async () => {
+  const { connections, endpoint } = await startService((_, response) => {
+    response.end('<ListBucketResult></ListBucketResult>')
+  })
+  const login = { accessKey: 'key', secretKey: 'secret', params: {} }
+  const place = { kind: 's3', bucket: 'b--usw2-az1--x-s3', path: '', region: 'us-west-2', endpoint, login } as const
+  expect(await (await openRemoteStore(place, connections)).list(deadline(20_000))).toEqual([])
+})
+
+it('keeps nothing of an inner address that it has refused', async () => {
+  const connections = openConnections(false)
+  onTestFinished(connections.close)
+  for (const endpoint of ['http://127.0.0.2', 'https://127.0.0.2']) {
+    const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+    await expect(store.list(deadline(20_000))).rejects.toThrow(/own network/)
+  }
+  expect([connections.httpAgent, connections.httpsAgent].flatMap(({ sockets }) => Object.keys(sockets))).toEqual([])
 })
 
 it('a request fails that is answered with a change of protocol, which no signal would end', async () => {
