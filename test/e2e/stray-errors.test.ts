@@ -12,3 +12,13 @@ it('a node outlives what a library throws where nothing catches it, and says so'
   await vi.waitFor(() => expect(node.log()).toMatch(/outlives.*at once[^]*outlives.*later/), 20_000)
   expect((await (await Api.of(node.dataDir)).request('GET', '/v1/computing/status')).status).toBe(200)
 })
+
+it('what a library prints goes through the log, whose rate is bounded', async () => {
+  const node = await startNode('coordinator', `${await folder({})}/data`, [])
+  onTestFinished(async () => await node.stop())
+  // the library for S3 prints an address that it cannot read, twice for each request
+  const dataSource = { dataSourceDescriptor: 's3', params: { bucketName: 'xn--a' } }
+  await (await Api.of(node.dataDir)).request('POST', '/v1/computing/datasource/test', { dataSource })
+  await vi.waitFor(() => expect(node.log()).toContain('Failed to construct URL'), 20_000)
+  expect(node.log()).toContain('"msg":"Failed to construct URL')
+})

@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs'
+import { format } from 'node:util'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { ContainerOptions } from '../../execution/containers/owner-settings.ts'
 import { errorMessage } from '../../model/errors.ts'
@@ -141,8 +142,12 @@ export function speaksText({ logFormat }: NodeCommand): boolean {
 }
 
 function nodeLog(command: NodeCommand, role: string): Logger {
-  if (!speaksText(command)) return createLogger(command.logLevel, { role })
-  return createLogger(command.logLevel, { role }, line => say(logLineText(line.trimEnd())))
+  const write = speaksText(command) ? (line: string) => say(logLineText(line.trimEnd())) : undefined
+  const log = createLogger(command.logLevel, { role }, write)
+  // libraries print what users and servers have said, at any rate: that could fill the disk
+  for (const way of ['log', 'info', 'warn', 'error'] as const)
+    console[way] = (...parts: unknown[]) => log.warn({}, format(...parts))
+  return log
 }
 
 function reachOptions({ announce, relay, dht, upnp, networkKey }: NodeCommand): ReachOptions {
