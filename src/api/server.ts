@@ -124,6 +124,8 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     if (!isOpenFile(url)) void reply.header('cache-control', 'no-store')
   })
   server.addHook('onRequest', requireHost)
+  // a copy: a hash that stays in memory would keep all of the address that it was cut out of
+  server.addHook('onRequest', async request => void (request.params = structuredClone(request.params)))
   server.addHook('onSend', endWithHead)
   // a request that comes this far has passed the hooks that ask for a token
   server.addHook('preParsing', async request => {

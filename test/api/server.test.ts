@@ -13,7 +13,7 @@ import { processMetrics, serveMetrics } from '../../src/api/metrics.ts'
 import { createServer as createApi, listenAtHost } from '../../src/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { ownCertificate } from '../support/certificate.ts'
-import { isKept } from '../support/memory.ts'
+import { collectGarbage, heapBytes, isKept } from '../support/memory.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { SLOW } from '../support/full.ts'
 
@@ -34,6 +34,20 @@ it('keeps nothing of a body that it has refused', async () => {
   const answer = await fetch(url, { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' })
   expect(await answer.text()).toContain('name is missing')
   expect(await Promise.all(bodies.map(isKept))).toEqual([false])
+})
+
+it('a part of a path does not keep all of its address in memory, as hashes that are asked for stay', async () => {
+  const server = createApi('coordinator', createLogger('error', {}))
+  onTestFinished(async () => await server.close())
+  const kept: string[] = []
+  server.get<{ Params: { id: string } }>('/:id', async ({ params }) => kept.push(params.id))
+  const url = `${await listenAtHost(server, '127.0.0.1', 0)}/${'a'.repeat(64)}?${'b'.repeat(15_000)}`
+  for (let i = 0; i < 200; i++) await (await fetch(url)).text()
+  expect(kept).toHaveLength(200)
+  collectGarbage()
+  const before = heapBytes()
+  kept.length = 0
+  expect(before - heapBytes()).toBeLessThan(1.5 * 2 ** 20)
 })
 
 it('tells a proxy to keep no answer for others, and to hold no lasting one back', async () => {
