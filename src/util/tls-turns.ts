@@ -77,9 +77,10 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
       fail(error as Error)
     }
     const ms = performance.now() - start
-    if (ms > COSTLY_MS) calmAt = start + 2 * ms
     // a busy machine is no fault of the server
     if (cpu !== undefined) countStall(site, Math.min(ms, process.cpuUsage(cpu).user / 1000))
+    // not for handshakes: they take turns anyway, and a row of them would leave all content a piece a turn
+    else if (ms > COSTLY_MS) calmAt = start + 2 * ms
     if (tcp.readableEnded) stream.push(null)
   }
   tcp.on('data', (piece: Buffer) => {

@@ -137,6 +137,22 @@ it('a server whose handshake has stalled the process gets no other for a while, 
   await secure('127.0.0.4', honest)
 })
 
+it('content does not wait in the line after a costly handshake, which would leave it a piece a turn', async () => {
+  const [honest, junk] = [createTlsServer({ key: pem, cert: pem }), createServer()]
+  const [served, greeted] = [once(honest, 'secureConnection'), once(junk, 'connection')]
+  const [reader, refused] = [trusting(await listen(honest)).resume(), trusting(await listen(junk))]
+  const [[content], [greeting]] = (await Promise.all([served, greeted])) as [[Socket], [Socket]]
+  const port = await listen(createTlsServer({ key: pem, cert: pem }), '127.0.0.5')
+  const checkServerIdentity = (): undefined => {
+    for (let i = 0; i < 8; i++) takeLong()
+    greeting.write('no certificates')
+    content.write('content')
+  }
+  connectInTurns({ host: '127.0.0.5', port }, socket => connect({ socket, ca: pem, checkServerIdentity }))
+  const first = await Promise.race([once(reader, 'data'), once(refused, 'error')])
+  expect(String(first)).toBe('content')
+})
+
 it('a server that stays silent fails with the code on which the libraries for buckets try again', async () => {
   const port = await listen(createServer())
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
