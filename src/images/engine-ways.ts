@@ -1,7 +1,7 @@
 import { posix } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { KeepName } from './name-memory.ts'
-import { type OnEntry, TAR_KIND } from './tar-entries.ts'
+import { type EngineEntry, type OnEntry, TAR_KIND } from './tar-entries.ts'
 
 /** For each of these an engine without overlays looks at all that is in the folder. */
 const EMPTIES_FOLDER = '/.wh..wh..opq'
@@ -23,6 +23,10 @@ const KNOWN_CHARS = 256
 const MOST_STEPS = 1_000_000_000
 /** For a folder that comes with no header containerd looks into all layers below: so many steps for each name. */
 const LOOK_STEPS = 100
+/** The rest of the 4,096 that Linux allows is for the engine's own folder, and for the aims of links on the way. */
+const MOST_PATH_BYTES = 2048
+/** The kernel obeys these, and an overlay can fail at them. Builders of images leave some behind that do no harm. */
+const OVERLAY_ATTRIBUTE = /^SCHILY\.xattr\.(trusted|user)\.overlay\.(?!(impure|nlink|opaque|origin|uuid)$)/
 
 /**
  * Refuses an image whose files an engine would take long to find a place for. Nothing stops one that unpacks, and
@@ -59,7 +63,9 @@ export class EngineWays {
     const seen = new PathSet()
     return entry => {
       if (entry === undefined) throw refused('has headers that programs read in different ways')
-      const { kind, path, link, attributes } = entry
+      requireUsable(entry)
+      const { kind, path, link } = entry
+      const attributes = entry.attributes.length
       if (link.split('/').length > MOST_LINK_NAMES) throw refused('has a link with too many folders in it')
       const isBehindLink = isBehind(folderOf(path))
       const isLink =
@@ -135,6 +141,12 @@ export class EngineWays {
     this.#steps += count
     if (this.#steps > MOST_STEPS) throw refused('has too many files in deep folders')
   }
+}
+
+/** Where Docker fails to copy a layer, or to prepare a container, what it has made by then stays on the disk. */
+function requireUsable({ path, attributes }: EngineEntry): void {
+  if (path.length > MOST_PATH_BYTES) throw refused(`has a path of more than ${MOST_PATH_BYTES} bytes`)
+  if (attributes.some(name => OVERLAY_ATTRIBUTE.test(name))) throw refused('has a file with an attribute of overlays')
 }
 
 function folderOf(path: string): string {

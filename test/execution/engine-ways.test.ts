@@ -135,8 +135,21 @@ describe('an engine gets no image', () => {
   })
 
   it('with many files in deep folders', async () => {
-    await expect(give(many(i => file(`${'a/'.repeat(2000)}${i}/file`), 300))).rejects.toThrow(/deep folders/)
+    await expect(give(many(i => file(`${'a/'.repeat(1000)}${i}/file`), 1200))).rejects.toThrow(/deep folders/)
   })
+
+  it('with a path that is too long below its own folder, as Docker keeps a copy at which it fails', async () => {
+    await expect(give([file(`${LONG.repeat(5)}file`)])).rejects.toThrow(/path of more than/)
+    await expect(give([folder(`${'ä'.repeat(100)}/`.repeat(15))])).rejects.toThrow(/path of more than/)
+  })
+
+  it.each(['trusted.overlay.redirect', 'trusted.overlay.metacopy', 'user.overlay.redirect', 'user.overlay.new'])(
+    'with the attribute %s, as Docker keeps a layer of each container that it fails to make',
+    async name => {
+      const entry = { ...folder('etc'), pax: { [`SCHILY.xattr.${name}`]: 'a/b' } }
+      await expect(give([file('below')], [entry])).rejects.toThrow(/attribute of overlays/)
+    }
+  )
 })
 
 describe('an engine gets an image', () => {
@@ -164,6 +177,11 @@ describe('an engine gets an image', () => {
       ...lower,
       many(i => file(`${i % 500}/${'a/'.repeat(10)}${i}`), 10_000)
     )
+  })
+
+  it('with the attributes that overlays leave where images are built', async () => {
+    const names = ['trusted.overlay.opaque', 'user.overlay.impure', 'user.overlay.origin', 'security.capability']
+    await give(names.map(name => ({ ...folder(name), pax: { [`SCHILY.xattr.${name}`]: 'y' } })))
   })
 
   it('whose files have no letter for their kind', async () => {

@@ -134,7 +134,7 @@ const long = (count: number, entry: Omit<Entry, 'name'>, chars: number): Entry[]
 
 it.each<[string, readonly Entry[], number]>([
   ['links', long(3000, { type: 'symlink', linkname: 'x'.repeat(99) }, 99), 0],
-  ['folders', long(300, { type: 'directory' }, 3000), 0],
+  ['folders', long(450, { type: 'directory' }, 2000), 0],
   ['config', [], MIB]
 ])('the %s of an image for an engine count, too', async (_, entries, padding) => {
   leave(3 * MIB)
