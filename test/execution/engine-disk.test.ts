@@ -9,7 +9,7 @@ import type { ImageContent, ReadyImage } from '../../src/execution/containers/im
 import type { TaskFailure } from '../../src/execution/failures.ts'
 import { freeBytes } from '../../src/util/files/disk-reserve.ts'
 import { makeImage, tar } from '../containers/support/image.ts'
-import { scratch } from './support/tasks.ts'
+import { getImage, scratch } from './support/tasks.ts'
 
 const MIB = 1024 * 1024
 
@@ -20,7 +20,10 @@ it('Podman gets no image where the disk has no room for the copy that it makes f
   const load = async (name: string): Promise<void> => {
     const loadImage = async (archive: Readable): Promise<Readable> =>
       Readable.from([(await buffer(archive)).subarray(0, 0)])
-    const store = new EngineImageStore({ api: { loadImage }, info: { name, dataDir } } as unknown as ContainerEngine)
+    const store = new EngineImageStore({
+      api: { loadImage, getImage },
+      info: { name, dataDir }
+    } as unknown as ContainerEngine)
     const content = {
       from: 'c',
       config: parts.get(image.config.sha256) ?? new Uint8Array(),
@@ -78,9 +81,13 @@ it.skipIf(statfsSync(tmpdir()).files === 0)('an engine gets no more files than i
   const { image, parts } = makeImage([await tar([{ name: 'a', content: 'a' }])])
   const { signal } = new AbortController()
   const load = async (share: number, copiesLayers: boolean): Promise<EngineImageStore> => {
+    let isLoaded = false
     const api = {
-      loadImage: async (archive: Readable) => Readable.from([(await buffer(archive)).subarray(0, 0)]),
-      getImage: () => ({ inspect: () => Promise.resolve({ Id: 'id', Size: 1 }) })
+      loadImage: async (archive: Readable) => {
+        isLoaded = (await buffer(archive)).length > 0
+        return Readable.from([])
+      },
+      getImage: () => (isLoaded ? { inspect: () => Promise.resolve({ Id: 'id', Size: 1 }) } : getImage())
     }
     const store = new EngineImageStore({ api, info: { dataDir, copiesLayers } } as unknown as ContainerEngine)
     const names = { count: share * statfsSync(dataDir).ffree, hasDevices: false, sbinLinks: new Map() }

@@ -20,7 +20,7 @@ import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { OwnerWatch, readOwnerSettings } from '../../src/node/owner-watch.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { makeImage } from '../containers/support/image.ts'
-import { MIB, scratch } from './support/tasks.ts'
+import { getImage, MIB, scratch } from './support/tasks.ts'
 
 interface Made {
   readonly image: Image
@@ -148,7 +148,8 @@ it('an engine gets one whole image of a coordinator at a time, also where that o
     await new Promise<void>(end => ends.push(end))
     return Readable.from([])
   }
-  const store = new EngineImageStore({ api: { loadImage }, info: { dataDir: scratch() } } as unknown as ContainerEngine)
+  const api = { loadImage, getImage }
+  const store = new EngineImageStore({ api, info: { dataDir: scratch() } } as unknown as ContainerEngine)
   const config = Buffer.from(
     JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [`sha256:${'0'.repeat(64)}`] } })
   )
@@ -157,7 +158,7 @@ it('an engine gets one whole image of a coordinator at a time, also where that o
   const loads = [load(store, made, 1, 'c', recall.signal)]
   await vi.waitFor(() => expect(ends).toHaveLength(1))
   const waiting = load(store, made, 1, 'c', recall.signal)
-  loads.push(load(store, made), load(store, made, 1, 'other'))
+  loads.push(load(store, made), load(store, await imageOf(['b']), 1, 'other'))
   await vi.waitFor(() => expect(ends.length).toBeGreaterThan(1))
   await delay(100)
   expect(ends).toHaveLength(2)

@@ -5,7 +5,6 @@ import { pack } from 'tar-stream'
 import { manifestFile, type PackedFile, wholeFile } from '../../images/archive.ts'
 import { EngineWays } from '../../images/engine-ways.ts'
 import { withoutDevices } from '../../images/layers.ts'
-import { parseConfig } from '../../images/manifests.ts'
 import type { Image } from '../../model/machine.ts'
 import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
 import type { ImageContent } from './image-store.ts'
@@ -14,12 +13,13 @@ import type { ImageContent } from './image-store.ts'
  * What an engine gets of an image: as much as a container has of it where no engine starts it. Engines believe images.
  * They make their devices, by which an app reaches the console of the machine or has the engine read a disk, and Podman
  * fills variables without a value from its own environment.
+ * @param architecture of the engine: Docker leaves an image for another packed until a container is made of it
  * @param layers gets the hashes of the layers as they are sent
  * @param beforeEnd awaited when all has come from the sender, and the engine cannot load it yet
  */
 export async function* engineArchive(
   image: Image,
-  name: string,
+  { name, architecture }: { readonly name: string; readonly architecture: string },
   content: ImageContent,
   layers: string[],
   beforeEnd: () => Promise<void>
@@ -53,7 +53,7 @@ export async function* engineArchive(
   const top = await topLayer(settingsOf(content.config).volumes, sbinOf(sbinLinks))
   yield wholeFile('top.tar', top)
   layers.push(`sha256:${createHash('sha256').update(top).digest('hex')}`)
-  yield wholeFile('config.json', configOf(image, content.config, layers))
+  yield wholeFile('config.json', configOf(image, architecture, content.config, layers))
   yield manifestFile(name, 'config.json', [...files, 'top.tar'])
 }
 
@@ -123,11 +123,11 @@ function withParents(path: string): readonly string[] {
 }
 
 /** The same each time, or an image that comes twice at once would stay in the engine without a name. */
-function configOf(image: Image, config: Uint8Array, diffIds: readonly string[]): Buffer {
+function configOf(image: Image, architecture: string, config: Uint8Array, diffIds: readonly string[]): Buffer {
   const { env, volumes } = settingsOf(config)
   return Buffer.from(
     JSON.stringify({
-      architecture: parseConfig(config, image.reference).architecture,
+      architecture,
       os: 'linux',
       // no two images become one
       comment: image.config.sha256,

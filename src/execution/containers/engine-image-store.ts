@@ -25,6 +25,9 @@ interface Coming {
 
 const NOTHING: ImageRoom = { bytes: 0, files: 0 }
 
+/** The engine has got an image from another task meanwhile. */
+class IsThere extends Error {}
+
 /** Images in a container engine. */
 export class EngineImageStore implements ImageStore {
   readonly copiesLayers: boolean
@@ -35,6 +38,10 @@ export class EngineImageStore implements ImageStore {
   readonly #sizes = new Map<string, ImageRoom>()
   /** by sender: no recall stops an engine that unpacks, so it gets the end of one archive of each at a time */
   readonly #turns = new Turns()
+  /** by key: one that comes again, packed in another way, would leave the first without a name, and so for good */
+  readonly #keyTurns = new Turns()
+  /** Docker may name these already, and would unpack them once more for each container, whatever room its disk has */
+  readonly #unpacking = new Set<string>()
   /** a rootless Podman copies an image for its first container, to give the files other owners, and keeps that */
   readonly #keepsCopy: boolean
   /** the images that have it */
@@ -51,7 +58,8 @@ export class EngineImageStore implements ImageStore {
   }
 
   async find(key: string): Promise<ReadyImage | undefined> {
-    return (await this.#inspect(`${REPOSITORY}:${key}`, key)) ?? (await this.#inspect(`sha256:${key}`, key))
+    const found = (await this.#inspect(`${REPOSITORY}:${key}`, key)) ?? (await this.#inspect(`sha256:${key}`, key))
+    return this.#unpacking.has(key) ? undefined : found
   }
 
   /**
@@ -77,6 +85,7 @@ export class EngineImageStore implements ImageStore {
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
     const { unpackedBytes } = content
+    const key = image.config.sha256
     const coming = { unpackedBytes, sentBytes: 0, files: 0 }
     const { copiesLayers } = this
     let files = 0
@@ -107,15 +116,12 @@ export class EngineImageStore implements ImageStore {
     this.#coming.add(coming)
     const layers: string[] = []
     const broken = new AbortController()
-    let turn: Promise<(() => void) | undefined> | undefined
+    let turn: Promise<() => void> | undefined
     const takeTurn = async (): Promise<void> => {
-      turn = this.#turns.take(content.from, broken.signal)
-      await turn
-      broken.signal.throwIfAborted()
+      await (turn = this.#takeTurn(content.from, key, broken.signal))
     }
-    const { stream, done } = packFiles(
-      engineArchive(image, `${REPOSITORY}:${image.config.sha256}`, { ...content, layer }, layers, takeTurn)
-    )
+    const known = { name: `${REPOSITORY}:${key}`, architecture: this.#engine.info.architecture }
+    const { stream, done } = packFiles(engineArchive(image, known, { ...content, layer }, layers, takeTurn))
     const options = { quiet: true, abortSignal: broken.signal }
     const answer = this.#engine.api
       .loadImage(stream as unknown as NodeJS.ReadableStream, options)
@@ -131,19 +137,43 @@ export class EngineImageStore implements ImageStore {
     )
     try {
       await Promise.all([done, answer])
-      this.#sizes.set(image.config.sha256, { bytes: unpackedBytes(), files })
+      this.#sizes.set(key, { bytes: unpackedBytes(), files })
     } catch (error) {
       stream.destroy()
+      if (broken.signal.reason instanceof IsThere) return
       const wasSent = layers.length > image.layers.length
       if (wasSent && this.#engine.info.name === 'podman') await this.#removeLayers(layers)
+      // Docker may keep one that it could not unpack; the first error says more than one of this
+      else if (wasSent) await this.remove(key).catch(() => undefined)
       signal.throwIfAborted()
       throw broken.signal.aborted ? broken.signal.reason : error
     } finally {
       this.#coming.delete(coming)
       // an engine may fail while its archive waits for the turn
       broken.abort()
-      const endTurn = await turn
+      const endTurn = await turn?.catch(() => undefined)
       endTurn?.()
+    }
+  }
+
+  /**
+   * Resolves when the engine may unpack an image, with what ends that turn. Nothing in a turn waits for a peer.
+   * @throws IsThere
+   */
+  async #takeTurn(from: string, key: string, signal: AbortSignal): Promise<() => void> {
+    const ends = [await this.#turns.take(from, signal), await this.#keyTurns.take(key, signal)]
+    const end = (): void => ends.forEach(end => end?.())
+    try {
+      if ((await this.find(key)) !== undefined) throw new IsThere()
+      signal.throwIfAborted()
+    } catch (error) {
+      end()
+      throw error
+    }
+    this.#unpacking.add(key)
+    return () => {
+      this.#unpacking.delete(key)
+      end()
     }
   }
 
@@ -214,7 +244,9 @@ export class EngineImageStore implements ImageStore {
 
   async #inspect(name: string, key: string): Promise<ReadyImage | undefined> {
     try {
-      const { Id, Config, Size } = await this.#engine.api.getImage(name).inspect()
+      const { Id, Config, Size, RepoTags } = await this.#engine.api.getImage(name).inspect()
+      // the id of one that came with a task can be worked out, and must not be a second key for it
+      if (name.startsWith('sha256:') && (RepoTags ?? []).some(tag => tag.includes(`${REPOSITORY}:`))) return undefined
       const { Volumes, Labels } = (Config ?? {}) as { Volumes?: object | null; Labels?: object | null }
       // Docker gives each container two layers; the bytes that were counted have two copies already
       const copies = this.copiesLayers ? 2 : Number(this.#keepsCopy)
@@ -228,9 +260,9 @@ export class EngineImageStore implements ImageStore {
   }
 }
 
-/** The engine answers in lines of JSON, one of which may be an error. */
+/** The engine answers in lines of JSON, one of which may be an error. Docker tells some as if they were progress. */
 async function readReply(reply: NodeJS.ReadableStream): Promise<void> {
   const text = (await buffer(reply as Readable)).toString('utf8')
-  const error = /"error"\s*:\s*"((?:[^"\\]|\\.)*)"/.exec(text)?.[1]
+  const error = /"(?:error"\s*:\s*"|(?=Error unpacking image))((?:[^"\\]|\\.)*)"/.exec(text)?.[1]
   if (error !== undefined) throw new NightshiftError('NS_E_IMAGE', `the engine rejected it: ${error.slice(0, 500)}`)
 }

@@ -23,6 +23,12 @@ export function inMemory(path: string, content: string | Uint8Array): InputFile 
   return { path, size: bytes.byteLength, content: bytes }
 }
 
+/** For the stand-in of an engine that has no image. */
+export function getImage(): { inspect: () => Promise<never>; remove: () => Promise<never> } {
+  const notFound = (): Promise<never> => Promise.reject(Object.assign(new Error('no such image'), { statusCode: 404 }))
+  return { inspect: notFound, remove: notFound }
+}
+
 export function fixture(name: string): Buffer {
   return readFileSync(new URL(`../fixtures/${name}`, import.meta.url))
 }
