@@ -18,7 +18,7 @@ async function openEngine() {
   const key = image.config.sha256
   const tag = `localhost/nightshift/image:${key}`
   const loads: { archive: string; answer: (text: string) => void }[] = []
-  const engine = { hasName: false, answersAtOnce: false, loads }
+  const engine = { hasName: false, answersAtOnce: false, loads, endedEarly: 0 }
   const api = {
     listImages: () => Promise.resolve([]),
     getImage: (name: string) => ({
@@ -28,8 +28,10 @@ async function openEngine() {
       },
       remove: () => Promise.resolve((engine.hasName = false))
     }),
-    loadImage: async (stream: Readable) => {
+    loadImage: async (stream: Readable, { abortSignal }: { abortSignal?: AbortSignal }) => {
       const archive = (await buffer(stream)).toString('latin1')
+      abortSignal?.throwIfAborted()
+      if (!archive.includes('manifest.json')) throw new Error(`broken archive ${++engine.endedEarly}`)
       engine.hasName = true
       const answered = new Promise<string>(answer => void loads.push({ archive, answer }))
       return Readable.from([engine.answersAtOnce ? '' : await answered])
@@ -48,7 +50,7 @@ async function openEngine() {
     const ready = acquire(from, signal)
     return { ready, ...(await vi.waitUntil(() => engine.loads[count], { timeout: 30_000, interval: 5 })) }
   }
-  return { engine, store, key, send, acquire }
+  return { engine, images, store, key, send, acquire }
 }
 
 // It unpacks such an image again for each container, where nothing looks at the room on its disk.
@@ -107,4 +109,13 @@ describe('an engine gets no image again', () => {
     await again
     expect(engine.loads).toHaveLength(1)
   })
+})
+
+it('an engine hears the end of an archive that broke, as Docker keeps for a day what came before a cut', async () => {
+  const { engine, images } = await openEngine()
+  const { image, imagePart } = makeImage([await tar([{ name: 'b', content: 'b' }])])
+  const source: typeof imagePart = async part =>
+    part === image.config ? await imagePart(part) : await Promise.reject(new Error('its sender has left'))
+  await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow(/has left/)
+  await vi.waitFor(() => expect(engine.endedEarly).toBe(1))
 })

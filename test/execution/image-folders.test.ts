@@ -144,7 +144,7 @@ it('an engine gets one whole image of a coordinator at a time, also where that o
   /** ends of the images that it unpacks */
   const ends: (() => void)[] = []
   const loadImage = async (archive: Readable): Promise<Readable> => {
-    await buffer(archive)
+    if (!(await buffer(archive)).includes('manifest.json')) throw new Error('the archive is broken')
     await new Promise<void>(end => ends.push(end))
     return Readable.from([])
   }

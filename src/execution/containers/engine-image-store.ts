@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import type { Readable } from 'node:stream'
+import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { packFiles } from '../../images/archive.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -122,10 +122,9 @@ export class EngineImageStore implements ImageStore {
     }
     const known = { name: `${REPOSITORY}:${key}`, architecture: this.#engine.info.architecture }
     const { stream, done } = packFiles(engineArchive(image, known, { ...content, layer }, layers, takeTurn))
-    const options = { quiet: true, abortSignal: broken.signal }
-    const answer = this.#engine.api
-      .loadImage(stream as unknown as NodeJS.ReadableStream, options)
-      .then(async reply => await readReply(reply))
+    // it counts until the engine has answered: Podman copies a broken archive too
+    const answer = this.#send(stream as unknown as AsyncIterable<Uint8Array>).finally(() => this.#coming.delete(coming))
+    broken.signal.addEventListener('abort', () => stream.destroy(), { once: true })
     // The engine reads an archive to its end before it loads anything, so a broken one is never loaded.
     done.catch((error: unknown) => broken.abort(error))
     const cancel = (): void => broken.abort(signal.reason)
@@ -142,17 +141,36 @@ export class EngineImageStore implements ImageStore {
       stream.destroy()
       if (broken.signal.reason instanceof IsThere) return
       const wasSent = layers.length > image.layers.length
+      // a recall at the last moment may have left the archive whole
+      if (wasSent) await answer.catch(() => undefined)
       if (wasSent && this.#engine.info.name === 'podman') await this.#removeLayers(layers)
       // Docker may keep one that it could not unpack; the first error says more than one of this
       else if (wasSent) await this.remove(key).catch(() => undefined)
       signal.throwIfAborted()
       throw broken.signal.aborted ? broken.signal.reason : error
     } finally {
-      this.#coming.delete(coming)
       // an engine may fail while its archive waits for the turn
       broken.abort()
       const endTurn = await turn?.catch(() => undefined)
       endTurn?.()
+    }
+  }
+
+  /** An archive that breaks only ends early: of a request that is cut off, Docker may keep what came for a day. */
+  async #send(archive: AsyncIterable<Uint8Array>): Promise<void> {
+    const pieces = async function* (): AsyncGenerator<Uint8Array> {
+      try {
+        yield* archive
+      } catch {
+        // its maker tells why
+      }
+    }
+    const answered = new AbortController()
+    const options = { quiet: true, abortSignal: answered.signal }
+    try {
+      await readReply(await this.#engine.api.loadImage(Readable.from(pieces(), { objectMode: false }), options))
+    } finally {
+      answered.abort()
     }
   }
 
