@@ -3,7 +3,8 @@ import type { ApiClient } from '../../api/client/api-client.ts'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { FileRef } from '../../model/files.ts'
+import { excessOfPaths, type FileRef } from '../../model/files.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { namedPaths, type OutputFiles } from './output-files.ts'
 import type { MappedCommand } from './prepare.ts'
 import type { EndedCommand, Printer } from './printing.ts'
@@ -22,6 +23,8 @@ const NOTES = '.nightshift/'
 
 /** Largest note that is read into memory; machines of others write them too. */
 const MOST_NOTE_BYTES = 16 * 1024 ** 2
+/** The same for the name of a file, as in the list of a result. */
+const MOST_NAME_BYTES = 1024
 
 /** The files in the folder of the chunk: a worker may write as if it were another one. */
 export function ownFiles({ chunk, files }: ChunkResult): readonly FileRef[] {
@@ -89,41 +92,40 @@ export class Collector {
       if (path.startsWith(NOTES)) notes.set(path.slice(NOTES.length), file)
       else outputs.push({ ...file, path })
     }
+    const refusal = (problem: string): NightshiftError =>
+      new NightshiftError('NS_E_APP_FAILED', `the result of ${commandText(first.command.words)} ${problem}`, {
+        remedy: 'run it again with --resume'
+      })
     const note = (name: string): FileRef => {
       const file = notes.get(name)
-      if (file !== undefined) return file
-      throw new NightshiftError(
-        'NS_E_APP_FAILED',
-        `the result of ${commandText(first.command.words)} is not complete`,
-        { remedy: 'run it again with --resume' }
-      )
+      if (file === undefined) throw refusal('is not complete')
+      return file
     }
-    const text = async (name: string): Promise<string> => {
+    const text = async (name: string, mostBytes = MOST_NOTE_BYTES): Promise<string> => {
       const parts: Uint8Array[] = []
       let size = 0
       for await (const part of await client.download(note(name), 0, signal)) {
         parts.push(part)
         size += part.length
-        if (size > MOST_NOTE_BYTES)
-          throw new NightshiftError(
-            'NS_E_APP_FAILED',
-            `the result of ${commandText(first.command.words)} has notes that no honest machine writes`
-          )
+        if (size > mostBytes) throw refusal('has notes that no honest machine writes')
       }
       return Buffer.concat(parts).toString('utf8')
     }
+    for (const name of notes.keys())
+      if (name.endsWith('.name'))
+        outputs.push({ ...note(name.replace(/name$/, 'file')), path: await text(name, MOST_NAME_BYTES) })
+    // the coordinator has not seen the names in notes
+    const excess = excessOfPaths(outputs, LIMITS.resultFiles)
+    if (excess !== undefined) throw refusal(excess)
     const [out, err] = [note('out'), note('err')]
     const endings = readEndings(await text('ends'))
     const programs = new Set(notes.has('programs') ? (await text('programs')).split('\n') : [])
     const byOthers = job.byOthers === true
     const named = namedPaths(byOthers ? commands.flatMap(({ command }) => command.words) : [])
-    const place = async (file: FileRef, path: string): Promise<void> => {
-      const from = { writer: first.args.seq, isProgram: programs.has(path), byOthers, named }
-      await this.#outputs.place(client, file, path, from, signal)
+    for (const file of outputs) {
+      const from = { writer: first.args.seq, isProgram: programs.has(file.path), byOthers, named }
+      await this.#outputs.place(client, file, file.path, from, signal)
     }
-    for (const file of outputs) await place(file, file.path)
-    for (const name of notes.keys())
-      if (name.endsWith('.name')) await place(note(name.replace(/name$/, 'file')), await text(name))
     this.#record.chunkWrote({ paths: this.#outputs.pathsOf(first.args.seq), by: keys })
     const ended = commands.map((mapped, i): EndedCommand => {
       const ending = endings[i] ?? { exitCode: 255, tries: 0, runMs: 0 }

@@ -122,3 +122,17 @@ it('a result that proves wrong before its turn is not printed', async () => {
   const { exitCode } = await map([result(1, { 'b.gz': '', '.nightshift/out': 'lie' }), result(1, {})])
   expect([exitCode, printed]).toEqual([3, ''])
 })
+
+it.each([
+  ['more folders than a result may', 400, 251],
+  ['a longer path than a result may', 1, 1000]
+])('a result whose notes name %s gets nothing written', async (_, names, depth) => {
+  const notes = Array.from({ length: names }, (_, i) => ({
+    [`.nightshift/${i}.name`]: `./${i}/${'a/'.repeat(depth)}x`,
+    [`.nightshift/${i}.file`]: ''
+  }))
+  // without a bound the first file ends it, so that this test does not make the folders
+  const lie = result(0, Object.assign({ 'a.gz': 'lie', 'a.gz/x': '' }, ...notes) as Record<string, string>)
+  const { exitCode, files } = await map([lie, result(1, { '.nightshift/1.name': './b\\n', '.nightshift/1.file': 'b' })])
+  expect([exitCode, files]).toEqual([3, { 'b\\n': 'b' }])
+})
