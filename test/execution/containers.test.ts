@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { chmod } from 'node:fs/promises'
+import { chmod, chown } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -352,7 +352,7 @@ describe('entry scripts and sockets', () => {
   it('a named engine is the only one looked for', () => {
     expect(socketCandidates({ DOCKER_HOST: 'unix:///x/y.sock' }, 1000)).toEqual(['/x/y.sock'])
     expect(socketCandidates({ DOCKER_HOST: 'tcp://elsewhere:2375' }, 1000)).toEqual([])
-    expect(socketCandidates({ XDG_RUNTIME_DIR: '/run/user/7' }, 7)).toContain('/run/user/7/podman/podman.sock')
+    expect(socketCandidates({ XDG_RUNTIME_DIR: '/usr' }, 7)).toContain('/usr/podman/podman.sock')
   })
 
   it('no engine is looked for where other users may put a socket', async () => {
@@ -364,6 +364,13 @@ describe('entry scripts and sockets', () => {
     await chmod(dir, 0o1777)
     expect(below()).toBe(0)
     expect(socketCandidates({ XDG_RUNTIME_DIR: '' })).not.toContain('docker.sock')
+  })
+
+  it.runIf(process.getuid?.() === 0)('nor in a folder that they made first, or can still make', async () => {
+    const theirs = await folder()
+    await chown(theirs, 4711, 4711)
+    for (const dir of [theirs, `${theirs}-free`])
+      expect(socketCandidates({ XDG_RUNTIME_DIR: dir })).not.toContain(join(dir, 'docker.sock'))
   })
 })
 

@@ -1,5 +1,5 @@
 import { spawn } from 'node:child_process'
-import { existsSync, statSync } from 'node:fs'
+import { existsSync, lstatSync, statSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { homedir } from 'node:os'
 import { isAbsolute, join } from 'node:path'
@@ -115,10 +115,16 @@ export function socketCandidates(
   ]
 }
 
-/** Some name /tmp as such a folder, or nothing. Another user's socket there would get the secrets of apps. */
+/** Some name /tmp, a folder in it, or nothing. Another user's socket there would get the secrets of apps. */
 function socketsBelow(folder: string, ...names: readonly string[]): readonly string[] {
-  const isShared = !isAbsolute(folder) || (existsSync(folder) && (statSync(folder).mode & 0o002) !== 0)
-  return isShared ? [] : names.map(name => join(folder, name))
+  try {
+    const [link, place] = [lstatSync(folder), statSync(folder)]
+    const isOwn = [link, place].every(({ uid }) => uid === 0 || uid === process.getuid?.())
+    return isAbsolute(folder) && isOwn && (place.mode & 0o002) === 0 ? names.map(name => join(folder, name)) : []
+  } catch {
+    // another user may make it at any time
+    return []
+  }
 }
 
 /** Rejects as soon as `signal` aborts. The request behind `promise` still runs to its end. */
