@@ -133,7 +133,8 @@ export function excessOfPaths(files: readonly FileRef[], mostFolders: number): s
   return folders > mostFolders ? `has ${folders} folders, ${mostFolders} are allowed` : undefined
 }
 
-function countFolders(paths: readonly string[]): number {
+/** The folders that files with these paths are in. */
+export function countFolders(paths: readonly string[]): number {
   let count = 0
   let last = ''
   // in this order the paths below a folder follow each other

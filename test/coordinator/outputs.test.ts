@@ -22,6 +22,17 @@ it('an output with more names than one record of the database can hold ends its 
   outputs.end()
 })
 
+it('so does one with more folders than a disk should get, as an archive in one result can name them', async () => {
+  const outputs = new OutputCollector(bench.io, 'j-a', new AbortController().signal)
+  const write = async (i: number): Promise<void> =>
+    await outputs.write(`${i}/${'a/'.repeat(499)}x`, (async function* () {})())
+  await Promise.all(Array.from({ length: 2000 }, async (_, i) => await write(i)))
+  expect(outputs.files()).toHaveLength(2000)
+  await write(2000)
+  expect(() => outputs.files()).toThrow(expect.objectContaining({ code: 'NS_E_TOO_LARGE' }))
+  outputs.end()
+})
+
 it('has the long lists of results of one user in memory one by one, while short ones go on', async () => {
   const file = await bench.put('')
   let reading = 0
