@@ -16,9 +16,11 @@ export interface LocalFile {
   readonly size: number
   readonly modifiedMs: number
   readonly isExecutable: boolean
+  /** the folder that the user named, where a value made the rest of its name */
+  readonly root?: string
 }
 
-export type NamedFile = Pick<LocalFile, 'path' | 'hostPath'>
+export type NamedFile = Pick<LocalFile, 'path' | 'hostPath' | 'root'>
 
 const MAX_DEPTH = 64
 const SPECIAL = /[*?[{]/
@@ -55,6 +57,12 @@ export class FileFinder {
       })
     }
     return [...found.values()]
+  }
+
+  /** The files of the names that values have made of this one, such as `{.}.srt`. */
+  async filledIn(name: string, filled: readonly string[]): Promise<readonly LocalFile[]> {
+    const root = resolve(this.#cwd, fixedFolder(name))
+    return (await this.named(filled)).flatMap(({ file }) => (file === undefined ? [] : { ...file, root }))
   }
 
   /** The same values, with the file that a value names below this folder, if there is one. */
@@ -109,8 +117,7 @@ export class FileFinder {
   }
 
   async #matching(pattern: string): Promise<readonly LocalFile[]> {
-    const special = pattern.search(SPECIAL)
-    const fixed = pattern.slice(0, pattern.lastIndexOf('/', special) + 1)
+    const fixed = fixedFolder(pattern)
     const rest = pattern.slice(fixed.length)
     // these mean something to the library, but people use them in names
     const matches = picomatch(rest.replaceAll(/[()!+@]/g, '\\$&'))
@@ -133,26 +140,33 @@ export class FileFinder {
   }
 }
 
+/** The folders that a name begins with, before any pattern or replacement string. */
+function fixedFolder(name: string): string {
+  const [plain = ''] = name.split(SPECIAL)
+  return plain.slice(0, plain.lastIndexOf('/') + 1)
+}
+
 /**
  * Checks the files that machines of others would get. Their names may stand in a list from elsewhere, and links come
  * with archives: neither may send away what its user never meant.
  * @param mayLeave allows links that leave their folder, but to nothing hidden
- * @throws NS_E_USAGE for a hidden file, and for a link that leaves its folder
+ * @throws NS_E_USAGE for a hidden file, and for a link or a value that leaves its folder
  */
 export async function checkForOthers(files: readonly NamedFile[], cwd: string, mayLeave = false): Promise<void> {
   const here = await realpath(cwd)
   const leaving = new Map<string, boolean>()
-  for (const [hostPath, path] of new Map(files.map(file => [file.hostPath, file.path]))) {
-    const named = isWithin(cwd, hostPath) ? here : dirname(hostPath)
+  for (const { hostPath, path, root } of new Map(files.map(file => [file.hostPath, file])).values()) {
+    const named = isWithin(cwd, hostPath) ? here : (root ?? dirname(hostPath))
     const folder = named === here ? here : await realpath(named)
     if (!leaving.has(named)) leaving.set(named, await leavesByLink(named))
     const place = await realpath(hostPath)
     const isSecret = isHidden(path) || isHidden(relative(folder, place)) || (await hidesByLink(hostPath, place))
-    if (!isSecret && (mayLeave || (isWithin(folder, place) && leaving.get(named) === false))) continue
+    const isLedOut = root !== undefined && ![cwd, root].some(inside => isWithin(inside, hostPath))
+    if (!isSecret && !isLedOut && (mayLeave || (isWithin(folder, place) && leaving.get(named) === false))) continue
+    const away = isLedOut ? `outside of the folder ${root}` : 'a link that leaves its folder'
     throw new NightshiftError(
       'NS_E_USAGE',
-      `machines of others would get ${hostPath}, ` +
-        `which is ${isSecret ? 'a hidden file' : 'a link that leaves its folder'}`,
+      `machines of others would get ${hostPath}, which is ${isSecret ? 'a hidden file' : away}`,
       {
         remedy:
           `leave it out, or ${isSecret ? 'copy it to another name' : `name ${place} itself`}; ` +

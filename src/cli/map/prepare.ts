@@ -121,8 +121,7 @@ async function transferred(
   names: readonly string[],
   args: Arguments
 ): Promise<readonly LocalFile[]> {
-  const paths = names.flatMap(name => fillWord(name, args))
-  return paths.length === 0 ? [] : filesIn(await finder.named(paths))
+  return (await Promise.all(names.map(async name => await finder.filledIn(name, fillWord(name, args))))).flat()
 }
 
 /** @throws NS_E_USAGE for two files that one command would find under the same name */

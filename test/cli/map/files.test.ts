@@ -2,6 +2,7 @@ import { rename, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { checkForOthers, FileFinder, type LocalFile } from '../../../src/cli/map/files.ts'
+import { prepareMap } from '../../../src/cli/map/prepare.ts'
 import { runMap } from '../../../src/cli/map/run.ts'
 import { folder } from '../../support/folder.ts'
 
@@ -60,4 +61,24 @@ it.each([{ lines: ['list'] }, { rows: ['list'] }])('nor as the lines of a list t
   await expect(runMap(words, options)).rejects.toThrow('machines of others would get')
   await rename('own', 'list')
   await expect(runMap(words, options)).rejects.toMatchObject({ code: 'NS_E_NO_COORDINATOR' })
+})
+
+it('nor by a value in the name of a file that goes along', async () => {
+  const home = await folder({ 'work/a.srt': '', 'films/b/b.srt': '', 'films/.key/id': '', '.ssh/id': '', diary: '' })
+  const work = join(home, 'work')
+  const check = async (name: string, value: string, mayLeave = false): Promise<void> => {
+    const words = { all: [], inputs: [], command: ['echo', ':::', value] }
+    const { commands } = await prepareMap(words, { transferfile: [name], output: 'table', retries: 1 }, work)
+    await checkForOthers(commands[0]?.command.files ?? [], work, mayLeave)
+  }
+  for (const mayLeave of [false, true]) {
+    await expect(check('{}', '../.ssh/id', mayLeave)).rejects.toThrow('a hidden file')
+    await expect(check('{}', join(home, '.ssh/*'), mayLeave)).rejects.toThrow('a hidden file')
+    await expect(check('../films/{}', '.key/id', mayLeave)).rejects.toThrow('a hidden file')
+    await expect(check('{}', '../diary', mayLeave)).rejects.toThrow('outside of the folder')
+    await expect(check('../films/{}', '../diary', mayLeave)).rejects.toThrow('outside of the folder')
+  }
+  await check('{.}.srt', 'a.mp4')
+  await check('../films/{.}.srt', 'b/b.mp4')
+  await check('../.ssh/id', 'named by its user')
 })
