@@ -1,0 +1,41 @@
+import { writeFile } from 'node:fs/promises'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { runCommand } from '../../../src/cli/program.ts'
+import { folder } from '../../support/folder.ts'
+import { hear } from '../../support/heard.ts'
+
+const before = process.cwd()
+let told = ''
+
+beforeEach(async () => {
+  vi.stubEnv('NIGHTSHIFT_DATA', await folder())
+  process.chdir(await folder({ a: '' }))
+  told = ''
+  hear('stderr', text => (told += text))
+  hear('stdout', () => undefined)
+})
+afterEach(() => {
+  process.chdir(before)
+  vi.unstubAllEnvs()
+})
+
+const map = async (...words: readonly string[]): Promise<number> =>
+  await runCommand(['node', 'nightshift', 'map', ...words])
+
+it.each([
+  ['--joblog=.link', ['--joblog=.link', 'a', '--', 'wc']],
+  ['--env=KEY', ['--bf', 'a', '--env=KEY', 'wc', ':::', 'a']],
+  ['--', ['wc', ':::', '--', 'theirs', ':::', 'a']],
+  ['::::', ['wc', ':::', '::::', 'a']],
+  // as a name that is no UTF-8 arrives, under which no file is found
+  [Buffer.from('--joblog=\xff', 'latin1'), ['--joblog=\uFFFD', 'a', '--', 'wc']]
+])('a file named %s that a * of the shell hands over does not change the call', async (name, words) => {
+  await writeFile(name, '')
+  expect([await map('--dry-run', ...words), told]).toEqual([2, expect.stringContaining('is the name of a file here')])
+})
+
+it('such files may be named by a pattern, and in the command', async () => {
+  for (const name of ['-c', '-']) await writeFile(name, '')
+  expect(await map('--dry-run', '-', '*', '--', 'wc', '-c')).toBe(0)
+  expect(await map('--dry-run', 'wc', '-c', ':::', '-c')).toBe(0)
+})
