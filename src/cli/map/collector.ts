@@ -1,4 +1,5 @@
-import { appendFileSync, writeFileSync } from 'node:fs'
+import { appendFileSync } from 'node:fs'
+import type { FileHandle } from 'node:fs/promises'
 import type { ApiClient } from '../../api/client/api-client.ts'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import type { ChunkResult } from '../../model/block.ts'
@@ -39,7 +40,7 @@ export class Collector {
   readonly #record: CommandRecord
   readonly #outputs: OutputFiles
   readonly #printer: Printer
-  readonly #joblog: string | undefined
+  readonly #joblog: FileHandle | undefined
   readonly #onEnded: (isFailed: boolean) => void
   #failed: EndedCommand[] = []
   readonly #lost: CommandFailure[] = []
@@ -54,7 +55,7 @@ export class Collector {
   constructor(
     byKey: ReadonlyMap<string, MappedCommand>,
     to: { readonly record: CommandRecord; readonly outputs: OutputFiles; readonly printer: Printer },
-    { joblog, onEnded }: { readonly joblog?: string | undefined; readonly onEnded: (isFailed: boolean) => void }
+    { joblog, onEnded }: { readonly joblog?: FileHandle | undefined; readonly onEnded: (isFailed: boolean) => void }
   ) {
     this.#byKey = byKey
     this.#record = to.record
@@ -62,7 +63,7 @@ export class Collector {
     this.#printer = to.printer
     this.#joblog = joblog
     this.#onEnded = onEnded
-    if (joblog !== undefined) writeFileSync(joblog, JOBLOG_HEAD, { flag: 'a' })
+    if (joblog !== undefined) appendFileSync(joblog.fd, JOBLOG_HEAD)
   }
 
   get failedCount(): number {
@@ -198,7 +199,7 @@ export class Collector {
       const sent = command.files.reduce((sum, { size }) => sum + size, 0)
       const start = ((Date.now() - runMs) / 1000).toFixed(3)
       const fields = [seq, 'nightshift', start, (runMs / 1000).toFixed(3).padStart(10), sent, 0, exit, signal]
-      appendFileSync(this.#joblog, `${fields.join('\t')}\t${commandText(command.words)}\n`)
+      appendFileSync(this.#joblog.fd, `${fields.join('\t')}\t${commandText(command.words)}\n`)
     }
     this.#onEnded(exitCode !== 0)
   }

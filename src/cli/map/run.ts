@@ -6,6 +6,7 @@ import { throwAwayCluster } from '../../cluster/throw-away.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
 import { counted } from '../../model/words.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
+import { openChecked } from '../../util/files/other-users.ts'
 import { ifItRuns, sayAway, sayElsewhere } from '../connection.ts'
 import { warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
@@ -144,11 +145,12 @@ async function runCommands(call: Call): Promise<number> {
     results: options.results,
     beforeWrite: () => progress.clear()
   })
+  const joblog = options.joblog === undefined ? undefined : await openChecked(options.joblog, 'a')
   const collector: Collector = new Collector(
     left,
     { record, outputs, printer },
     {
-      joblog: options.joblog,
+      joblog,
       onEnded: isFailed => {
         progress.ended(isFailed)
         const { succeeded, failedCount: failed } = collector
@@ -194,6 +196,7 @@ async function runCommands(call: Call): Promise<number> {
     await jobs.abort().catch(printError)
   } finally {
     leaving.signal.removeEventListener('abort', onLeave)
+    await joblog?.close()
     // what is not printed when the user leaves comes again with --resume
     await printer.done().catch((error: unknown) => {
       if (!stop.signal.aborted) throw error

@@ -18,7 +18,7 @@ const ANYBODY: Rights = { uid: UNKNOWN, gid: UNKNOWN, mode: 0 }
 /** The type of the file system at /proc. */
 const PROC = 0x9fa0
 /** How a shell names its pipes, to which no way leads that could be checked. */
-export const OF_SHELL = /^\/(dev|proc\/self)\/(stdin|fd\/\d+)$/
+export const OF_SHELL = /^\/(dev|proc\/self)\/(std(in|out|err)|fd\/\d+)$/
 
 export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
 
@@ -69,12 +69,12 @@ export async function obeyedText(path: string): Promise<string> {
 }
 
 /**
- * Opens a file for an app or a job.
+ * Opens a file for an app or a job, or to add to it.
  * @throws NS_E_PATH_UNSAFE where another user has led its name to a file that is not for them
  */
-export async function openChecked(named: string): Promise<FileHandle> {
+export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promise<FileHandle> {
   const path = fromRoot(named)
-  const file = await open(path)
+  const file = await open(path, flags)
   try {
     const place = await placeOf(file, path)
     if (place !== path && !OF_SHELL.test(path))

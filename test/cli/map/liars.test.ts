@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { readdir, readFile } from 'node:fs/promises'
+import { lchown, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -135,4 +135,16 @@ it.each([
   const lie = result(0, Object.assign({ 'a.gz': 'lie', 'a.gz/x': '' }, ...notes) as Record<string, string>)
   const { exitCode, files } = await map([lie, result(1, { '.nightshift/1.name': './b\\n', '.nightshift/1.file': 'b' })])
   expect([exitCode, files]).toEqual([3, { 'b\\n': 'b' }])
+})
+
+it.runIf(process.getuid?.() === 0)("no log of commands is written where another user's link leads", async () => {
+  const results = [result(0, { 'a.gz': '' }), result(1, {})]
+  await writeFile('keys', '')
+  await symlink('keys', 'log')
+  await map(results, '--joblog', 'log')
+  const own = await readFile('keys', 'utf8')
+  expect(own).toContain('pack b')
+  await lchown('log', 4711, 4711)
+  expect((await map(results, '--joblog', 'log')).told).toContain('NS_E_PATH_UNSAFE')
+  expect(await readFile('keys', 'utf8')).toBe(own)
 })
