@@ -1,3 +1,4 @@
+import { lstat } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
 import { errorView, NightshiftError } from '../model/errors.ts'
 import { claimOwnFolders, enterCurrentFolder } from '../util/files/private-folder.ts'
@@ -66,6 +67,7 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
     action =>
     async (...args) => {
       enterCurrentFolder()
+      await checkNoFiles(argv.slice(2))
       await claimOwnFolders()
       // the last argument is commander's own object
       exitCode = (await action(...(args.slice(0, -1) as never[]))) ?? EXIT.done
@@ -84,6 +86,22 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
       printJson({ error: errorView(new NightshiftError('NS_E_USAGE', error.message.replace(/^error: /, ''))) })
     return EXIT.usage
   }
+}
+
+/**
+ * A `*` of the shell may have brought options from the folder of a stranger, whose `--joblog=LINK` would have lines
+ * added to any file. Behind `--` only the separators of `map` count.
+ */
+async function checkNoFiles(words: readonly string[]): Promise<void> {
+  const end = words.includes('--') ? words.indexOf('--') : words.length
+  for (const word of words.filter((word, i) => (i <= end && /^-./s.test(word)) || /^:{3,4}\+?$/.test(word)))
+    // that sign stands for bytes that are no UTF-8, and no file is found by it
+    if (word.includes('\uFFFD') || (await lstat(word).catch(() => undefined)) !== undefined)
+      throw new NightshiftError(
+        'NS_E_USAGE',
+        `${JSON.stringify(word)} is the name of a file here, and would be obeyed`,
+        { remedy: `rename that file, or write ./* in the place of *` }
+      )
 }
 
 /** All first words with their descriptions, and the commands of the one in `argv`. */

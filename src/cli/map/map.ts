@@ -1,6 +1,4 @@
-import { lstat } from 'node:fs/promises'
 import type { Command } from 'commander'
-import { NightshiftError } from '../../model/errors.ts'
 import type { Run } from '../options.ts'
 import { withCoordinator, withOutput } from '../options.ts'
 import { type MapCommand, withMapOptions } from './options.ts'
@@ -18,11 +16,6 @@ export function define(command: Command, run: Run, argv: readonly string[]): voi
     .addHelpText('after', EXAMPLES)
     .action(
       run(async (given: readonly string[], options: MapCommand) => {
-        const own = all.slice(0, end === -1 ? all.length - given.length : end + 1)
-        await checkNoFiles([
-          ...own.filter(word => /^-./s.test(word)),
-          ...given.filter(word => /^:{3,4}\+?$/.test(word))
-        ])
         const behind = end === -1 ? given.length : all.length - end - 1
         const words: MapWords = {
           all,
@@ -32,21 +25,6 @@ export function define(command: Command, run: Run, argv: readonly string[]): voi
         return await (await import('./run.ts')).runMap(words, options)
       })
     )
-}
-
-/**
- * A `*` of the shell may have brought these words from the folder of a stranger, whose `--joblog=LINK` would have lines
- * added to any file.
- */
-async function checkNoFiles(obeyed: readonly string[]): Promise<void> {
-  for (const word of obeyed)
-    // that sign stands for bytes that are no UTF-8, and no file is found by it
-    if (word.includes('\uFFFD') || (await lstat(word).catch(() => undefined)) !== undefined)
-      throw new NightshiftError(
-        'NS_E_USAGE',
-        `${JSON.stringify(word)} is the name of a file here, and would be obeyed`,
-        { remedy: `rename that file, or write the pattern in quotes, as in '*'` }
-      )
 }
 
 const EXAMPLES = `

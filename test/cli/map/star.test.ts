@@ -37,5 +37,10 @@ it.each([
 it('such files may be named by a pattern, and in the command', async () => {
   for (const name of ['-c', '-']) await writeFile(name, '')
   expect(await map('--dry-run', '-', '*', '--', 'wc', '-c')).toBe(0)
-  expect(await map('--dry-run', 'wc', '-c', ':::', '-c')).toBe(0)
+})
+
+it('such a file changes no other command', async () => {
+  await writeFile('--allow-process-isolation', '')
+  await runCommand(['node', 'nightshift', 'app', 'test', '--allow-process-isolation', 'a'])
+  expect(told).toContain('is the name of a file here')
 })
