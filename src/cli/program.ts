@@ -97,11 +97,9 @@ async function checkNoFiles(words: readonly string[]): Promise<void> {
   for (const word of words.filter((word, i) => (i <= end && /^-./s.test(word)) || /^:{3,4}\+?$/.test(word)))
     // that sign stands for bytes that are no UTF-8, and no file is found by it
     if (word.includes('\uFFFD') || (await lstat(word).catch(() => undefined)) !== undefined)
-      throw new NightshiftError(
-        'NS_E_USAGE',
-        `${JSON.stringify(word)} is the name of a file here, and would be obeyed`,
-        { remedy: `rename that file, or write ./* in the place of *` }
-      )
+      throw new NightshiftError('NS_E_USAGE', `${JSON.stringify(word)} is the name of a file here`, {
+        remedy: 'it would be taken for an option: rename it, or write ./* in the place of *'
+      })
 }
 
 /** All first words with their descriptions, and the commands of the one in `argv`. */

@@ -149,7 +149,7 @@ async function toldToProgram(
 
 /** Longest list of output files: it is one record of the database, and in memory while somebody reads it. */
 const MOST_LIST_CHARS = 64 * 1024 * 1024
-/** Each takes room on the disk of the job's user, and the names in one archive of a stranger can have thirty million. */
+/** Each takes room on the disk of the job's user, and one archive of a stranger can name thirty million. */
 const MOST_FOLDERS = 1_000_000
 
 /** Output files as they are written, each path once. */
