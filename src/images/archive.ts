@@ -308,8 +308,18 @@ export function packFiles(files: AsyncIterable<PackedFile> | Iterable<PackedFile
 async function fill(stream: Pack, files: AsyncIterable<PackedFile> | Iterable<PackedFile>): Promise<void> {
   for await (const { name, size, data } of files)
     await pipeline(
-      Readable.from(data, { objectMode: false }),
+      Readable.from(upTo(size, data), { objectMode: false }),
       stream.entry({ name, size, mode: 0o444, mtime: new Date(0) })
     )
   stream.finalize()
+}
+
+/** The packer passes on what is too much before it fails, and a reader takes that for further files of the archive. */
+async function* upTo(size: number, data: PackedFile['data']): AsyncGenerator<Uint8Array> {
+  let left = size
+  for await (const bytes of data) {
+    left -= bytes.byteLength
+    if (left < 0) throw new NightshiftError('NS_E_IMAGE', `a piece of the image is longer than its ${size} bytes`)
+    yield bytes
+  }
 }

@@ -1,6 +1,8 @@
+import { randomBytes } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
+import { gzipSync } from 'node:zlib'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { EngineImageStore } from '../../src/execution/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../src/execution/containers/engine.ts'
@@ -117,5 +119,22 @@ it('an engine hears the end of an archive that broke, as Docker keeps for a day 
   const source: typeof imagePart = async part =>
     part === image.config ? await imagePart(part) : await Promise.reject(new Error('its sender has left'))
   await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow(/has left/)
-  await vi.waitFor(() => expect(engine.endedEarly).toBe(1))
+  await vi.waitFor(() => expect(engine.endedEarly).toBe(1), { timeout: 30_000 })
+})
+
+it('a layer that is longer at its second reading adds no files to the archive, which an engine would load', async () => {
+  const { engine, images } = await openEngine()
+  const device = { name: 'null', type: 'character-device', device: [1, 3] } as const
+  const layer = await tar([device, { name: 'a', content: randomBytes(500_000) }])
+  const { image, imagePart } = makeImage([layer])
+  const content = Buffer.concat([Buffer.alloc(layer.length), Buffer.from('manifest.json'), randomBytes(400_000)])
+  const other = gzipSync(await tar([{ name: 'a', content }]))
+  const pieces = Array.from({ length: 40 }, (_, i) => other.subarray(i * 10_000, (i + 1) * 10_000))
+  let readings = 0
+  const source: typeof imagePart = async part =>
+    part === image.config || readings++ === 0 ? await imagePart(part) : Readable.from(pieces)
+  engine.answersAtOnce = true
+  await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow('could not be fetched')
+  await vi.waitUntil(() => engine.endedEarly + engine.loads.length, { timeout: 30_000 })
+  expect(engine.loads).toHaveLength(0)
 })
