@@ -1,4 +1,4 @@
-import { lstat } from 'node:fs/promises'
+import { lstat, readdir } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
 import { errorView, NightshiftError } from '../model/errors.ts'
 import { claimOwnFolders, enterCurrentFolder } from '../util/files/private-folder.ts'
@@ -95,11 +95,16 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
 async function checkNoFiles(words: readonly string[]): Promise<void> {
   const end = words.includes('--') ? words.indexOf('--') : words.length
   for (const word of words.filter((word, i) => (i <= end && /^-./s.test(word)) || /^:{3,4}\+?$/.test(word)))
-    // that sign stands for bytes that are no UTF-8, and no file is found by it
-    if (word.includes('\uFFFD') || (await lstat(word).catch(() => undefined)) !== undefined)
+    if (await isFileName(word).catch(() => false))
       throw new NightshiftError('NS_E_USAGE', `${JSON.stringify(word)} is the name of a file here`, {
         remedy: 'it would be taken for an option: rename it, or write ./* in the place of *'
       })
+}
+
+async function isFileName(word: string): Promise<boolean> {
+  // that sign stands for bytes that are no UTF-8, and no file is found by it
+  if (word.includes('\uFFFD')) return (await readdir('.')).includes(word.split('/')[0] ?? '')
+  return await lstat(word).then(() => true)
 }
 
 /** All first words with their descriptions, and the commands of the one in `argv`. */

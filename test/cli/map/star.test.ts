@@ -44,3 +44,7 @@ it('such a file changes no other command', async () => {
   await runCommand(['node', 'nightshift', 'app', 'test', '--allow-process-isolation', 'a'])
   expect(told).toContain('is the name of a file here')
 })
+
+it('an option may have the sign for bytes that are no UTF-8 where no file has it', async () => {
+  expect(await map('--dry-run', '--colsep=\uFFFD', 'a', '--', 'wc')).toBe(0)
+})
