@@ -77,8 +77,10 @@ export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promis
   const file = await open(path, flags)
   try {
     const place = await placeOf(file, path)
-    if (place !== path && !OF_SHELL.test(path))
-      await checkWay(named, place, [{ hostPath: place, rights: await file.stat() }])
+    if (place === path || OF_SHELL.test(path)) return file
+    // that they may read a file gives them no right to have lines added to it
+    if (flags === 'a' && (await isLedAway(named, place))) throw ledAway(named, place)
+    await checkWay(named, place, [{ hostPath: place, rights: await file.stat() }])
     return file
   } catch (error) {
     await file.close()

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { lchown, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, lchown, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -145,6 +145,10 @@ it.runIf(process.getuid?.() === 0)("no log of commands is written where another 
   const own = await readFile('keys', 'utf8')
   expect(own).toContain('pack b')
   await lchown('log', 4711, 4711)
+  expect((await map(results, '--joblog', 'log')).told).toContain('NS_E_PATH_UNSAFE')
+  // nor to that of a third user, which they may only read
+  await chown('keys', 4712, 4712)
+  await chmod('.', 0o755)
   expect((await map(results, '--joblog', 'log')).told).toContain('NS_E_PATH_UNSAFE')
   expect(await readFile('keys', 'utf8')).toBe(own)
 })
