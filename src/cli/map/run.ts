@@ -145,6 +145,7 @@ async function runCommands(call: Call): Promise<number> {
     results: options.results,
     beforeWrite: () => progress.clear()
   })
+  const manifest = await mapManifest(prepared, options)
   const joblog = options.joblog === undefined ? undefined : await openChecked(options.joblog, 'a')
   const collector: Collector = new Collector(
     left,
@@ -163,7 +164,7 @@ async function runCommands(call: Call): Promise<number> {
     left,
     { collector, record },
     {
-      manifest: await mapManifest(prepared, options),
+      manifest,
       base: prepared.base,
       settings: {
         tries: options.retries,
