@@ -8,7 +8,7 @@ import type { ResumeReply } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { hex } from '../util/hex.ts'
 import { TokenBucket } from '../util/token-bucket.ts'
-import { isFinished } from './attempts.ts'
+import { isFinished, type WorkerAttempt } from './attempts.ts'
 import { MOST_BIDS, OFFER_TTL_MS, sendOffer } from './bidding.ts'
 import { recordOf, saveRecord } from './coordinator-records.ts'
 import { creditFor, debtProblem, debtReason, forgetNewcomers, isOwn } from './credit.ts'
@@ -62,11 +62,15 @@ function greet(turn: WorkerTurn, view: CoordinatorView): void {
 /** Attempts that one message names: a member can leave more results here than fit into it. */
 const MOST_NAMED = 4096
 
-/** Attempts a coordinator may still want, those without a result first. An accepted one only waits for its receipt. */
+/**
+ * Attempts a coordinator may still want. An accepted one only waits for its receipt. First come those of which it knows
+ * no result: it takes them for lost when a greeting does not name them.
+ */
 function liveAttempts(state: WorkerState, coordinator: string): AttemptId[] {
+  const rank = (attempt: WorkerAttempt): number => (isFinished(attempt) ? 1 + Number(attempt.acknowledged) : 0)
   return [...state.attempts.values()]
     .filter(attempt => attempt.coordinator === coordinator && attempt.state !== 'ACCEPTED')
-    .sort((a, b) => Number(isFinished(a)) - Number(isFinished(b)))
+    .sort((a, b) => rank(a) - rank(b))
     .map(({ id }) => id)
 }
 
