@@ -24,6 +24,7 @@ import type { Award } from './awards.ts'
 import { type Chunk, chunksAt, type Job } from './job-state.ts'
 import type { CoordinatorState, WorkerView } from './state.ts'
 import type { Turn } from './turn.ts'
+import { whyBatchesWait } from './verification/audits.ts'
 import { whyFilesAreHeld } from './verification/awaited-files.ts'
 import { startReferenceRun } from './verification/reference-runs.ts'
 
@@ -88,7 +89,7 @@ export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   }
   const notChecked = whyNotChecked(state, job)
   if (notChecked !== undefined) return notChecked
-  if (pendingChunks(job) === 0) return undefined
+  if (pendingChunks(job) === 0) return whyBatchesWait(turn, job)
   const closed = whyClosed(state)
   if (closed !== undefined) return closed
   if (!runsHere(state, job)) return whyNoWorkerRuns(turn, job)

@@ -1,3 +1,4 @@
+import { type Reason, reason } from '../../model/reasons.ts'
 import { fromHex } from '../../util/hex.ts'
 import { merkleRoot } from '../../util/merkle-tree.ts'
 import {
@@ -19,7 +20,7 @@ import { canRunReference, isAdaptive, isProven, passesFor, reputationLevelOf } f
 import { type Batch, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import { BATCHES, type StoredBatch } from '../tables.ts'
 import type { Turn } from '../turn.ts'
-import { owesAuditedFiles } from './awaited-files.ts'
+import { filesDueMs, owesAuditedFiles } from './awaited-files.ts'
 import { hasResultChecker } from './checker-verdicts.ts'
 
 // The results of an established worker are audited in batches. A batch is open while it fills. When it is closed, lots
@@ -123,15 +124,17 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
       endBatch(turn, job, batch)
       continue
     }
-    // after an audit that failed, those that pass say nothing of the rest
-    if (members.some(({ attempt }) => !isProven(turn.state, job, batch.worker, turn.now, attempt.network)))
+    // after an audit that failed, those that pass say nothing of the rest; and another job may wait a day for files
+    if (
+      members.some(({ attempt }) => !isProven(turn.state, job, batch.worker, turn.now, attempt.network)) ||
+      isHeldUp(turn, job, members, filesDueMs(job))
+    )
       for (const { attempt } of members) if (attempt.commitment !== undefined) attempt.commitment.auditBy ??= 'any'
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
     if (drawn.length === 0 && batch.passed > 0) {
-      const last = members.at(-1) as Member
-      batch.dirty = hasResultChecker(job) && owesAuditedFiles(turn.state, job, last.attempt)
-      if (batch.dirty) continue
+      // each tick looks at its chunks, and so at the batch again
+      if (isHeldUp(turn, job, members, 0)) continue
       yield members
       endBatch(turn, job, batch)
       continue
@@ -139,6 +142,26 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
     if (drawn.length === 0) drawn.push(drawNext(job, members))
     for (const member of drawn) startAudit(turn, member)
   }
+}
+
+/** True for results that are so old, and whose host still owes the files for an audit in another job. */
+function isHeldUp({ state, now }: Turn, job: Job, members: readonly Member[], ms: number): boolean {
+  const last = members.at(-1)?.attempt
+  const isOld = last?.commitment !== undefined && now - last.commitment.at >= ms
+  return isOld && hasResultChecker(job) && owesAuditedFiles(state, job, last)
+}
+
+/** Large files of an honest worker take a while: that is no news before this time. */
+const QUIET_MS = 60_000
+const HELD_UP = reason(
+  'RESULT_UNAVAILABLE',
+  'results wait until their host has sent the files for an audit in another job of this app: ' +
+    'after --task-timeout others run them again'
+)
+
+export function whyBatchesWait(turn: Turn, job: Job): Reason | undefined {
+  const waits = ({ members }: Batch): boolean => isHeldUp(turn, job, membersOf(job, members), QUIET_MS)
+  return [...job.batches.values()].some(waits) ? HELD_UP : undefined
 }
 
 /** Those drawn ended without a verdict: the member with the next number takes their place. */

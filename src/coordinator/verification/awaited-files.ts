@@ -110,8 +110,11 @@ export function whyFilesAreHeld(state: CoordinatorState, job: Job): Reason | und
   return asked.length > 0 && asked.every(({ result }) => state.awaitedFiles.get(result)?.isHeld) ? NO_ROOM : undefined
 }
 
-/** Files may take as long as a task may run, and so much more, milliseconds. */
-const EXTRA_MS = 60_000
+/** Files may take as long as a task may run, and a minute more. */
+export function filesDueMs({ record }: Job): number {
+  return record.spec.config.taskTimeout * 1000 + 60_000
+}
+
 /** They may take so many times longer for each further host that has had such files: they may really be large. */
 const PATIENCE = 4
 
@@ -120,7 +123,7 @@ const PATIENCE = 4
  * @param idle workers that have nothing else to do
  */
 export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle: readonly string[]): ResultsStored[] {
-  const leastMs = job.record.spec.config.taskTimeout * 1000 + EXTRA_MS
+  const leastMs = filesDueMs(job)
   // files wait while the coordinator is away, or its disk is full
   const readySince = state.isFull === true ? now : Math.max(state.heardSince, state.fullUntil ?? 0)
   const isOver = ({ result }: RevealedAttempt, ms: number): boolean => {
