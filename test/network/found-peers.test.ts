@@ -55,6 +55,13 @@ describe('when strangers name more peers than a worker keeps', () => {
     expect(dialer.isWanted(away)).toBe(true)
   })
 
+  it('it makes room at a host that has nearly all, though one of another host is away', async () => {
+    const { dialer, find } = await finder()
+    for (let n = 0; n < 255; n++) await find('11.22.33.66', OPEN)
+    await find('11.99.0.1', SILENT)
+    expect(dialer.isWanted(await find('11.22.33.3', SILENT))).toBe(true)
+  })
+
   it('it closes no connection, as they can name all that use it as their relay', async () => {
     const { find, closed } = await finder()
     for (let n = 0; n < 257; n++) await find(`11.99.${n >> 8}.${n & 254}`, OPEN)
