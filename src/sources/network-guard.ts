@@ -5,7 +5,7 @@ import { networkInterfaces } from 'node:os'
 import type { TLSSocket } from 'node:tls'
 import type { Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
-import { boundedDispatcher } from '../util/http-client.ts'
+import { boundedDispatcher, refusePadding } from '../util/http-client.ts'
 import { addressesOfName } from '../util/name-lookup.ts'
 import { connectInTurns, connectorInTurns } from '../util/tls-turns.ts'
 
@@ -162,7 +162,7 @@ export function openConnections(allowInner: boolean): Connections {
   const httpsAgent = new HttpsAgent(options)
   shakeHandsInTurns(httpsAgent, lookup)
   for (const agent of [httpAgent, httpsAgent]) {
-    refuseUpgrades(agent)
+    checkAnswers(agent)
     requireIdleSilence(agent)
   }
   if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent)
@@ -203,11 +203,12 @@ function checkConnections(agent: HttpAgent): void {
   }
 }
 
-/** Node would close such a request with neither an answer nor an error: its job would wait for good, past its end. */
-function refuseUpgrades(agent: HttpAgent): void {
+function checkAnswers(agent: HttpAgent): void {
   const inner = agent as HttpAgent & { addRequest: (request: ClientRequest, ...rest: unknown[]) => void }
   const add = inner.addRequest.bind(agent)
   inner.addRequest = (request, ...rest) => {
+    refusePadding(request)
+    // Node would close such a request with neither an answer nor an error: its job would wait for good, past its end
     request.once('upgrade', (_, socket) => {
       socket.destroy()
       request.emit('error', new Error('its server answered with a change to another protocol'))

@@ -1,4 +1,5 @@
 import { subscribe } from 'node:diagnostics_channel'
+import type { ClientRequest, IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import { Agent, type buildConnector, type Dispatcher } from 'undici'
 
@@ -23,6 +24,7 @@ function hasContent(status: number): boolean {
 const SPARE_BYTES = 256 * 1024
 /** What it may send for a byte of content. One that is a chunk of its own takes six. */
 const BYTES_FOR_ONE = 8
+const PADDED = 'its answer is padded with much that is no content'
 
 /** How many bytes each connection may have brought by now. */
 const allowed = new WeakMap<Socket, number>()
@@ -44,8 +46,7 @@ function watch(socket: Socket): void {
   allowed.set(socket, SPARE_BYTES)
   // "on" would have it read before the library listens
   socket.prependListener('readable', () => {
-    if (socket.bytesRead - socket.readableLength > (allowed.get(socket) ?? 0))
-      socket.destroy(new Error('its answer is padded with much that is no content'))
+    if (socket.bytesRead - socket.readableLength > (allowed.get(socket) ?? 0)) socket.destroy(new Error(PADDED))
   })
 }
 
@@ -64,6 +65,30 @@ subscribe('undici:request:bodyChunkReceived', message => {
   const earned = (allowed.get(socket) ?? 0) + BYTES_FOR_ONE * chunk.length
   allowed.set(socket, Math.min(earned, socket.bytesRead + SPARE_BYTES))
 })
+
+/** The same for a request by Node's own client, which the libraries for buckets use. */
+export function refusePadding(request: ClientRequest): void {
+  let spare = SPARE_BYTES
+  let reader: ClientRequest | IncomingMessage = request
+  request.prependOnceListener('response', (answer: IncomingMessage) => {
+    reader = answer
+    // a listener would have it flow before the library reads
+    const push = answer.push.bind(answer)
+    answer.push = (content: Buffer | null) => {
+      spare += BYTES_FOR_ONE * (content?.length ?? 0)
+      return push(content)
+    }
+  })
+  // called when Node has parsed the piece
+  const count = ({ length }: Buffer): void => {
+    spare = Math.min(spare - length, SPARE_BYTES)
+    if (spare < 0) reader.destroy(new Error(PADDED))
+  }
+  request.once('socket', socket => {
+    socket.on('data', count)
+    request.once('close', () => socket.off('data', count))
+  })
+}
 
 /**
  * Refuses answers that are compressed more than once, before `fetch` sees them. It would unpack each level, and go on

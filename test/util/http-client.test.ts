@@ -1,12 +1,14 @@
 import { once } from 'node:events'
 import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
+import { text } from 'node:stream/consumers'
 import { inspect } from 'node:util'
 import { gzipSync } from 'node:zlib'
 import { fetch } from 'undici'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { readAll, RegistryClient } from '../../src/images/registry.ts'
 import { openConnections } from '../../src/sources/network-guard.ts'
+import { openRemoteStore } from '../../src/sources/remote-stores.ts'
 import { deadline } from '../../src/util/deadline.ts'
 
 async function listen(server: Server): Promise<{ host: string; sockets: readonly Socket[] }> {
@@ -110,5 +112,42 @@ describe.each([
     )
     expect(await read(host).catch(() => '')).toBe(content)
     await vi.waitFor(() => expect(sockets.filter(({ closed, bytesRead }) => !closed && bytesRead > 0)).toHaveLength(0))
+  })
+})
+
+describe('the answer of a bucket', () => {
+  /** Reads one file several times, on one connection while that lasts. */
+  async function readFile(answer: string, times = 1): Promise<string> {
+    const head = 'HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n'
+    const { host } = await listen(
+      createServer(socket => socket.on('data', asked => socket.write(asked.includes('HEAD /') ? head : answer)))
+    )
+    const connections = openConnections(true)
+    onTestFinished(connections.close)
+    const place = { kind: 's3', bucket: 'b', path: 'a', region: 'r', endpoint: `http://${host}` } as const
+    const files = await (await openRemoteStore(place, connections)).list(deadline(60_000))
+    let all = ''
+    for (let n = 0; n < times; n++) for (const { open } of files) all += await text(open(0, deadline(60_000)))
+    return all
+  }
+
+  it.each([
+    [3_000_000, 1],
+    [1, 70_000]
+  ])('may have chunks of %i bytes', async (bytes, count) => {
+    expect(await readFile(`${CHUNKED}\r\n${chunkOf(bytes).repeat(count)}0\r\n\r\n`)).toHaveLength(bytes * count)
+  })
+
+  it('may have a long head each time', async () => {
+    expect(await readFile(`${CHUNKED}a: ${'a'.repeat(15_000)}\r\n\r\n${chunkOf(1)}0\r\n\r\n`, 30)).toHaveLength(30)
+  })
+
+  it.each([
+    ['blanks in its head', `${CHUNKED}${BLANK_HEADERS}\r\n0\r\n\r\n`],
+    ['blanks behind much content', `${CHUNKED}\r\n${chunkOf(1_000_000)}0\r\n${BLANK_HEADERS}\r\n`],
+    ['remarks on its chunks', `${CHUNKED}\r\n${`1;${'a'.repeat(15_000)}\r\nx\r\n`.repeat(80)}0\r\n\r\n`],
+    ['heads before the last one', `${`HTTP/1.1 103 ${'a'.repeat(1000)}\r\n\r\n`.repeat(1000)}${CHUNKED}\r\n0\r\n\r\n`]
+  ])('is ended when it is padded with %s', async (_how, answer) => {
+    await expect(readFile(answer)).rejects.toThrow(/padded/)
   })
 })
