@@ -139,7 +139,7 @@ export class Dialer {
 
   /**
    * When there are too many, the host that has most of them gives up its latest: its keys cost it nothing. Strangers
-   * can name peers for any host, so one that is connected stays while half are away, and keeps its connection.
+   * can name peers for any host, so connected ones stay while half are away, but not for a few. None is closed.
    */
   #hasRoomFor(target: Target): boolean {
     const discovered = [...this.#targets].filter(isDiscovered)
@@ -147,7 +147,6 @@ export class Dialer {
     const counts = countByHost(discovered)
     const countOf = (of: Target): number => Math.max(...[...hostsOf(of)].map(host => counts.get(host) ?? 0))
     const away = discovered.filter(({ connectedAt }) => connectedAt === undefined)
-    // else a few that are away would keep all places for hosts with many connections
     const among = away.length >= MAX_DISCOVERED / 2 ? away : discovered
     const most = among.reduce((a, b) => (countOf(b) >= countOf(a) ? b : a))
     if (countOf(most) <= countOf(target) + 1) return false

@@ -62,6 +62,13 @@ const chunkOf = (bytes: number): string => `${bytes.toString(16)}\r\n${'x'.repea
 const endless = (status: number): string =>
   `HTTP/1.1 ${status} X\r\nlocation: /next\r\ncontent-length: 9999999\r\n\r\n${'x'.repeat(200_000)}`
 
+const PADDED = [
+  ['blanks in its head', `${CHUNKED}${BLANK_HEADERS}\r\n0\r\n\r\n`],
+  ['blanks behind much content', `${CHUNKED}\r\n${chunkOf(1_000_000)}0\r\n${BLANK_HEADERS}\r\n`],
+  ['remarks on its chunks', `${CHUNKED}\r\n${`1;${'a'.repeat(15_000)}\r\nx\r\n`.repeat(80)}0\r\n\r\n`],
+  ['heads before the last one', `${`HTTP/1.1 103 ${'a'.repeat(1000)}\r\n\r\n`.repeat(1000)}${CHUNKED}\r\n0\r\n\r\n`]
+]
+
 describe.each([
   ['a webhook or a data source', asUserNamed],
   ['a registry', asRegistry]
@@ -92,14 +99,12 @@ describe.each([
     expect(await read(host)).toHaveLength(bytes * count)
   })
 
-  it.each([
-    ['blanks in its head', `${CHUNKED}${BLANK_HEADERS}\r\n0\r\n\r\n`],
-    ['blanks behind much content', `${CHUNKED}\r\n${chunkOf(1_000_000)}0\r\n${BLANK_HEADERS}\r\n`],
-    ['remarks on its chunks', `${CHUNKED}\r\n${`1;${'a'.repeat(60_000)}\r\nx\r\n`.repeat(20)}0\r\n\r\n`],
-    ['heads before the last one', `${`HTTP/1.1 103 ${'a'.repeat(1000)}\r\n\r\n`.repeat(1000)}${CHUNKED}\r\n0\r\n\r\n`]
-  ])('is ended when it is padded with %s, which would stay in memory or take time', async (_how, answer) => {
-    expect(await errorAt(await serveText(answer))).toMatch(/padded/)
-  })
+  it.each(PADDED)(
+    'is ended when it is padded with %s, which would stay in memory or take time',
+    async (_how, answer) => {
+      expect(await errorAt(await serveText(answer))).toMatch(/padded/)
+    }
+  )
 
   it.each([
     [421, endless(421), ''],
@@ -142,12 +147,7 @@ describe('the answer of a bucket', () => {
     expect(await readFile(`${CHUNKED}a: ${'a'.repeat(15_000)}\r\n\r\n${chunkOf(1)}0\r\n\r\n`, 30)).toHaveLength(30)
   })
 
-  it.each([
-    ['blanks in its head', `${CHUNKED}${BLANK_HEADERS}\r\n0\r\n\r\n`],
-    ['blanks behind much content', `${CHUNKED}\r\n${chunkOf(1_000_000)}0\r\n${BLANK_HEADERS}\r\n`],
-    ['remarks on its chunks', `${CHUNKED}\r\n${`1;${'a'.repeat(15_000)}\r\nx\r\n`.repeat(80)}0\r\n\r\n`],
-    ['heads before the last one', `${`HTTP/1.1 103 ${'a'.repeat(1000)}\r\n\r\n`.repeat(1000)}${CHUNKED}\r\n0\r\n\r\n`]
-  ])('is ended when it is padded with %s', async (_how, answer) => {
+  it.each(PADDED)('is ended when it is padded with %s', async (_how, answer) => {
     await expect(readFile(answer)).rejects.toThrow(/padded/)
   })
 })
