@@ -49,11 +49,13 @@ describe('a stranger that serves as a relay, and leaves', () => {
 
 // each time costs milliseconds for each peer. An answer of the DHT that names the node itself has the same effect
 it('a node tells its peers of changes seldom when a stranger keeps causing them, and of the last one too', async () => {
+  // before the node starts: it reads the clock then, and sets a timer for its first change
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'], shouldAdvanceTime: true })
+  onTestFinished(() => void vi.useRealTimers())
   const { node } = await rawPeer({ dht: true })
   const seal = vi.spyOn(RecordEnvelope, 'seal')
-  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
-  onTestFinished(() => void vi.useRealTimers())
-  for (let port = 1; port <= 100; port++) {
+  // a minute and a half, so that the last change comes between two turns
+  for (let port = 1; port <= 75; port++) {
     await node.peerStore.merge(node.peerId, { multiaddrs: [multiaddr(`/ip4/11.22.33.66/tcp/${port}`)] })
     await vi.advanceTimersByTimeAsync(1200)
   }
