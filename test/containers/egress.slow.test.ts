@@ -24,9 +24,16 @@ if (NO_NET !== undefined) console.warn(`egress tests are skipped: ${NO_NET}`)
  * Two neighbours of the test's own, each in a namespace: one at a public address, as in a university, and one in a home
  * network. The internet is behind the first.
  */
-const PUBLIC = { name: `nsp${process.pid % 10_000}`, subnet: '198.51.100' }
-const HOSTS = [PUBLIC, { name: `nsh${process.pid % 10_000}`, subnet: '10.213.77' }]
+const PUBLIC = { name: 'nstest-public', subnet: '198.51.100' }
+const HOSTS = [PUBLIC, { name: 'nstest-home', subnet: '10.213.77' }]
 const INTERNET = '192.88.99.2'
+
+function removeHosts(): void {
+  for (const { name } of HOSTS) {
+    spawnSync(IP ?? 'ip', ['link', 'del', `${name}h`])
+    spawnSync(IP ?? 'ip', ['netns', 'del', name])
+  }
+}
 
 /** The connections that this machine remembers of an address. */
 function remembered(from: string): number {
@@ -94,6 +101,8 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   }
 
   beforeAll(async () => {
+    // a run that was killed has left them, with the addresses and the route that this one needs
+    removeHosts()
     for (const { name, subnet } of HOSTS) {
       ip('netns', 'add', name)
       ip('link', 'add', `${name}h`, 'type', 'veth', 'peer', 'name', `${name}n`, 'netns', name)
@@ -136,10 +145,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   afterAll(async () => {
     // first what would stay on the machine, also where the start has failed half way
     for (const server of servers) server.kill('SIGKILL')
-    for (const { name } of HOSTS) {
-      spawnSync(IP ?? 'ip', ['link', 'del', `${name}h`])
-      spawnSync(IP ?? 'ip', ['netns', 'del', name])
-    }
+    removeHosts()
     here.close()
     await rig.close()
   })
