@@ -96,7 +96,7 @@ export function fileListProblem(files: readonly FileRef[], bounds: FileListBound
   if (files.length > bounds.outputFiles) return `lists ${files.length} files, ${bounds.outputFiles} are allowed`
   const bytes = files.reduce((sum, file) => sum + file.size, 0)
   if (bytes > bounds.outputBytes) return `lists ${bytes} bytes, ${bounds.outputBytes} are allowed`
-  const excess = excessOfPaths(files, bounds.outputFiles)
+  const excess = excessOfChars(files)
   if (excess !== undefined) return excess
   const paths = new Set<string>()
   for (const { path } of files) {
@@ -120,14 +120,21 @@ export function fileListProblem(files: readonly FileRef[], bounds: FileListBound
     if (folder !== undefined) return `lists ${JSON.stringify(folder)} both as a file and as a folder`
     before.push(path)
   }
-  return undefined
+  return excessOfFolders(files, bounds.outputFiles)
 }
 
 /** What the paths of one result have too much of, in words. */
 export function excessOfPaths(files: readonly FileRef[], mostFolders: number): string | undefined {
+  return excessOfChars(files) ?? excessOfFolders(files, mostFolders)
+}
+
+function excessOfChars(files: readonly FileRef[]): string | undefined {
   const chars = files.reduce((sum, { path }) => sum + path.length, 0)
-  if (chars > LIMITS.resultPathChars)
-    return `has ${chars} characters in its paths, ${LIMITS.resultPathChars} are allowed`
+  const most = LIMITS.resultPathChars
+  return chars > most ? `has ${chars} characters in its paths, ${most} are allowed` : undefined
+}
+
+function excessOfFolders(files: readonly FileRef[], mostFolders: number): string | undefined {
   // each takes room and time where the files are placed, and a few names can have millions
   const folders = countFolders(files.map(({ path }) => path))
   return folders > mostFolders ? `has ${folders} folders, ${mostFolders} are allowed` : undefined

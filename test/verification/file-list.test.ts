@@ -48,7 +48,7 @@ describe('a list of result files', () => {
     fc.assert(
       fc.property(fc.array(fc.constantFrom('a', 'b', '.'), { maxLength: 4 }), fc.nat(4), (parts, at) => {
         const path = [...parts.slice(0, at), '..', ...parts.slice(at)].join('/')
-        expect(fileListProblem([file(path)], { ...BOUNDS, outputFiles: 10 })).toContain('unsafe path')
+        expect(fileListProblem([file(path)], BOUNDS)).toContain('unsafe path')
       })
     )
   })
