@@ -6,6 +6,7 @@ import type { Clock, Random } from '../model/services.ts'
 import type { UnreachedPeer } from '../protocol/transport.ts'
 import { type Backoff, backoff } from '../util/backoff.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
+import { countsOf } from '../util/counts.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, remembering, withPeer } from './addresses.ts'
@@ -394,7 +395,5 @@ function hostsOf({ reachedAt, found }: Target): ReadonlySet<string> {
 }
 
 function countByHost(targets: readonly Target[]): ReadonlyMap<string, number> {
-  const counts = new Map<string, number>()
-  for (const target of targets) for (const host of hostsOf(target)) counts.set(host, (counts.get(host) ?? 0) + 1)
-  return counts
+  return countsOf(targets.flatMap(target => [...hostsOf(target)]))
 }

@@ -1,3 +1,5 @@
+import { countsOf } from './counts.ts'
+
 /** Median of the last `size` values; 0 while there is none. */
 export class Median {
   /** oldest first */
@@ -70,9 +72,3 @@ export class Median {
 }
 
 const ROUNDING = 1e-9
-
-function countsOf<T>(all: readonly T[]): ReadonlyMap<T, number> {
-  const counts = new Map<T, number>()
-  for (const one of all) counts.set(one, (counts.get(one) ?? 0) + 1)
-  return counts
-}

@@ -1,3 +1,4 @@
+import { countsOf } from '../util/counts.ts'
 import { AUDITED_BY_TRUSTED } from './audit-draw.ts'
 import { BAD_SHARE, badChance } from './worker-reputation.ts'
 
@@ -70,8 +71,7 @@ export function decideByQuorum(votes: readonly Vote[], quorum: number): Decision
  * two votes, when it has so many more than any other.
  */
 export function decideByMajority(votes: readonly Vote[], lead: number): Decision {
-  const counts = new Map<string, number>()
-  for (const { value } of votes) counts.set(value, (counts.get(value) ?? 0) + 1)
+  const counts = countsOf(votes.map(({ value }) => value))
   for (const [value, count] of counts) {
     const others = Math.max(0, ...[...counts].filter(([other]) => other !== value).map(([, votes]) => votes))
     if (count >= 2 && count - others >= lead) return { kind: 'agreed', value }

@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { errorMessage } from '../../model/errors.ts'
+import { countsOf } from '../../util/counts.ts'
 
 const run = promisify(execFile)
 const OPTIONS = { timeout: 60_000, maxBuffer: 128 * 1024 * 1024 }
@@ -36,8 +37,7 @@ export class ConnectionTable {
     if (count < this.#least + size * STEP) return
     const addresses = await this.#list()
     if (addresses.length <= size * SHARE) this.#least = count
-    const counts = new Map<string, number>()
-    for (const address of addresses) counts.set(address, (counts.get(address) ?? 0) + 1)
+    const counts = countsOf(addresses)
     let left = addresses.length
     const largest: string[] = []
     for (const [address, own] of [...counts].sort(([, a], [, b]) => b - a)) {
