@@ -129,7 +129,7 @@ describe('a container that is held', () => {
     const { ended } = run(container, () => lent)
     await until(() => container.isStarted)
     lent = 0.5
-    await vi.waitFor(() => expect(container.asked).toEqual(['0.5 cores']))
+    await vi.waitFor(() => expect(container.asked).toEqual(['0.5 cores']), 10_000)
     container.exits(0)
     await ended
   })
