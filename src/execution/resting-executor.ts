@@ -43,13 +43,13 @@ export class RestingExecutor implements Executor {
     }
   }
 
-  async expectTask(): Promise<void> {
+  async expectTask(appHash: string): Promise<void> {
     // while tasks run, a start would take processor time from them
     if (this.#running > 0 || this.#isToldToRest || this.#isClosed) return
     // only tasks put the rest off: a stranger's announcements would keep all sandboxes in memory
     if (this.#isResting) this.#restLater()
     await this.#rest(false)
-    if (!this.#isResting) await this.#inner.expectTask?.()
+    if (!this.#isResting) await this.#inner.expectTask?.(appHash)
   }
 
   /** For the machine's owner: until it may work again, no sandbox is made ready. */

@@ -199,8 +199,8 @@ export interface Executor {
   ) => Promise<(() => void) | FailedOutcome>
   /** What its tasks can call on this machine; only on platform host. */
   tools?: () => Promise<MachineTools>
-  /** Starts one sandbox that no app has used, unless there is one: a task is likely to come soon. */
-  expectTask?: () => Promise<void>
+  /** Starts one sandbox for an app, unless there is one: a task is likely to come soon. The hash is only a hint. */
+  expectTask?: (appHash: string) => Promise<void>
   /** Releases what it keeps ready for the next tasks (`true`), or prepares it again. */
   setResting?: (resting: boolean) => Promise<void>
   /** Ends all tasks and releases everything. */

@@ -104,7 +104,8 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
   if (owed !== undefined && !lendsExtraRun(turn, peer, member)) return declineToBid(turn, peer, announce, owed)
   const slots = slotsFor(turn, peer)
   const bids = state.coordinators.get(peer)?.bids
-  if (bids?.has(jobId) === false) turn.effect({ kind: 'expect-task', platform: needsOf(announce).platform })
+  if (bids?.has(jobId) === false)
+    turn.effect({ kind: 'expect-task', platform: needsOf(announce).platform, appHash: announce.appHash })
   bids?.set(jobId, { announce, price, slots, isExtra: owed !== undefined, at: turn.now })
   if (owed === undefined) answer(turn, peer, announce, { bid: { jobId, round, price, slots, validForMs: BID_TTL_MS } })
   else answer(turn, peer, announce, { noBid: { jobId, round, reason: owed, extraPrice: price } })

@@ -83,7 +83,7 @@ export class WorkerEffectRunner {
       case 'allow':
         return this.#setAllowance(effect.allowance)
       case 'expect-task':
-        return this.#expectTask(effect.platform)
+        return this.#expectTask(effect.platform, effect.appHash)
       case 'price':
         return this.#askPrice(effect.question)
       case 'release':
@@ -138,11 +138,11 @@ export class WorkerEffectRunner {
     }
   }
 
-  #expectTask(platform: string): void {
+  #expectTask(platform: string, appHash: string): void {
     const { executors, log } = this.#services
     executors
       .get(platform)
-      ?.expectTask?.()
+      ?.expectTask?.(appHash)
       .catch((error: unknown) => log.warn({ platform, why: errorMessage(error) }, 'a sandbox could not be made ready'))
   }
 

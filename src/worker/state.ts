@@ -247,7 +247,7 @@ export type WorkerEffect =
   /** sets what may run from now on */
   | { readonly kind: 'allow'; readonly allowance: Allowance & { readonly runShare: number } }
   /** has a sandbox start while the auction goes on, so that the first task need not wait for one */
-  | { readonly kind: 'expect-task'; readonly platform: string }
+  | { readonly kind: 'expect-task'; readonly platform: string; readonly appHash: string }
   /** asks the owner's price script; the answer comes as a `priced` event */
   | { readonly kind: 'price'; readonly question: PriceQuestion }
   /** ends the connection to a coordinator */

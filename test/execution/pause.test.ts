@@ -244,7 +244,7 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
   it('starts one runner of WebAssembly, which the next app gets and no other after it', async () => {
     const executor = await createWasmExecutor({ slots: 1 })
     onTestFinished(async () => await executor.close())
-    for (let i = 0; i < 3; i++) await executor.expectTask?.()
+    for (let i = 0; i < 3; i++) await executor.expectTask?.(`app ${i}`)
     await vi.waitFor(() => expect(runners('wasm-runner')).toHaveLength(1), 20_000)
     const early = runners('wasm-runner')
     await executor.selfTest(new AbortController().signal)
@@ -253,10 +253,24 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
     expect(runners('wasm-runner')).toHaveLength(2)
   })
 
+  it('starts no runner for the next job of the same app', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    onTestFinished(async () => await executor.close())
+    // a runner is a child from the moment of its start
+    const children = (): string => readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8')
+    await executor.expectTask?.('app')
+    await executor.selfTest(new AbortController().signal)
+    const before = children()
+    await executor.expectTask?.('app')
+    expect(children()).toBe(before)
+    await executor.expectTask?.('another')
+    expect(children()).not.toBe(before)
+  })
+
   it('starts one interpreter of Python', async () => {
     const executor = await createPythonWasmExecutor({ cacheDir, slots: 4 })
     onTestFinished(async () => await executor.close())
-    for (let i = 0; i < 3; i++) await executor.expectTask?.()
+    for (let i = 0; i < 3; i++) await executor.expectTask?.(`app ${i}`)
     await vi.waitFor(() => expect(interpreters()).toHaveLength(1), 20_000)
   }, 60_000)
 })

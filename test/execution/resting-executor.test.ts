@@ -78,18 +78,18 @@ describe('an executor without work', () => {
   })
 
   it('is made ready for a task that is expected, and rests again when none comes', async () => {
-    await executor.expectTask()
+    await executor.expectTask('app')
     await vi.advanceTimersByTimeAsync(1000)
     expect(told).toEqual(['ready', 'expect', 'rest'])
     await executor.setResting(true)
-    await executor.expectTask()
+    await executor.expectTask('app')
     expect(told).toEqual(['ready', 'expect', 'rest', 'rest'])
   })
 
   it('rests in time however many tasks are expected, as a stranger can announce jobs without end', async () => {
     await runOnce()
     await vi.advanceTimersByTimeAsync(999)
-    await executor.expectTask()
+    await executor.expectTask('app')
     await vi.advanceTimersByTimeAsync(1)
     expect(told.at(-1)).toBe('rest')
   })

@@ -60,6 +60,7 @@ class WasmExecutor implements Executor {
   /** in the order in which they came, each with the end of its wait for an abort */
   #waiting = new Map<QueuedTask, () => void>()
   #failedStarts = 0
+  #expectedApp: string | undefined
 
   constructor(options: SandboxedOptions, isolation: RunnerIsolation, command: SandboxCommand) {
     this.isolation = isolation
@@ -82,8 +83,11 @@ class WasmExecutor implements Executor {
     return running
   }
 
-  expectTask(): Promise<void> {
-    if (!this.#closing.signal.aborted) this.#unusedProcess()
+  expectTask(appHash: string): Promise<void> {
+    // the next job of an app finds the runner of its last one
+    const hasRunner = appHash === this.#expectedApp && this.#processes.size > 0
+    this.#expectedApp = appHash
+    if (!hasRunner && !this.#closing.signal.aborted) this.#unusedProcess()
     return Promise.resolve()
   }
 
