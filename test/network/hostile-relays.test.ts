@@ -1,5 +1,6 @@
 import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Connection, MessageStream, Stream } from '@libp2p/interface'
+import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { RELAY_LIMITS } from '../../src/network/reach/relay-server.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
@@ -8,6 +9,8 @@ import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 /** What a relay says that gives a place, until the year 2242. */
 const RESERVED = Buffer.of(0x08, 2, 0x1a, 6, 0x08, 0x80, 0x80, 0x80, 0x80, 0x20, 0x28, 100)
+/** What it says when it passes a connection on. */
+const CONNECTED = Buffer.of(0x08, 2, 0x28, 100)
 
 /** A relay that leaves it to the test what is done with a question. */
 async function falseRelay(onAsked: (stream: Stream, connection: Connection) => void): Promise<RawPeer> {
@@ -55,6 +58,18 @@ describe('a stranger that serves as a relay', () => {
     const reads = vi.spyOn(Object.getPrototypeOf(remoteAddr) as typeof remoteAddr, 'getComponents')
     await listenAt(peer, relay)
     expect(reads.mock.calls.length).toBeLessThan(800)
+  })
+
+  // libp2p would read it byte by byte as a length, for seconds in which nothing else runs
+  it('has a connection ended that begins with junk right behind its answer', async () => {
+    const [peer, far] = [await rawPeer(), await rawPeer()]
+    const heard = Promise.withResolvers<unknown>()
+    const relay = await falseRelay(stream => {
+      new StreamReader(stream).readSome(100).then(heard.resolve, () => heard.resolve(undefined))
+      stream.send(framed(CONNECTED, Buffer.alloc(100, 0xff)))
+    })
+    peer.node.dial(multiaddr(`${addressOf(relay)}/p2p-circuit/p2p/${far.peerId}`)).catch(() => undefined)
+    expect(await heard.promise).toBeUndefined()
   })
 
   it('has no question to another relay forgotten by a late answer', async () => {

@@ -2,6 +2,7 @@ import type { Socket } from 'node:net'
 import { noise } from '@chainsafe/libp2p-noise'
 import type { MessageStream, Stream } from '@libp2p/interface'
 import type { Libp2pOptions } from 'libp2p'
+import type { Uint8ArrayList } from 'uint8arraylist'
 import type { Protector } from '../network-key.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { drainTruly } from '../stream-io.ts'
@@ -66,7 +67,8 @@ interface Receiver {
 }
 
 function opened(connection: MessageStream): MessageStream {
-  const receiver = connection as MessageStream & Receiver
+  // libp2p's class has this property, its type does not
+  const receiver = connection as MessageStream & Receiver & { readonly readBuffer: Uint8ArrayList }
   const take = receiver.onData.bind(receiver)
   let seen = 0
   receiver.onData = data => {
@@ -77,6 +79,10 @@ function opened(connection: MessageStream): MessageStream {
     if (seen === OPENING.length) receiver.onData = take
     take(data)
   }
+  // what a relay sends right behind its own message is here already
+  const early = receiver.readBuffer.slice()
+  receiver.readBuffer.consume(early.length)
+  receiver.onData(early)
   return connection
 }
 
