@@ -1,14 +1,13 @@
-import { createHmac, randomBytes } from 'node:crypto'
+import { createCipheriv, createHmac, randomBytes } from 'node:crypto'
 import { open, readFile, stat } from 'node:fs/promises'
-import type { ConnectionProtector } from '@libp2p/interface'
-import { preSharedKey } from '@libp2p/pnet'
+import type { MessageStream } from '@libp2p/interface'
 import { byteStream } from '@libp2p/utils'
 import { NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 
-/** Makes the encryption layer of a private network. */
-export type Protector = () => ConnectionProtector
+/** Has a connection of a private network encrypt all that is sent on it. Resolves with what decrypts all that comes. */
+export type Protector = (connection: MessageStream, signal?: AbortSignal) => Promise<(data: Uint8Array) => Uint8Array>
 
 /** A key file: header, encoding, 32 bytes in hex. */
 const KEY_BYTES = 95
@@ -25,22 +24,30 @@ export async function loadNetworkKey(file: string): Promise<Protector> {
 }
 
 /**
- * Each connection has a key of its own, to which both ends add. The library alone lets a stranger choose all that an
- * end decrypts by: so what was overheard could be said again, and from the answers more could be learned each time.
+ * Each direction of a connection has a key of its own, to which both ends add: nothing that was overheard can be said
+ * again, or said back. libp2p's own layer keeps memory of each connection, and fails for good after some thousands.
  */
 export function protectorOf(key: Uint8Array): Protector {
-  return () => ({
-    protect: async (connection, { signal = deadline(HANDSHAKE_MS) } = {}) => {
-      const stream = byteStream(connection)
-      const own = randomBytes(NONCE_BYTES)
-      await stream.write(own, { signal })
-      const other = (await stream.read({ bytes: NONCE_BYTES, signal })).subarray()
-      stream.unwrap()
-      const nonces = Buffer.concat([own, other].sort((a, b) => Buffer.compare(a, b)))
-      const psk = Buffer.from(keyText(createHmac('sha256', key).update(nonces).digest()))
-      return await preSharedKey({ psk })().protect(connection, { signal })
+  return async (connection, signal = deadline(HANDSHAKE_MS)) => {
+    const stream = byteStream(connection)
+    const own = randomBytes(NONCE_BYTES)
+    await stream.write(own, { signal })
+    const other = (await stream.read({ bytes: NONCE_BYTES, signal })).subarray()
+    stream.unwrap()
+    const isDialler = connection.direction === 'outbound'
+    const nonces = Buffer.concat(isDialler ? [own, other] : [other, own])
+    const cipherOf = (dialler: boolean) => {
+      const secret = createHmac('sha256', key)
+        .update(nonces)
+        .update(dialler ? 'dialler' : 'listener')
+        .digest()
+      return createCipheriv('chacha20', secret, Buffer.alloc(16))
     }
-  })
+    const [sent, received] = [cipherOf(isDialler), cipherOf(!isDialler)]
+    const send = connection.send.bind(connection)
+    connection.send = data => send(sent.update(data.subarray()))
+    return data => received.update(data)
+  }
 }
 
 function keyText(key: Uint8Array): string {

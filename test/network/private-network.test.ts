@@ -3,13 +3,16 @@ import { once } from 'node:events'
 import { chmod, readFile, stat, writeFile } from 'node:fs/promises'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { join } from 'node:path'
+import { multiaddrConnectionPair } from '@libp2p/utils'
 import { describe, expect, it, vi } from 'vitest'
-import { createNetworkKey } from '../../src/network/network-key.ts'
+import { encryption } from '../../src/network/limits/openings.ts'
+import { createNetworkKey, protectorOf } from '../../src/network/network-key.ts'
 import { startNode, tempDir, until } from './support/nodes.ts'
 
 const SOON = { timeout: 20_000, interval: 50 }
 
 const NONCE_BYTES = 24
+const OPENING_BYTES = 28
 
 async function newKey(): Promise<string> {
   const file = join(await tempDir(), 'network.key')
@@ -59,22 +62,47 @@ describe('a private network', () => {
     const heard: Buffer[] = []
     const stranger = createServer(socket => {
       socket.on('data', data => heard.push(data)).on('error', () => undefined)
-      socket.write(randomBytes(48))
+      socket.write(randomBytes(NONCE_BYTES))
     })
     await once(stranger.listen(0, '127.0.0.1'), 'listening')
     const { port } = stranger.address() as AddressInfo
     await startNode({ networkKey, peers: [`/ip4/127.0.0.1/tcp/${port}`] })
     // what is random, and then the first words under the key
-    await until(() => Buffer.concat(heard).length > 2 * NONCE_BYTES)
+    await until(() => Buffer.concat(heard).length > NONCE_BYTES)
     stranger.close()
     const inside = await startNode({ networkKey, role: 'coordinator' })
     const socket = connect(Number(/tcp\/(\d+)/.exec(inside.address)?.[1]), '127.0.0.1').on('error', () => undefined)
     let answered = 0
     socket.on('data', data => (answered += data.length))
     socket.write(Buffer.concat(heard))
-    await until(() => answered >= 2 * NONCE_BYTES)
-    expect(answered).toBe(2 * NONCE_BYTES)
+    await until(() => socket.closed)
+    expect(answered).toBeLessThanOrEqual(NONCE_BYTES)
   }, 60_000)
+
+  // one in 256 begins as a length without end, which libp2p would read byte by byte while nothing else runs
+  it('lets libp2p read nothing of a stranger', async () => {
+    const [stranger, inside] = multiaddrConnectionPair({ delay: 0 })
+    stranger.send(randomBytes(1000))
+    const protector = encryption(protectorOf(randomBytes(32))).connectionProtector?.({} as never)
+    const opened = await protector?.protect(inside)
+    await until(() => opened?.status === 'aborted')
+    expect(opened?.readBufferLength).toBe(0)
+  })
+
+  it('does not take its own words for an answer', async () => {
+    let heard = 0
+    const closed = Promise.withResolvers<unknown>()
+    const mirror = createServer(socket => {
+      mirror.close()
+      socket.on('data', data => (heard += data.length)).on('error', () => undefined)
+      socket.on('close', closed.resolve).pipe(socket)
+    })
+    await once(mirror.listen(0, '127.0.0.1'), 'listening')
+    const { port } = mirror.address() as AddressInfo
+    await startNode({ networkKey: await newKey(), peers: [`/ip4/127.0.0.1/tcp/${port}`] })
+    await closed.promise
+    expect(heard).toBeLessThanOrEqual(NONCE_BYTES + OPENING_BYTES)
+  })
 
   it('is not blamed where another node answers at the address of the one that was named', async () => {
     const [named, other] = [await startNode({ role: 'coordinator' }), await startNode({ role: 'coordinator' })]

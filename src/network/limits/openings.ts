@@ -15,7 +15,6 @@ const OPENING = Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n')
 
 /** How connections are encrypted; those that do not begin as nodes do are ended. */
 export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connectionProtector' | 'connectionEncrypters'> {
-  const protect = protector?.()
   return {
     connectionProtector: () => ({
       protect: async (connection, options) => {
@@ -26,8 +25,8 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
           dropUnsent(socket)
           drainTruly(connection)
         }
-        // no stranger has the key of a private network
-        return protect === undefined ? opened(connection) : await protect.protect(connection, options)
+        // in a private network only those who have its key can begin in the right way
+        return opened(connection, await protector?.(connection, options?.signal))
       }
     }),
     connectionEncrypters: [
@@ -66,20 +65,22 @@ interface Receiver {
   onData: (data: Uint8Array | (Iterable<Uint8Array> & { readonly byteLength: number })) => void
 }
 
-function opened(connection: MessageStream): MessageStream {
+function opened(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8Array): MessageStream {
   // libp2p's class has this property, its type does not
   const receiver = connection as MessageStream & Receiver & { readonly readBuffer: Uint8ArrayList }
   const take = receiver.onData.bind(receiver)
   let seen = 0
-  receiver.onData = data => {
-    const start = Buffer.concat(piecesOf(data)).subarray(0, OPENING.length - seen)
+  receiver.onData = came => {
+    if (seen === OPENING.length && decrypt === undefined) return take(came)
+    const whole = came instanceof Uint8Array ? came : Buffer.concat([...came])
+    const data = decrypt?.(whole) ?? whole
+    const start = data.subarray(0, OPENING.length - seen)
     if (!OPENING.subarray(seen, seen + start.length).equals(start))
       return connection.abort(new PeerFault('MISBEHAVED', 'it does not begin as nodes do'))
     seen += start.length
-    if (seen === OPENING.length) receiver.onData = take
     take(data)
   }
-  // what a relay sends right behind its own message is here already
+  // what came right behind the message of a relay, or the nonce of a private network, is here already
   const early = receiver.readBuffer.slice()
   receiver.readBuffer.consume(early.length)
   receiver.onData(early)
