@@ -12,6 +12,9 @@ import { drainTruly } from '../stream-io.ts'
 
 /** What each end of a connection says first: there is one encryption to agree on. */
 const OPENING = Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n')
+/** Until the handshake is done. What comes with its end is decrypted before anything counts it. Nodes send a tenth. */
+const HANDSHAKE_BYTES = 8 * 1024
+const SECURED = new WeakSet<MessageStream>()
 
 /** How connections are encrypted; those that do not begin as nodes do are ended. */
 export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connectionProtector' | 'connectionEncrypters'> {
@@ -38,6 +41,7 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
             const secured = await secure(connection, options)
             // without it both would agree on one in the way that costs so much
             if (secured.streamMuxer === undefined) throw new PeerFault('MISBEHAVED', 'the peer names no multiplexer')
+            SECURED.add(connection)
             return secured
           }
         }
@@ -71,14 +75,14 @@ function opened(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8
   const take = receiver.onData.bind(receiver)
   let seen = 0
   receiver.onData = came => {
-    if (seen === OPENING.length && decrypt === undefined) return take(came)
+    if (decrypt === undefined && SECURED.has(connection)) return take(came)
     const whole = came instanceof Uint8Array ? came : Buffer.concat([...came])
     const data = decrypt?.(whole) ?? whole
-    const start = data.subarray(0, OPENING.length - seen)
-    if (!OPENING.subarray(seen, seen + start.length).equals(start))
-      return connection.abort(new PeerFault('MISBEHAVED', 'it does not begin as nodes do'))
-    seen += start.length
-    take(data)
+    const expected = OPENING.subarray(seen, seen + data.length)
+    seen += data.length
+    const isRight = seen <= HANDSHAKE_BYTES && expected.equals(data.subarray(0, expected.length))
+    if (isRight || SECURED.has(connection)) take(data)
+    else connection.abort(new PeerFault('MISBEHAVED', 'it does not begin as nodes do'))
   }
   // what came right behind the message of a relay, or the nonce of a private network, is here already
   const early = receiver.readBuffer.slice()
