@@ -66,8 +66,9 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
   const run: Run =
     action =>
     async (...args) => {
-      enterCurrentFolder()
+      // in this order, as the shell may have looked into another folder than the one that its path names
       await checkNoFiles(argv.slice(2))
+      enterCurrentFolder()
       await claimOwnFolders()
       // the last argument is commander's own object
       exitCode = (await action(...(args.slice(0, -1) as never[]))) ?? EXIT.done
@@ -102,9 +103,11 @@ async function checkNoFiles(words: readonly string[]): Promise<void> {
 }
 
 async function isFileName(word: string): Promise<boolean> {
+  // a shell also finds what cannot be looked at: in a folder that may only be listed, or by too long a path
+  const [name = ''] = word.split('/')
   // that sign stands for bytes that are no UTF-8, and no file is found by it
-  if (word.includes('\uFFFD')) return (await readdir('.')).includes(word.split('/')[0] ?? '')
-  return await lstat(word).then(() => true)
+  if (name.includes('\uFFFD')) return (await readdir('.')).includes(name)
+  return await lstat(name).then(() => true)
 }
 
 /** All first words with their descriptions, and the commands of the one in `argv`. */

@@ -1,4 +1,4 @@
-import { writeFile } from 'node:fs/promises'
+import { mkdir, symlink, writeFile } from 'node:fs/promises'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { runCommand } from '../../../src/cli/program.ts'
 import { folder } from '../../support/folder.ts'
@@ -33,6 +33,29 @@ it.each([
   await writeFile(name, '')
   expect([await map('--dry-run', ...words), told]).toEqual([2, expect.stringContaining('is the name of a file here')])
 })
+
+it('nor does one in a folder that can be listed, but not entered', async () => {
+  // no file is found behind this name either, also by root
+  await mkdir('--joblog=closed')
+  expect([await map('--dry-run', '--joblog=closed/b', 'a', '--', 'wc'), told]).toEqual([
+    2,
+    expect.stringContaining('is the name of a file here')
+  ])
+})
+
+it.runIf(process.platform === 'linux')(
+  'nor one in a current folder whose name reads like that of another',
+  async () => {
+    const theirs = Buffer.from('\xff', 'latin1')
+    await Promise.all([mkdir(theirs), mkdir('\uFFFD'), symlink(theirs, 'way')])
+    await Promise.all([writeFile('way/--joblog=.link', ''), writeFile('\uFFFD/a', '')])
+    process.chdir('way')
+    expect([await map('--dry-run', '--joblog=.link', 'a', '--', 'wc'), told]).toEqual([
+      2,
+      expect.stringContaining('is the name of a file here')
+    ])
+  }
+)
 
 it('such files may be named by a pattern, and in the command', async () => {
   for (const name of ['-c', '-']) await writeFile(name, '')
