@@ -2,7 +2,7 @@ import { constants, existsSync, fstatSync, readFileSync, type Stats } from 'node
 import { access, type FileHandle, lstat, open, readFile, readlink, realpath, stat, statfs } from 'node:fs/promises'
 import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
-import { NightshiftError } from '../../model/errors.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
 
 // Other users of the machine can swap what is theirs, or in a folder that they may write to, for a link at any time:
 // between a look at it and its use, too. They can also move the current folder, if it is in one of theirs, and so
@@ -74,7 +74,7 @@ export async function obeyedText(path: string): Promise<string> {
  */
 export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promise<FileHandle> {
   const path = fromRoot(named)
-  const file = await open(path, flags)
+  const file = flags === 'a' ? await openToAdd(path) : await open(path)
   try {
     const place = await placeOf(file, path)
     if (place === path || OF_SHELL.test(path)) return file
@@ -85,6 +85,22 @@ export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promis
   } catch (error) {
     await file.close()
     throw error
+  }
+}
+
+/** Makes none where a link leads: even an empty file can stop logins. */
+async function openToAdd(path: string): Promise<FileHandle> {
+  const { O_WRONLY, O_APPEND, O_CREAT, O_NOFOLLOW } = constants
+  try {
+    if (OF_SHELL.test(path) || (await lstat(path).catch(() => undefined))?.isSymbolicLink() === true)
+      return await open(path, O_WRONLY | O_APPEND)
+    // only with O_CREAT does Linux refuse a file that another user has put in /tmp
+    return await withHeldFolder(path, async held => await open(held, O_WRONLY | O_APPEND | O_CREAT | O_NOFOLLOW))
+  } catch (cause) {
+    throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `cannot add to ${path}: ${errorMessage(cause)}`, {
+      remedy: 'name another file',
+      cause
+    })
   }
 }
 

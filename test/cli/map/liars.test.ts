@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { chmod, chown, lchown, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, lchown, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -151,4 +151,8 @@ it.runIf(process.getuid?.() === 0)("no log of commands is written where another 
   await chmod('.', 0o755)
   expect((await map(results, '--joblog', 'log')).told).toContain('NS_E_PATH_UNSAFE')
   expect(await readFile('keys', 'utf8')).toBe(own)
+  // nor is a file made where it leads
+  await rm('keys')
+  expect((await map(results, '--joblog', 'log')).told).toContain('NS_E_OUTPUT_UNWRITABLE')
+  expect(await readdir('.')).not.toContain('keys')
 })
