@@ -199,7 +199,9 @@ export class Collector {
       const sent = command.files.reduce((sum, { size }) => sum + size, 0)
       const start = ((Date.now() - runMs) / 1000).toFixed(3)
       const fields = [seq, 'nightshift', start, (runMs / 1000).toFixed(3).padStart(10), sent, 0, exit, signal]
-      appendFileSync(this.#joblog.fd, `${fields.join('\t')}\t${commandText(command.words)}\n`)
+      // as GNU parallel does: a stranger's value must be no line of its own, where their link leads to allowed keys
+      const text = commandText(command.words).replaceAll('\n', '\0')
+      appendFileSync(this.#joblog.fd, `${fields.join('\t')}\t${text}\n`)
     }
     this.#onEnded(exitCode !== 0)
   }

@@ -156,3 +156,8 @@ it.runIf(process.getuid?.() === 0)("no log of commands is written where another 
   expect((await map(results, '--joblog', 'log')).told).toContain('NS_E_OUTPUT_UNWRITABLE')
   expect(await readdir('.')).not.toContain('keys')
 })
+
+it('a value of a stranger is no line of its own in the log, which a link may lead to allowed keys', async () => {
+  await map([result(0, { 'a.gz': '' }), result(1, {})], '--joblog', 'log', '--grid', 'x=1\nssh-ed25519 KEY\n')
+  expect(await readFile('log', 'utf8')).toMatch(/^Seq.*\n\d\t.*KEY.*\n\d\t.*KEY.*\n$/)
+})
