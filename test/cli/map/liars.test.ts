@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { chmod, chown, lchown, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, lchown, mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -160,4 +160,14 @@ it.runIf(process.getuid?.() === 0)("no log of commands is written where another 
 it('a value of a stranger is no line of its own in the log, which a link may lead to allowed keys', async () => {
   await map([result(0, { 'a.gz': '' }), result(1, {})], '--joblog', 'log', '--grid', 'x=1\nssh-ed25519 KEY\n')
   expect(await readFile('log', 'utf8')).toMatch(/^Seq.*\n\d\t.*KEY.*\n\d\t.*KEY.*\n$/)
+})
+
+it('a link that came with the folder of a stranger leads --results to no folder of other things', async () => {
+  const results = [result(0, { 'a.gz': '' }), result(1, {})]
+  const [home, empty] = [await folder({ notes: '' }), await folder()]
+  await Promise.all([symlink(home, 'out'), symlink(empty, 'disk'), mkdir('from-others')])
+  expect((await map(results, '--results', 'out')).told).toContain('among other files')
+  expect(await readdir(home)).toEqual(['notes'])
+  for (const _ of ['first', 'again']) expect((await map(results, '--results', 'disk')).exitCode).toBe(0)
+  expect(await readdir(join(empty, '1'))).toEqual(['a', 'b'])
 })
