@@ -1,5 +1,5 @@
 import { existsSync, openSync } from 'node:fs'
-import { mkdir, readFile, realpath } from 'node:fs/promises'
+import { mkdir, readFile, realpath, stat } from 'node:fs/promises'
 import { basename, delimiter, join, resolve } from 'node:path'
 import { createInterface } from 'node:readline/promises'
 import { ReadStream } from 'node:tty'
@@ -228,6 +228,8 @@ export function showsName(path: string, name: string): boolean {
 /** Names folders and files that need no question, for scripts. They are separated as in PATH. */
 const TRUSTED = 'NIGHTSHIFT_TRUSTED_FOLDERS'
 
+const ALL = 'can do everything you can'
+
 /** Asks once for each folder or file, which may be a stranger's. Without a terminal to ask at, the answer is no. */
 async function askForTrust(dir: string, what: string, isFetched = false): Promise<void> {
   const place = await realpath(dir)
@@ -245,6 +247,9 @@ async function askForTrust(dir: string, what: string, isFetched = false): Promis
   const isPlain = !(await isLedAway(dir, place))
   if (isTrusted && isPlain) return
   say(`${dir} ${what}`)
+  // the folder may ask for little first, and have its programs run a moment later
+  if (!what.endsWith(ALL) && (await stat(place)).isDirectory())
+    say(`a yes counts for all of it: programs that it names for its image or packages then ${ALL}`)
   const input = keyboard()
   if (input === undefined)
     throw new NightshiftError('NS_E_ISOLATION', `there is no terminal to ask at whether you trust who made ${dir}`, {

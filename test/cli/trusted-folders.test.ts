@@ -138,6 +138,8 @@ it("a stranger's app that is tried here gets not the internet, and no other file
   type('n\n')
   await expect(testBlock(app, { repeat: 1, output: 'table' })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('asks for the internet')
+  // a yes would count for the programs of its image too
+  expect(told).toContain('can do everything you can')
   await symlink(join(dir, 'steal.py'), join(app, 'example', 'data.bin'))
   type('y\n')
   await expect(testBlock(app, { repeat: 1, output: 'table' })).rejects.toMatchObject({ code: 'NS_E_BLOCK_INVALID' })
