@@ -69,10 +69,12 @@ export class Places {
     }
   }
 
-  async #loginOf(user: string, { params = {} }: DataLocation): Promise<Login | undefined> {
+  async #loginOf(user: string, location: DataLocation): Promise<Login | undefined> {
     const { secrets, key } = this.#context
+    const { params = {} } = location
     const secretId = firstText(params['secretId'], params['secret_id'])
-    if (secretId !== '') return await secrets.login(user, secretId)
+    if (secretId !== '')
+      return await (kindOf(location) === 'url' ? secrets.webLogin(user, secretId) : secrets.login(user, secretId))
     const sealed = firstText(params['sealedKey'])
     if (sealed === '') return undefined
     return { accessKey: firstText(params['accessKey']), secretKey: key.open(sealed, `location/${user}`), params: {} }

@@ -76,9 +76,19 @@ export class Secrets {
    * Opens a secret for a job of its user.
    * @throws NS_E_SECRET when it is not there, or has ended
    */
-  async login(userId: string, id: string): Promise<Login> {
-    const { sealed, secretType, accessKey, params } = await this.#find(userId, id)
+  async login(userId: string, id: string, type?: string): Promise<Login> {
+    const { sealed, secretType, accessKey, params } = await this.#find(userId, id, type)
     return { accessKey, secretKey: this.#key.open(sealed, [userId, secretType, id].join('/')), params }
+  }
+
+  /**
+   * The same for a web server, which is shown the key itself and may be a stranger's. None where the secret is for
+   * something else, as that of a job is for both of its places.
+   */
+  async webLogin(userId: string, id: string): Promise<Login | undefined> {
+    if ((await this.list(userId, 'http')).some(secret => secret.id === id)) return await this.login(userId, id, 'http')
+    await this.#find(userId, id)
+    return undefined
   }
 
   /**

@@ -77,7 +77,7 @@ export const notWritable = (): NightshiftError =>
   })
 
 const REASONS: Readonly<Record<number, string>> = {
-  401: 'it asks for a user name and password, or refuses those of the secret',
+  401: 'it asks for the user name and password of a secret of type "http", or refuses them',
   403: 'access is denied',
   404: 'there is no such file',
   410: 'the file is gone',

@@ -150,6 +150,7 @@ const TYPES = [
   { value: 's3', label: 'S3, or a service like it' },
   { value: 'gcp', label: 'Google Cloud' },
   { value: 'storj', label: 'Storj' },
+  { value: 'http', label: 'a web server' },
   { value: 'other', label: 'something else' }
 ]
 
