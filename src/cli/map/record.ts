@@ -21,7 +21,8 @@ class Notes<T extends object> {
   static async open<T extends object>(...about: readonly unknown[]): Promise<Notes<T>> {
     const folder = mapRecords()
     await mkdir(folder, { recursive: true, mode: 0o700 })
-    for (const name of await readdir(folder)) {
+    // the user may have had a folder of this name
+    for (const name of (await readdir(folder)).filter(name => /^[0-9a-f]{24}\.jsonl$/.test(name))) {
       const info = await stat(join(folder, name)).catch(() => undefined)
       if (info !== undefined && Date.now() - info.mtimeMs > KEPT_MS) await rm(join(folder, name), { force: true })
     }

@@ -1,4 +1,4 @@
-import { appendFileSync, readdirSync } from 'node:fs'
+import { appendFileSync, readdirSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { CommandRecord, PlacedFiles } from '../../../src/cli/map/record.ts'
@@ -24,4 +24,14 @@ it('the name of a file is never read as a note of its own', async () => {
   ;(await PlacedFiles.open('/here')).add({ file, modifiedMs: 5 })
   expect((await PlacedFiles.open('/here')).has(file, 5)).toBe(true)
   vi.unstubAllEnvs()
+})
+
+it('old notes go, but no files of the user in a data folder that had one named map before', async () => {
+  const names = ['town.png', `${'a'.repeat(24)}.jsonl`]
+  const data = await folder(Object.fromEntries(names.map(name => [`map/${name}`, ''])))
+  for (const name of names) utimesSync(join(data, 'map', name), 0, 0)
+  vi.stubEnv('NIGHTSHIFT_DATA', data)
+  await PlacedFiles.open('/here')
+  vi.unstubAllEnvs()
+  expect(readdirSync(join(data, 'map'))).toEqual(['town.png'])
 })
