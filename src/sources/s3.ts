@@ -103,16 +103,22 @@ function boundAnswer(command: Command, signal: AbortSignal): void {
       async args => {
         const result = await next(args)
         const response = result.response as { statusCode: number; body: Readable }
-        const most = commandName.startsWith('List') && response.statusCode < 300 ? ANSWER_BYTES : SHORT_ANSWER_BYTES
-        if (commandName !== 'GetObjectCommand' || response.statusCode >= 300)
-          response.body = Readable.from(shortAnswer(response.body, most, signal), { objectMode: false })
+        const isRefusal = response.statusCode >= 300
+        const most = commandName.startsWith('List') && !isRefusal ? ANSWER_BYTES : SHORT_ANSWER_BYTES
+        if (commandName !== 'GetObjectCommand' || isRefusal)
+          response.body = Readable.from(shortAnswer(response.body, most, isRefusal, signal), { objectMode: false })
         return result
       },
     { step: 'deserialize', priority: 'low' }
   )
 }
 
-async function* shortAnswer(body: Readable, most: number, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+async function* shortAnswer(
+  body: Readable,
+  most: number,
+  isRefusal: boolean,
+  signal: AbortSignal
+): AsyncGenerator<Uint8Array> {
   const answer = await gather(body, most, () => strange('an answer without end'))
   await turnToParse(answer.length, signal)
   const text = answer.toString('latin1').toLowerCase()
@@ -120,7 +126,18 @@ async function* shortAnswer(body: Readable, most: number, signal: AbortSignal): 
   if (text.indexOf('<!doctype') !== text.lastIndexOf('<!doctype')) throw strange('an answer of several documents')
   if (text.split(/[<=&\r]/, ANSWER_PARTS + 1).length > ANSWER_PARTS) throw strange('an answer of very many parts')
   if (text.split('<').some(({ length }) => length > ANSWER_TEXT)) throw strange('a very long name')
-  yield answer
+  // S3 refuses with the status 200 too
+  yield isRefusal || text.endsWith('</error>') ? plainRefusal(answer.toString('utf8')) : answer
+}
+
+/**
+ * A refusal with a usual code and message, and nothing else. The library keeps each code with a "#" for good, with all
+ * of the text around it, and gives its errors all other tags as fields.
+ */
+function plainRefusal(text: string): Buffer {
+  const tags = [/<Code>[A-Z][\w.]{0,99}<\/Code>/, /<Message>[^<]{1,2000}<\/Message>/].map(tag => tag.exec(text)?.[0])
+  // it would take one of fewer than 16 bytes for a success
+  return Buffer.from(`<?xml version="1.0"?><Error>${tags.join('')}</Error>`)
 }
 
 const strange = (what: string): NightshiftError =>

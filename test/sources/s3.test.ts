@@ -231,3 +231,33 @@ it('a write that was stopped leaves nothing in memory, however many connections 
   await expect(written).rejects.toThrow()
   await vi.waitFor(() => expect(requests()).toBe(32), 2000)
 }, 30_000)
+
+it.each([403, 200])(
+  'keeps nothing of refusals with status %i, whose codes the library would collect',
+  async status => {
+    let count = 0
+    const { connections, endpoint } = await startService((_, response) => {
+      const code = `<Code><![CDATA[made up for ${status}, number ${count++}#Code]]></Code>`
+      response.writeHead(status).end(`<Error>${code}${`<!--€${LONG}-->`.repeat(4)}</Error>`)
+    })
+    const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+    const refused = async (): Promise<void> => await expect(store.list(deadline(20_000))).rejects.toThrow()
+    await refused()
+    const before = heapBytes()
+    while (count < 20) await refused()
+    expect(heapBytes() - before).toBeLessThan(4 * 2 ** 20)
+  },
+  60_000
+)
+
+it.each([
+  [404, '<Code>NoSuchBucket</Code>', 'there is no such bucket'],
+  [400, '<Code>Unheard.Of</Code><Message>Zu groß &amp; spät</Message>', 'Zu groß & spät'],
+  [400, '<Code>constructor</Code><Message>no</Message>', 'its service refuses']
+])('tells why a service refuses with %i and %s', async (status, tags, why) => {
+  const { connections, endpoint } = await startService((_, response) => {
+    response.writeHead(status).end(`<?xml version="1.0"?>\n<Error>${tags}<Key>a#b</Key></Error>`)
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  await expect(store.list(deadline(20_000))).rejects.toThrow(why)
+})
