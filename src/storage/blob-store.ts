@@ -4,6 +4,7 @@ import { type FileHandle, link, lstat, mkdir, open, readdir, rm, stat } from 'no
 import { basename, dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../model/services.ts'
+import { ByteQueue } from '../util/byte-queue.ts'
 import { DiskReserve, noSpace } from '../util/files/disk-reserve.ts'
 import { flushFolder, moveByLink } from '../util/files/replace-file.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
@@ -133,7 +134,7 @@ class FolderBlobStore implements FolderStore {
 
   async #putStream(data: AsyncIterable<Uint8Array>, options: PutOptions): Promise<BlobRef> {
     const hash = createHash('sha256')
-    const head: Uint8Array[] = []
+    const head = new ByteQueue()
     let size = 0
     let file: IncomingBlob | undefined
     try {
@@ -143,17 +144,17 @@ class FolderBlobStore implements FolderStore {
         size += bytes.length
         checkSize(size, options)
         hash.update(bytes)
-        if (file === undefined) head.push(bytes)
+        if (file === undefined) head.append(bytes)
         else {
           await this.#reserve.admit(bytes.length)
           await file.write(bytes)
         }
         if (file === undefined && size > SMALL_BLOB_BYTES) {
           file = await this.#large.create()
-          for (const early of head) await file.write(early)
+          await file.write(head.takeAll())
         }
       }
-      if (file === undefined) return await this.#putBytes(Buffer.concat(head), options)
+      if (file === undefined) return await this.#putBytes(head.takeAll(), options)
       const sha256 = hash.digest('hex')
       checkHash(sha256, options)
       await options.lock?.(sha256)

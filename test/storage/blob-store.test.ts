@@ -47,6 +47,24 @@ it('keeps no large buffer in memory for the few bytes of it that it has gathered
   expect(isFirstKept).toBe(false)
 })
 
+it('keeps no single bytes as they came, each of which takes hundreds in memory', async () => {
+  const bytes = randomBytes(SMALL_BLOB_BYTES + 100)
+  let first: WeakRef<object> | undefined
+  let isFirstKept = true
+  const { sha256 } = await blobs.put(
+    (async function* () {
+      for (const [i, byte] of bytes.entries()) {
+        const piece = Uint8Array.of(byte)
+        first ??= new WeakRef(piece)
+        yield piece
+        if (i === 10_000) isFirstKept = await isKept(first)
+      }
+    })()
+  )
+  expect(isFirstKept).toBe(false)
+  expect(sha(await bytesOf(blobs.open(sha256)))).toBe(sha(bytes))
+})
+
 it('keeps only what is still needed, once it is told', async () => {
   const all = [10, 20, 300_000, 400_000].map(size => randomBytes(size))
   for (const bytes of all) await blobs.put(bytes)
