@@ -77,7 +77,9 @@ export class Secrets {
    * @throws NS_E_SECRET when it is not there, or has ended
    */
   async login(userId: string, id: string, type?: string): Promise<Login> {
-    const { sealed, secretType, accessKey, params } = await this.#find(userId, id, type)
+    const { sealed, secretType, accessKey, params, expiresAt } = await this.#find(userId, id, type)
+    if ((expiresAt ?? Infinity) <= this.#clock.now())
+      throw new NightshiftError('NS_E_SECRET', `the secret ${id} has ended`, { remedy: 'store it again' })
     return { accessKey, secretKey: this.#key.open(sealed, [userId, secretType, id].join('/')), params }
   }
 
@@ -114,11 +116,8 @@ export class Secrets {
   }
 
   async #find(userId: string, id: string, type?: string): Promise<StoredSecret> {
-    for await (const secret of SECRETS.values(this.#store, userId)) {
-      if (secret.id !== id || (type !== undefined && secret.secretType !== type)) continue
-      if ((secret.expiresAt ?? Infinity) > this.#clock.now()) return secret
-      throw new NightshiftError('NS_E_SECRET', `the secret ${id} has ended`, { remedy: 'store it again' })
-    }
+    for await (const secret of SECRETS.values(this.#store, userId))
+      if (secret.id === id && (type === undefined || secret.secretType === type)) return secret
     throw new NightshiftError('NS_E_SECRET', `there is no secret ${id}`)
   }
 }

@@ -31,6 +31,15 @@ it('who has all the secrets they may have can still replace one', async () => {
   expect(await secrets.login('zoe', 's7')).toMatchObject({ secretKey: 'new' })
 })
 
+it('a secret that has ended opens nothing, and can be deleted', async () => {
+  const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)
+  await secrets.set('zoe', { id: 'a', name: '', secretType: 'other', accessKey: '', params: {}, expiresAt: 1 }, 'key')
+  await expect(secrets.login('zoe', 'a')).rejects.toThrow('has ended')
+  await expect(secrets.variables('zoe', ['a'])).rejects.toThrow('has ended')
+  await secrets.delete('zoe', 'other', 'a')
+  expect(await secrets.list('zoe')).toEqual([])
+})
+
 it.each([
   ['a field that is not known', { params: {}, notes: Array.from({ length: 10_000 }, () => ({})) }],
   ['many params', { params: Object.fromEntries(Array.from({ length: 10_000 }, (_, i) => [`p${i}`, ''])) }]
