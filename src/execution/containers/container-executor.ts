@@ -272,6 +272,13 @@ export class ContainerExecutor implements Executor {
   }
 
   async #testEngine(workspace: Workspace, signal: AbortSignal): Promise<void> {
+    const { runtime } = this.#options
+    const { name, runtimes } = workspace.engine.info
+    // Docker refuses one that it does not have
+    if (runtime !== undefined && name === 'podman' && !runtimes.includes(runtime))
+      throw new NightshiftError('NS_E_PLATFORM', `containers must run in ${runtime} here, and Podman takes another`, {
+        remedy: `start Podman with "--runtime ${runtime}", or use Docker; the worker tries again by itself`
+      })
     const image = await importEmptyImage(workspace.engine, this.#mark)
     const run = async (task: Task, io: TaskIo): Promise<TaskOutcome> =>
       await runInContainer(this.#host(workspace), task, io, image, SELF_TEST_CONTAINER)

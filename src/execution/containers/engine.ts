@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { existsSync, lstatSync, statSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { homedir } from 'node:os'
-import { isAbsolute, join } from 'node:path'
+import { basename, isAbsolute, join } from 'node:path'
 import Docker from 'dockerode'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
@@ -48,6 +48,7 @@ interface InfoAnswer {
   readonly Driver?: string
   readonly MemoryLimit?: boolean
   readonly Runtimes?: object
+  readonly DefaultRuntime?: string
   readonly DockerRootDir?: string
 }
 
@@ -80,8 +81,8 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         remapped: options.some(option => option.includes('userns')),
         filters: podman || options.some(option => option.includes('seccomp')),
         copiesLayers: info.Driver === 'vfs',
-        // Podman also lists runtimes that are not installed.
-        runtimes: podman ? [] : Object.keys(info.Runtimes ?? {}),
+        // Podman lists others too, but takes its usual one whatever a container asks for
+        runtimes: podman ? [basename(info.DefaultRuntime ?? '')] : Object.keys(info.Runtimes ?? {}),
         architecture: String(version.Arch),
         dataDir: info.DockerRootDir ?? ''
       }
