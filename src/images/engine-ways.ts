@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto'
 import { posix } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { KeepName } from './name-memory.ts'
@@ -7,6 +8,7 @@ import { type EngineEntry, type OnEntry, TAR_KIND } from './tar-entries.ts'
 const EMPTIES_FOLDER = '/.wh..wh..opq'
 /** A name with this start removes the file that has the rest of it. */
 const WHITEOUT = /\/\.wh\.(?=[^/]*$)/
+const FILES: readonly string[] = [TAR_KIND.file, TAR_KIND.hardLink, TAR_KIND.symbolicLink]
 
 /** Each can take an engine seconds. Programs that pack a folder make none; a layer made by hand may have a few. */
 const MOST_DETOURS = 32
@@ -61,6 +63,7 @@ export class EngineWays {
     const isBehind = (folder: string): boolean => !made.has(folder) && this.#links.hasOneOf(folder)
     /** its folders, and the marks that empty some */
     const seen = new PathSet()
+    const checkHardLink = below === 0 ? undefined : this.#hardLinks(isBehind)
     return entry => {
       if (entry === undefined) throw refused('has headers that programs read in different ways')
       requireUsable(entry)
@@ -76,12 +79,12 @@ export class EngineWays {
       // an engine goes to all folders again at the end
       if (isLink && seen.has(`${path}/`)) throw refused('has folders behind links')
       if (isBehindLink || (empties && seen.has(path))) this.#detour(path, attributes)
+      checkHardLink?.(entry)
       if (isLink) this.#addLink(path, kind === TAR_KIND.symbolicLink ? link : undefined)
       if (empties) seen.add(path)
       if (kind === TAR_KIND.folder)
         for (const name of isBehindLink ? this.#namesOf(`${path}/`) : [`${path}/`]) seen.addAllOf(name)
-      // an engine may skip such a name
-      const isMade = kind === TAR_KIND.folder && !path.includes('/.wh.')
+      const isMade = kind === TAR_KIND.folder && !maySkip(path)
       this.#walk(path, attributes)
       for (let above = folderOf(path); above !== '/' && !made.has(above); above = folderOf(above.slice(0, -1))) {
         if (below > 0) this.#step(LOOK_STEPS * below * (above.split('/').length - 2))
@@ -90,6 +93,24 @@ export class EngineWays {
       if (isMade) make(`${path}/`, path)
       const removesFolder = !isMade && made.has(`${path.replace(WHITEOUT, '/')}/`)
       if (isBehindLink || removesFolder || made.size > MOST_KNOWN) made.clear()
+    }
+  }
+
+  /**
+   * Where Docker unpacks into an overlay, as a rootless one does, a hard link to a file of a lower layer makes a copy
+   * of that file. Most other engines fail at it.
+   */
+  #hardLinks(isBehind: (folder: string) => boolean): (entry: EngineEntry) => void {
+    const own = new Set<string>()
+    // a path can keep all of its header in memory
+    const keyOf = (path: string): string => hash('sha256', path, 'base64')
+    return ({ kind, path, link }) => {
+      const aim = kind === TAR_KIND.hardLink ? posix.resolve('/', link) : undefined
+      if (aim !== undefined && (!own.has(keyOf(aim)) || isBehind(folderOf(aim))))
+        throw refused('has a hard link to a file of another layer')
+      if (!FILES.includes(kind) || maySkip(path)) return
+      this.#keep(0)
+      own.add(keyOf(path))
     }
   }
 
@@ -147,6 +168,11 @@ export class EngineWays {
 function requireUsable({ path, attributes }: EngineEntry): void {
   if (path.length > MOST_PATH_BYTES) throw refused(`has a path of more than ${MOST_PATH_BYTES} bytes`)
   if (attributes.some(name => OVERLAY_ATTRIBUTE.test(name))) throw refused('has a file with an attribute of overlays')
+}
+
+/** Whether an engine may make nothing of an entry with this name. */
+function maySkip(path: string): boolean {
+  return path.includes('/.wh.')
 }
 
 function folderOf(path: string): string {

@@ -339,7 +339,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
 
   it.runIf(HAS_ENGINE)('leaves no layers of an image that its engine could not unpack', async () => {
     const name = randomUUID()
-    const layers = [await tar([{ name, content: 'x' }]), await tar([{ name: 'a', type: 'link', linkname: 'nothing' }])]
+    const layers = [await tar([{ name, content: 'x' }]), await tar(['a', 'a/b'].map(name => ({ name })))]
     expect((await rig.run(makeImage(layers), 'true')).outcome).toMatchObject({ code: 'IMAGE_UNAVAILABLE' })
     const { dataDir } = (await rig.engine()).info
     expect(spawnSync('find', [dataDir, '-maxdepth', '4', '-name', name], { encoding: 'utf8' }).stdout).toBe('')

@@ -150,6 +150,22 @@ describe('an engine gets no image', () => {
       await expect(give([file('below')], [entry])).rejects.toThrow(/attribute of overlays/)
     }
   )
+
+  it.each<[string, Entry[]]>([
+    ['by its name', [hardLink('h', 'a/file')]],
+    ['with the name of the link itself', [hardLink('a/file', 'a/file')]],
+    ['behind a link where a file of its own was', [file('l/file'), link('l', 'a'), hardLink('h', 'l/file')]]
+  ])('with a hard link to a file of a lower layer, which a rootless Docker copies for each: %s', async (_, layer) => {
+    await expect(give([file('below')], [file('a/file')], layer)).rejects.toThrow(/hard link to a file of another/)
+  })
+
+  it.each([
+    ['g', 'file'],
+    ['0', '.wh..wh.a/file']
+  ])('with such a link after an entry of the kind %s and the name %s, which it skips', async (kind, name) => {
+    const layer = Buffer.concat([await header(kind, '', name), await tar([hardLink('h', name)])])
+    await expect(give([file(`/${name}`)], layer)).rejects.toThrow(/hard link to a file of another/)
+  })
 })
 
 describe('an engine gets an image', () => {
@@ -169,6 +185,11 @@ describe('an engine gets an image', () => {
   it('with a whole tree in the place of a link, in any order and with hard links', async () => {
     const tree = [folder('l'), folder('l.old'), folder('l/a'), file('l/a.txt'), ...many(i => file(`l/a/${i}`))]
     await give([link('l')], [...tree, link('l/a/so'), ...many(i => hardLink(`same${i}`, `l/a/${i}`))])
+  })
+
+  it('with hard links to files of their own layer, also where a lower one has the same', async () => {
+    const layer = [file('./bin/perl'), hardLink('bin/perl5', '/bin/perl'), hardLink('bin/p', 'bin/perl5')]
+    await give(layer, layer, [link('l'), hardLink('h', 'l')])
   })
 
   it('with many layers, and thousands of files in any order whose folders come with no header', async () => {
