@@ -29,6 +29,11 @@ const LOOK_STEPS = 100
 const MOST_PATH_BYTES = 2048
 /** The kernel obeys these, and an overlay can fail at them. Builders of images leave some behind that do no harm. */
 const OVERLAY_ATTRIBUTE = /^SCHILY\.xattr\.(trusted|user)\.overlay\.(?!(impure|nlink|opaque|origin|uuid)$)/
+/** Linux keeps no others, such as those that a Mac packs. */
+const KEPT_ATTRIBUTE = /^SCHILY\.xattr\.(security|system|trusted|user)\./
+/** Together they fit the block that is counted for a folder. */
+const MOST_FOLDER_ATTRIBUTES = 16
+const FOLDER_ATTRIBUTE_BYTES = 192
 
 /**
  * Refuses an image whose files an engine would take long to find a place for. Nothing stops one that unpacks, and
@@ -39,6 +44,8 @@ export class EngineWays {
   readonly #links = new PathSet()
   /** where those lead that are short, and have always led there */
   readonly #aims = new Map<string, string>()
+  /** the names of those that any folder has: one that comes again keeps what it had */
+  readonly #folderAttributes = new Set<string>()
   #detours = 0
   #steps = 0
   #layers = 0
@@ -68,7 +75,8 @@ export class EngineWays {
       if (entry === undefined) throw refused('has headers that programs read in different ways')
       requireUsable(entry)
       const { kind, path, link } = entry
-      const attributes = entry.attributes.length
+      if (kind === TAR_KIND.folder) this.#addFolderAttributes(entry)
+      const attributes = entry.attributes.size
       if (link.split('/').length > MOST_LINK_NAMES) throw refused('has a link with too many folders in it')
       const isBehindLink = isBehind(folderOf(path))
       const isLink =
@@ -97,13 +105,24 @@ export class EngineWays {
   }
 
   /**
+   * What a folder has is copied with it into higher layers, and its default rights go to each file in it: on XFS an
+   * empty folder can so take 128 KiB.
+   */
+  #addFolderAttributes({ attributes }: EngineEntry): void {
+    for (const [name, value] of attributes) {
+      if (!KEPT_ATTRIBUTE.test(name)) continue
+      const count = this.#folderAttributes.add(keyOf(name)).size
+      if (count > MOST_FOLDER_ATTRIBUTES || name.length + value.length > FOLDER_ATTRIBUTE_BYTES)
+        throw refused('has attributes of folders that are too many or too long')
+    }
+  }
+
+  /**
    * Where Docker unpacks into an overlay, as a rootless one does, a hard link to a file of a lower layer makes a copy
    * of that file. Most other engines fail at it.
    */
   #hardLinks(isBehind: (folder: string) => boolean): (entry: EngineEntry) => void {
     const own = new Set<string>()
-    // a path can keep all of its header in memory
-    const keyOf = (path: string): string => hash('sha256', path, 'base64')
     return ({ kind, path, link }) => {
       const aim = kind === TAR_KIND.hardLink ? posix.resolve('/', link) : undefined
       if (aim !== undefined && (!own.has(keyOf(aim)) || isBehind(folderOf(aim))))
@@ -167,7 +186,13 @@ export class EngineWays {
 /** Where Docker fails to copy a layer, or to prepare a container, what it has made by then stays on the disk. */
 function requireUsable({ path, attributes }: EngineEntry): void {
   if (path.length > MOST_PATH_BYTES) throw refused(`has a path of more than ${MOST_PATH_BYTES} bytes`)
-  if (attributes.some(name => OVERLAY_ATTRIBUTE.test(name))) throw refused('has a file with an attribute of overlays')
+  if ([...attributes.keys()].some(name => OVERLAY_ATTRIBUTE.test(name)))
+    throw refused('has a file with an attribute of overlays')
+}
+
+/** A name itself can keep all of its header in memory. */
+function keyOf(name: string): string {
+  return hash('sha256', name, 'base64')
 }
 
 /** Whether an engine may make nothing of an entry with this name. */

@@ -12,8 +12,8 @@ export interface EngineEntry {
   readonly path: string
   /** as it is written */
   readonly link: string
-  /** their names: an engine goes to it again for each */
-  readonly attributes: readonly string[]
+  /** an engine goes to it again for each */
+  readonly attributes: ReadonlyMap<string, string>
 }
 
 /** Told of each entry; of undefined where programs may not agree on it. */
@@ -34,7 +34,7 @@ export function entryOf(header: Buffer, before: ReadonlyMap<string, string>): En
   if (Math.max(name.length, link.length) > MOST_NAME_CHARS)
     throw new NightshiftError('NS_E_IMAGE', 'a layer of the image has a name that no file can have')
   const kind = textAt(header, 156, 157) || (name.endsWith('/') ? TAR_KIND.folder : TAR_KIND.file)
-  return { kind, path: posix.resolve('/', name), link, attributes: [...attributes.keys()] }
+  return { kind, path: posix.resolve('/', name), link, attributes }
 }
 
 /** Only one format has the first folders of a name in a field of their own. That of GNU may have times there. */

@@ -24,6 +24,8 @@ const KNOWN_AFTER_LINK = 8
 export const MOST_ENTRIES = 1_000_000
 /** Beside the headers of entries: long names, attributes, and what stands between entries and after them. */
 const MOST_EXTRA_BYTES = 64 * 1024 * 1024
+/** The first attribute can take a block of its own, and on Btrfs each takes ten times the bytes of a short one. */
+const ATTRIBUTES_AS_FILE = 16
 const SBIN = /^(?:\.?\/)?((?:usr\/)?sbin)(?:\/|$)/
 const ZEROS = Buffer.alloc(BLOCK_BYTES)
 
@@ -135,7 +137,8 @@ export class TarNames {
     const isFile = (kind || entryOf(block, this.#headers)?.kind) === TAR_KIND.file
     if (Number.isNaN(size) || (!isFile && size > 0)) this.#isPlain = false
     if (this.#isPlain) this.#content = size
-    this.count++
+    const attributes = (this.#headers.get(PAX) ?? '').split(' SCHILY.xattr.').length - 1
+    this.count += 1 + Math.ceil(attributes / ATTRIBUTES_AS_FILE)
     const path = this.#tell(block)
     const [start, sbin] = SBIN.exec(path) ?? []
     if (sbin !== undefined) this.sbinLinks.set(sbin, kind === TAR_KIND.symbolicLink && start === path ? link : '')

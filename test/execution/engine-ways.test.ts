@@ -151,6 +151,19 @@ describe('an engine gets no image', () => {
     }
   )
 
+  it.each(['system.posix_acl_default', 'trusted.SGI_ACL_DEFAULT', 'user.note'])(
+    'with a long %s of a folder, which files in it or higher layers can get copies of',
+    async name => {
+      const entry = { ...folder('a'), pax: { [`SCHILY.xattr.${name}`]: 'x'.repeat(200) } }
+      await expect(give([entry])).rejects.toThrow(/attributes of folders/)
+    }
+  )
+
+  it('with a folder that gets another attribute each time it is named', async () => {
+    const again = many(i => [{ ...folder('a'), pax: { [`SCHILY.xattr.user.${i}`]: 'x' } }])
+    await expect(give(...again)).rejects.toThrow(/attributes of folders/)
+  })
+
   it.each<[string, Entry[]]>([
     ['by its name', [hardLink('h', 'a/file')]],
     ['with the name of the link itself', [hardLink('a/file', 'a/file')]],
@@ -203,6 +216,15 @@ describe('an engine gets an image', () => {
   it('with the attributes that overlays leave where images are built', async () => {
     const names = ['trusted.overlay.opaque', 'user.overlay.impure', 'user.overlay.origin', 'security.capability']
     await give(names.map(name => ({ ...folder(name), pax: { [`SCHILY.xattr.${name}`]: 'y' } })))
+  })
+
+  it('with the rights of a journal, the notes of a Mac on folders, and the signatures of files', async () => {
+    const rights = { 'SCHILY.xattr.system.posix_acl_default': 'x'.repeat(60) }
+    const notes = { 'SCHILY.xattr.com.apple.metadata:kMDItemWhereFroms': 'x'.repeat(500) }
+    await give([
+      ...many(i => ({ ...folder(`${LONG}${i}`), pax: { ...rights, ...notes } })),
+      { ...file('program'), pax: { 'SCHILY.xattr.security.ima': 'x'.repeat(521), ...attributes(40) } }
+    ])
   })
 
   it('whose files have no letter for their kind', async () => {

@@ -130,6 +130,14 @@ describe('what an engine makes of a layer', () => {
     expect(count(withSize(await tar([{ name: 'a', content }]), 0, inBytes))).toBe(1)
   })
 
+  it('has blocks for the attributes of a file, as short ones take many times their bytes on a disk', async () => {
+    const withAttributes = async (length: number): Promise<number> => {
+      const pax = Object.fromEntries(Array.from({ length }, (_, i) => [`SCHILY.xattr.user.${i}`, 'x']))
+      return count(await tar([{ ...file('a'), pax }]))
+    }
+    expect(await Promise.all([0, 1, 1600].map(withAttributes))).toEqual([1, 2, 101])
+  })
+
   it('is nothing where a link could become a copy', async () => {
     const link = { name: 'a', type: 'link' as const }
     await expect(read(await tar([{ ...link, linkname: './.wh..wh.plnk/1' }]))).rejects.toThrow(/AUFS/)
