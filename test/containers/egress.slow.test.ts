@@ -210,6 +210,11 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(again.log).toMatch(/^nameserver /)
   })
 
+  it('finds no address of IPv6 at this machine', async () => {
+    await rig.run(image, 'true', { container: { network: 'egress' } })
+    expect(execFileSync(IP ?? 'ip', ['-6', 'address', 'show', 'nightshift0'], { encoding: 'utf8' })).toBe('')
+  })
+
   it('opens no more connections to a name server than to others', async () => {
     useNameServers('10.213.77.2')
     const flood =

@@ -194,6 +194,7 @@ export class ContainerExecutor implements Executor {
         rules,
         imageNames: this.#options.imageNames,
         egress: this.#options.egress === true,
+        runtime: this.#options.runtime,
         onTraffic: bytes => (this.#used.trafficBytes += bytes),
         log: this.#log
       },

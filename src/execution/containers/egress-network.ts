@@ -15,6 +15,7 @@ import { type ContainerEngine, statusOf } from './engine.ts'
 const run = promisify(execFile)
 const NETWORK = 'nightshift-egress'
 const BRIDGE = 'nightshift0'
+const NO_IP6 = `/proc/sys/net/ipv6/conf/${BRIDGE}/disable_ipv6`
 const PROGRAMS = ['iptables', 'conntrack', 'nsenter']
 const COMMAND_MS = 10_000
 /** In the usual table other programs put rules before ours, and what those let pass would never get there. */
@@ -64,6 +65,8 @@ export interface Egress {
 
 interface EgressOptions {
   readonly scratchDir: string
+  /** that of all containers, where the owner names one */
+  readonly runtime: string | undefined
   readonly onTraffic: (bytes: number) => void
   readonly log: (message: string) => void
 }
@@ -75,8 +78,13 @@ interface EgressOptions {
  */
 export async function openEgress(
   engine: ContainerEngine,
-  { scratchDir, onTraffic, log }: EgressOptions
+  { scratchDir, runtime, onTraffic, log }: EgressOptions
 ): Promise<Egress | undefined> {
+  // an app that makes a user namespace there may give itself any address: one of IPv6, or that of another task
+  if (engine.isOpenGvisor(runtime)) {
+    log('Tasks get no network: the fence around it holds under gVisor only with "--oci-seccomp" in its runtimeArgs')
+    return undefined
+  }
   if (engine.info.name !== 'docker' || engine.info.rootless || process.getuid?.() !== 0) {
     log('Tasks get no network: the fence around it needs Docker Engine and a node run by root')
     return undefined
@@ -116,6 +124,8 @@ async function prepareEgress(engine: ContainerEngine, resolver: string): Promise
   // an engine in a virtual machine, or outside of this node's container, is behind another firewall
   if (!hasBridge()) throw new Error('the engine has another network than this node')
   await raiseFence()
+  // the fence has no rules for it, and a task may have an address of it after all
+  if (existsSync(NO_IP6)) await writeFile(NO_IP6, '1')
   const servers = nameServers()
   const settings = (servers.length > 0 ? servers : [NAME_SERVER]).map(server => `nameserver ${server}\n`).join('')
   // tasks that run would find it empty for a moment

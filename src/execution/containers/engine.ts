@@ -33,6 +33,8 @@ export interface ContainerEngine {
   readonly socket: string
   readonly api: Docker
   readonly info: EngineInfo
+  /** whether it starts containers of this runtime, or of its usual one, in a gVisor that ignores their filter */
+  readonly isOpenGvisor: (runtime: string | undefined) => boolean
 }
 
 /** Longest wait for an engine's first answers, milliseconds. */
@@ -47,7 +49,7 @@ interface InfoAnswer {
   readonly CgroupDriver?: string
   readonly Driver?: string
   readonly MemoryLimit?: boolean
-  readonly Runtimes?: object
+  readonly Runtimes?: Readonly<Record<string, { readonly path?: string; readonly runtimeArgs?: readonly string[] }>>
   readonly DefaultRuntime?: string
   readonly DockerRootDir?: string
 }
@@ -71,6 +73,12 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
     return {
       socket,
       api,
+      isOpenGvisor: (runtime = info.DefaultRuntime ?? '') => {
+        const { path = '', runtimeArgs = [] } = info.Runtimes?.[runtime] ?? {}
+        return (
+          /runsc|gvisor/i.test(`${runtime} ${path}`) && !runtimeArgs.some(it => /^--?oci-seccomp(=true)?$/.test(it))
+        )
+      },
       info: {
         name: podman ? 'podman' : 'docker',
         version: String(version.Version),

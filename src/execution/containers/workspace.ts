@@ -56,6 +56,8 @@ interface WorkspaceOptions {
   readonly rules: ImageRules
   readonly imageNames: (() => OwnerRules['images'] | undefined) | undefined
   readonly egress: boolean
+  /** that of all containers, where the owner names one */
+  readonly runtime: string | undefined
   /** told of the bytes to and from the internet */
   readonly onTraffic: (bytes: number) => void
   readonly log: (message: string) => void
