@@ -124,7 +124,7 @@ export class EngineWays {
   #hardLinks(isBehind: (folder: string) => boolean): (entry: EngineEntry) => void {
     const own = new Set<string>()
     return ({ kind, path, link }) => {
-      const aim = kind === TAR_KIND.hardLink ? posix.resolve('/', link) : undefined
+      const aim = kind === TAR_KIND.hardLink ? asWritten(link) : undefined
       if (aim !== undefined && (!own.has(keyOf(aim)) || isBehind(folderOf(aim))))
         throw refused('has a hard link to a file of another layer')
       if (!FILES.includes(kind) || maySkip(path)) return
@@ -159,8 +159,7 @@ export class EngineWays {
   #mayLeadToLink(link: string, isBehind: (folder: string) => boolean): boolean {
     this.#walk(link)
     if (link.split('/').includes('..')) throw refused('has files behind links')
-    // engines also look at it as it is written, where a slash at the end has a link followed
-    const written = posix.normalize(`/${link}${link.endsWith('/.') ? '/' : ''}`)
+    const written = asWritten(link)
     const hasDetour = isBehind(folderOf(written))
     if (hasDetour) this.#detour(written)
     return hasDetour || this.#links.has(`${posix.resolve('/', link)}/`)
@@ -188,6 +187,11 @@ function requireUsable({ path, attributes }: EngineEntry): void {
   if (path.length > MOST_PATH_BYTES) throw refused(`has a path of more than ${MOST_PATH_BYTES} bytes`)
   if ([...attributes.keys()].some(name => OVERLAY_ATTRIBUTE.test(name)))
     throw refused('has a file with an attribute of overlays')
+}
+
+/** Engines also look at the aim of a hard link as it is written, where a slash at the end has a link followed. */
+function asWritten(link: string): string {
+  return posix.normalize(`/${link}${link.endsWith('/.') ? '/' : ''}`)
 }
 
 /** A name itself can keep all of its header in memory. */

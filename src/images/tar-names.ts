@@ -24,7 +24,7 @@ const KNOWN_AFTER_LINK = 8
 export const MOST_ENTRIES = 1_000_000
 /** Beside the headers of entries: long names, attributes, and what stands between entries and after them. */
 const MOST_EXTRA_BYTES = 64 * 1024 * 1024
-/** The first attribute can take a block of its own, and on Btrfs each takes ten times the bytes of a short one. */
+/** The first attribute can take a block of its own, and on Btrfs a short one takes five times its bytes. */
 const ATTRIBUTES_AS_FILE = 16
 const SBIN = /^(?:\.?\/)?((?:usr\/)?sbin)(?:\/|$)/
 const ZEROS = Buffer.alloc(BLOCK_BYTES)

@@ -160,13 +160,15 @@ describe('an engine gets no image', () => {
   )
 
   it('with a folder that gets another attribute each time it is named', async () => {
-    const again = many(i => [{ ...folder('a'), pax: { [`SCHILY.xattr.user.${i}`]: 'x' } }])
-    await expect(give(...again)).rejects.toThrow(/attributes of folders/)
+    const again = many(i => ({ ...folder('a'), pax: { [`SCHILY.xattr.user.${i}`]: 'x' } }))
+    await expect(give(...again.map(entry => [entry]))).rejects.toThrow(/attributes of folders/)
   })
 
   it.each<[string, Entry[]]>([
     ['by its name', [hardLink('h', 'a/file')]],
     ['with the name of the link itself', [hardLink('a/file', 'a/file')]],
+    ['by a link that containerd follows', [link('l', 'a/file'), hardLink('h', 'l/')]],
+    ['by such a link and a dot', [link('l', 'a/file'), hardLink('h', 'l/.')]],
     ['behind a link where a file of its own was', [file('l/file'), link('l', 'a'), hardLink('h', 'l/file')]]
   ])('with a hard link to a file of a lower layer, which a rootless Docker copies for each: %s', async (_, layer) => {
     await expect(give([file('below')], [file('a/file')], layer)).rejects.toThrow(/hard link to a file of another/)
