@@ -339,8 +339,12 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
 
   it.runIf(HAS_ENGINE)('leaves no layers of an image that its engine could not unpack', async () => {
     const name = randomUUID()
-    const layers = [await tar([{ name, content: 'x' }]), await tar(['a', 'a/b'].map(name => ({ name })))]
-    expect((await rig.run(makeImage(layers), 'true')).outcome).toMatchObject({ code: 'IMAGE_UNAVAILABLE' })
+    const belowFile = ['a', 'a/b'].map(name => ({ name, content: '' }))
+    const layers = [await tar([{ name, content: 'x' }]), await tar(belowFile)]
+    const { outcome } = await rig.run(makeImage(layers), 'true')
+    expect(outcome).toMatchObject({ code: 'IMAGE_UNAVAILABLE' })
+    // a layer that the node refuses would never get to the engine
+    expect(JSON.stringify(outcome)).not.toContain('a layer of the image')
     const { dataDir } = (await rig.engine()).info
     expect(spawnSync('find', [dataDir, '-maxdepth', '4', '-name', name], { encoding: 'utf8' }).stdout).toBe('')
   })
