@@ -107,6 +107,8 @@ export interface Batch {
   readonly members: Map<number, number>
   /** audits that agreed */
   passed: number
+  /** when all of them had, where it has waited for those of other batches since */
+  heldSince?: number
   /** one of its results has changed since the batch was looked at */
   dirty: boolean
 }

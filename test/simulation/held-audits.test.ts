@@ -1,25 +1,35 @@
 import { expect, it } from 'vitest'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { resultHash } from '../../src/model/files.ts'
-import { newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
-import { fileOf } from './simulated-worker.ts'
+import { fileOf, type SimulatedTask } from './simulated-worker.ts'
 
 const FUZZY = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
+
+type IsHeld = (net: SimulatedNetwork, event: CoordinatorEvent) => boolean
+
+const isFileOfLie: IsHeld = (net, event) =>
+  event.kind === 'results-stored' &&
+  event.value === resultHash({ exitCode: 0, files: [fileOf(event.chunk, true, 'x')] }) &&
+  net.coordinator.jobs.get(event.jobId)?.chunks[event.chunk]?.state === 'ACTIVE'
+
+const isReferenceRun: IsHeld = (_, event) => event.kind === 'reference-done'
+
+function holdBack(net: SimulatedNetwork, isHeld: IsHeld): void {
+  const handle = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    if (!isHeld(net, event)) handle(event)
+  }
+}
 
 /** Eight short jobs, one after the other, with a proven liar that keeps the files of its audited lies back. */
 function submitJobs(timeoutOf: (place: number) => number): { net: SimulatedNetwork; ids: readonly string[] } {
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ chunk }) => chunk % 2 === 0, coalition: 'x', network: 'one' })
   for (let i = 0; i < 3; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `host ${i}` })
-  const handle = net.onCoordinator.bind(net)
-  net.onCoordinator = event => {
-    const isHeld =
-      event.kind === 'results-stored' &&
-      event.value === resultHash({ exitCode: 0, files: [fileOf(event.chunk, true, 'x')] }) &&
-      net.coordinator.jobs.get(event.jobId)?.chunks[event.chunk]?.state === 'ACTIVE'
-    if (!isHeld) handle(event)
-  }
+  holdBack(net, isFileOfLie)
   const ids = [...'abcdefgh'].map(letter => `j-${letter.repeat(16)}`)
   for (const [place, id] of ids.entries()) {
     const config = { replicas: undefined, taskTimeout: timeoutOf(place) }
@@ -50,4 +60,54 @@ it('a job that waits for those files says so, and is not held up for as long as 
   net.run(300_000, ({ record }) => !waiting.includes(record.id) || record.state === 'COMPLETED')
   for (const id of waiting)
     expect([net.coordinator.jobs.get(id)?.record.state, net.wrong(id)]).toEqual(['COMPLETED', []])
+})
+
+/** The lies that count after 140 s. The first seven results of a proven liar are wrong, and then every fifth. */
+function acceptedLies(jobs: number, chunks: number, manifest: object, isHeld: IsHeld): readonly number[] {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  const lies = ({ ran }: SimulatedTask) => ran < 7 || ran % 5 === 0
+  net.addWorker('liar', { taskMs: 4000, slots: jobs, lies, coalition: 'x', network: 'one' })
+  for (const name of ['w0', 'w1']) net.addWorker(name, { taskMs: 6000, slots: 1, network: name })
+  holdBack(net, isHeld)
+  const records = [...'abcdefgh'.slice(0, jobs)].map(letter => ({
+    ...simulatedJob(`j-${letter.repeat(16)}`, { replicas: undefined }, 50_000_000_000n, manifest),
+    seed: letter
+  }))
+  for (const record of records) {
+    const apps = { [appClass(record.spec.app)]: { passes: 200, at: net.now } }
+    for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+    net.submit(record, chunks)
+  }
+  net.quiet(140_000)
+  return records.flatMap(({ id }) => net.wrong(id))
+}
+
+it('a liar that keeps such files back gets no lies into the same job, where only its last are decided again', () => {
+  expect(acceptedLies(1, 90, FUZZY, isFileOfLie)).toEqual([])
+})
+
+it('a liar that keeps such files back gets no lies into jobs that it has worked for at the same time', () => {
+  expect(acceptedLies(6, 8, FUZZY, isFileOfLie)).toEqual([])
+})
+
+it('a liar gets no lies accepted while the reference run that would catch it takes long', () => {
+  expect(acceptedLies(1, 90, {}, isReferenceRun)).toEqual([])
+})
+
+it('a worker that contradicts the audit of another and keeps its own files back holds none of its batches up', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  net.addWorker('honest', { taskMs: 4000, slots: 1, network: 'honest' })
+  net.addWorker('other', { taskMs: 6000, slots: 1, network: 'other' })
+  let lied = 0
+  const lies = ({ epoch }: SimulatedTask) => epoch > 1 && lied++ === 0
+  net.addWorker('liar', { taskMs: 6000, slots: 1, lies, coalition: 'x', network: 'one' })
+  holdBack(net, isFileOfLie)
+  const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined }, 50_000_000_000n, FUZZY)
+  const apps = { [appClass(record.spec.app)]: { passes: 200, at: net.now } }
+  for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+  net.submit(record, 200)
+  net.quiet(140_000)
+  const job = net.coordinator.jobs.get(record.id)
+  expect(job?.resultChecksDue.size).toEqual(1)
+  expect([...(job?.batches.values() ?? [])].filter(({ heldSince }) => heldSince !== undefined).length).toEqual(0)
 })

@@ -12,16 +12,24 @@ import {
   lotOf
 } from '../../verification/audit-draw.ts'
 import { auditRate } from '../../verification/worker-reputation.ts'
-import { type Attempt, type CommittedAttempt, openAttempts, type RevealedAttempt } from '../attempt.ts'
+import {
+  type Attempt,
+  type CommittedAttempt,
+  countedValue,
+  hostOf,
+  openAttempts,
+  type RevealedAttempt,
+  revealedAttempts
+} from '../attempt.ts'
 import { requeue } from '../scheduling/attempts.ts'
 import { pendingChunks } from '../scheduling/auction.ts'
 import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
 import { canRunReference, isAdaptive, isProven, passesFor, reputationLevelOf } from '../scheduling/trust.ts'
 import { type Batch, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
+import type { CoordinatorState } from '../state.ts'
 import { BATCHES, type StoredBatch } from '../tables.ts'
 import type { Turn } from '../turn.ts'
-import { filesDueMs, owesAuditedFiles } from './awaited-files.ts'
-import { hasResultChecker } from './checker-verdicts.ts'
+import { filesDueMs, owesFiles } from './awaited-files.ts'
 
 // The results of an established worker are audited in batches. A batch is open while it fills. When it is closed, lots
 // decide which of its results other workers run again. Once these agree, all of it counts.
@@ -116,6 +124,7 @@ function hashOf({ commitment }: Attempt): Uint8Array {
  * @yields the members of a batch whose audits have passed: they all count now
  */
 export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[]> {
+  let contradicted: ReadonlyMap<string, number> | undefined
   for (const batch of job.batches.values()) {
     if (!batch.dirty) continue
     batch.dirty = false
@@ -124,17 +133,20 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
       endBatch(turn, job, batch)
       continue
     }
-    // after an audit that failed, those that pass say nothing of the rest; and another job may wait a day for files
+    // after an audit that failed, those that pass say nothing of the rest; and another one may be open for a day
     if (
       members.some(({ attempt }) => !isProven(turn.state, job, batch.worker, turn.now, attempt.network)) ||
-      isHeldUp(turn, job, members, filesDueMs(job))
+      hasWaited(turn, batch, filesDueMs(job))
     )
       for (const { attempt } of members) if (attempt.commitment !== undefined) attempt.commitment.auditBy ??= 'any'
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
     if (drawn.length === 0 && batch.passed > 0) {
-      // each tick looks at its chunks, and so at the batch again
-      if (isHeldUp(turn, job, members, 0)) continue
+      const since = (batch.heldSince ??= turn.now)
+      const open = (contradicted ??= contradictedSince(turn.state, job))
+      const names = [batch.worker, ...members.map(({ attempt }) => hostOf(attempt))]
+      // later audits are not waited for, as they have no end; each tick looks at the batch again
+      if (names.some(name => (open.get(name) ?? Infinity) <= since)) continue
       yield members
       endBatch(turn, job, batch)
       continue
@@ -144,24 +156,43 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
   }
 }
 
-/** True for results that are so old, and whose host still owes the files for an audit in another job. */
-function isHeldUp({ state, now }: Turn, job: Job, members: readonly Member[], ms: number): boolean {
-  const last = members.at(-1)?.attempt
-  const isOld = last?.commitment !== undefined && now - last.commitment.at >= ms
-  return isOld && hasResultChecker(job) && owesAuditedFiles(state, job, last)
+/**
+ * By worker and by host: when the oldest run began that contradicts a result in one of its batches, in any job of this
+ * app and user. A liar can put its catch off: it keeps files back, or the comparator or the coordinator busy. Lies
+ * that count meanwhile would stay in jobs that end, and in all but the last results of a large one.
+ */
+function contradictedSince(state: CoordinatorState, { appClass, record }: Job): ReadonlyMap<string, number> {
+  const since = new Map<string, number>()
+  const jobs = [...state.openJobs].filter(job => job.appClass === appClass && job.record.user === record.user)
+  for (const chunk of jobs.flatMap(job => chunksAt(job, job.active))) {
+    if (chunk.attempts.length < 2) continue
+    const results = revealedAttempts(chunk)
+    // else one that checks could keep its own files back, and have all results of others run twice
+    const owing = results.filter(result => owesFiles(state, result))
+    for (const audited of (owing.length > 0 ? owing : results).filter(
+      ({ commitment }) => commitment?.batch !== undefined
+    ))
+      for (const { leasedAt } of results.filter(other => countedValue(other) !== countedValue(audited)))
+        for (const name of [audited.worker, hostOf(audited)])
+          since.set(name, Math.min(leasedAt, since.get(name) ?? Infinity))
+  }
+  return since
+}
+
+function hasWaited({ now }: Turn, { heldSince = Infinity }: Batch, ms: number): boolean {
+  return now - heldSince >= ms
 }
 
 /** Large files of an honest worker take a while: that is no news before this time. */
 const QUIET_MS = 60_000
 const HELD_UP = reason(
   'RESULT_UNAVAILABLE',
-  'results wait until their host has sent the files for an audit in another job of this app: ' +
+  'results wait until an audit of their host is decided, which needs its files or another run: ' +
     'after --task-timeout others run them again'
 )
 
 export function whyBatchesWait(turn: Turn, job: Job): Reason | undefined {
-  const waits = ({ members }: Batch): boolean => isHeldUp(turn, job, membersOf(job, members), QUIET_MS)
-  return [...job.batches.values()].some(waits) ? HELD_UP : undefined
+  return [...job.batches.values()].some(batch => hasWaited(turn, batch, QUIET_MS)) ? HELD_UP : undefined
 }
 
 /** Those drawn ended without a verdict: the member with the next number takes their place. */

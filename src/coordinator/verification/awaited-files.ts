@@ -70,19 +70,9 @@ function hasFilesHere({ self, awaitedFiles }: CoordinatorState, { worker, result
   return worker === self || result.files?.length === 0 || awaitedFiles.get(result)?.state === 'here'
 }
 
-/**
- * True while the host of a result owes files for the audit of another job of this app and user, since before it gave
- * that result. A liar knows when it is audited, and could put its catch off until many short jobs have ended.
- */
-export function owesAuditedFiles({ openJobs, awaitedFiles }: CoordinatorState, job: Job, attempt: Attempt): boolean {
-  const isOwed = (audited: RevealedAttempt): boolean => {
-    const awaited = awaitedFiles.get(audited.result)
-    const isLate = awaited !== undefined && awaited.state !== 'here' && awaited.since < (attempt.commitment?.at ?? 0)
-    return isLate && audited.commitment?.batch !== undefined && hostOf(audited) === hostOf(attempt)
-  }
-  return [...openJobs]
-    .filter(other => other !== job && other.appClass === job.appClass && other.record.user === job.record.user)
-    .some(other => chunksAt(other, other.resultChecksDue.keys()).flatMap(revealedAttempts).some(isOwed))
+/** True while the files of a result are waited for. */
+export function owesFiles({ awaitedFiles }: CoordinatorState, { result }: RevealedAttempt): boolean {
+  return (awaitedFiles.get(result)?.state ?? 'here') !== 'here'
 }
 
 export function noteFilesHere(turn: Turn, chunk: Chunk, value: string): void {
