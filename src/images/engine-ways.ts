@@ -124,7 +124,8 @@ export class EngineWays {
   #hardLinks(isBehind: (folder: string) => boolean): (entry: EngineEntry) => void {
     const own = new Set<string>()
     return ({ kind, path, link }) => {
-      const aim = kind === TAR_KIND.hardLink ? asWritten(link) : undefined
+      // on AUFS these marks are hard links to each other; engines go by their names alone
+      const aim = kind === TAR_KIND.hardLink && !WHITEOUT.test(path) ? asWritten(link) : undefined
       if (aim !== undefined && (!own.has(keyOf(aim)) || isBehind(folderOf(aim))))
         throw refused('has a hard link to a file of another layer')
       if (!FILES.includes(kind) || maySkip(path)) return

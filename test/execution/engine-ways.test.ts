@@ -166,6 +166,7 @@ describe('an engine gets no image', () => {
 
   it.each<[string, Entry[]]>([
     ['by its name', [hardLink('h', 'a/file')]],
+    ['in a folder with the name of a mark', [hardLink('.wh.b/h', 'a/file')]],
     ['with the name of the link itself', [hardLink('a/file', 'a/file')]],
     ['by a link that containerd follows', [link('l', 'a/file'), hardLink('h', 'l/')]],
     ['by such a link and a dot', [link('l', 'a/file'), hardLink('h', 'l/.')]],
@@ -205,6 +206,11 @@ describe('an engine gets an image', () => {
   it('with hard links to files of their own layer, also where a lower one has the same', async () => {
     const layer = [file('./bin/perl'), hardLink('bin/perl5', '/bin/perl'), hardLink('bin/p', 'bin/perl5')]
     await give(layer, layer, [link('l'), hardLink('h', 'l')])
+  })
+
+  it('whose marks for removed files are hard links to each other, as Docker packed them on AUFS', async () => {
+    const marks = [file('a/.wh.0'), hardLink('a/.wh.1', 'a/.wh.0'), hardLink('b/.wh..wh..opq', 'a/.wh.0')]
+    await give([file('a/0'), file('a/1'), file('b/2')], marks)
   })
 
   it('with many layers, and thousands of files in any order whose folders come with no header', async () => {
