@@ -200,13 +200,15 @@ export class Collector {
       const start = ((Date.now() - runMs) / 1000).toFixed(3)
       const fields = [seq, 'nightshift', start, (runMs / 1000).toFixed(3).padStart(10), sent, 0, exit, signal]
       // as GNU parallel does: a stranger's value must be no line of its own, where their link leads to allowed keys
-      const text = commandText(command.words).replaceAll('\n', '\0')
+      const text = commandText(command.words).replaceAll(LINE_END, '\0')
       appendFileSync(this.#joblog.fd, `${fields.join('\t')}\t${text}\n`)
     }
     this.#onEnded(exitCode !== 0)
   }
 }
 
+/** For any program that may read the file: npm and Python know more of them than SSH. */
+const LINE_END = /[\n-\r\x1c-\x1e\x85\u2028\u2029]/g
 const JOBLOG_HEAD = 'Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n'
 
 function exitText(exitCode: number): string {

@@ -162,6 +162,11 @@ it('a value of a stranger is no line of its own in the log, which a link may lea
   expect(await readFile('log', 'utf8')).toMatch(/^Seq.*\n\d\t.*KEY.*\n\d\t.*KEY.*\n$/)
 })
 
+it('nor is it one for npm or Python, which know more ends of lines', async () => {
+  await map([result(0, { 'a.gz': '' }), result(1, {})], '--joblog', 'log', '--grid', 'x=1\r\v\f\x1c\x85\u2028import os')
+  expect(await readFile('log', 'utf8')).toContain(`1${'\0'.repeat(6)}import os`)
+})
+
 it('a link that came with the folder of a stranger leads --results to no folder of other things', async () => {
   const results = [result(0, { 'a.gz': '' }), result(1, {})]
   const [home, empty] = [await folder({ notes: '' }), await folder()]
