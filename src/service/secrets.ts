@@ -116,8 +116,12 @@ export class Secrets {
   }
 
   async #find(userId: string, id: string, type?: string): Promise<StoredSecret> {
+    const found: StoredSecret[] = []
     for await (const secret of SECRETS.values(this.#store, userId))
-      if (secret.id === id && (type === undefined || secret.secretType === type)) return secret
+      if (secret.id === id && (type === undefined || secret.secretType === type)) found.push(secret)
+    // one id may name the keys of both places of a job, and a web server's are asked for by their type
+    const secret = found.find(({ secretType }) => secretType !== 'http') ?? found[0]
+    if (secret !== undefined) return secret
     throw new NightshiftError('NS_E_SECRET', `there is no secret ${id}`)
   }
 }

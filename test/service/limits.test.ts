@@ -31,6 +31,14 @@ it('who has all the secrets they may have can still replace one', async () => {
   expect(await secrets.login('zoe', 's7')).toMatchObject({ secretKey: 'new' })
 })
 
+it('one id can name the key for a web server and that for a bucket', async () => {
+  const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)
+  for (const secretType of ['http', 's3'])
+    await secrets.set('zoe', { id: 'a', name: '', secretType, accessKey: '', params: {} }, secretType)
+  expect(await secrets.login('zoe', 'a')).toMatchObject({ secretKey: 's3' })
+  expect(await secrets.webLogin('zoe', 'a')).toMatchObject({ secretKey: 'http' })
+})
+
 it('a secret that has ended opens nothing, and can be deleted', async () => {
   const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)
   await secrets.set('zoe', { id: 'a', name: '', secretType: 'other', accessKey: '', params: {}, expiresAt: 1 }, 'key')
