@@ -188,7 +188,7 @@ const Config = Type.Object(
 
 const PLACES =
   '"s3", "gcs" or "azure" with the params bucketName, name (a file, a folder/ or a pattern), secretId, and for S3 ' +
-  'cloudRegion and endpoint; "url" with url; "file" for an upload'
+  'cloudRegion and endpoint; "url" with url, and secretId of a secret of the type "http"; "file" for an upload'
 const jobFields = {
   templateId: Type.Optional(Type.String({ maxLength: 160, description: 'what to run; or name app and engines' })),
   app: Type.Optional(Type.String({ maxLength: 160, description: 'a tag, or sha256:<hash> of a pushed block' })),
