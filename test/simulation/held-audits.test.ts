@@ -111,3 +111,24 @@ it('a worker that contradicts the audit of another and keeps its own files back 
   expect(job?.resultChecksDue.size).toEqual(1)
   expect([...(job?.batches.values() ?? [])].filter(({ heldSince }) => heldSince !== undefined).length).toEqual(0)
 })
+
+/** Proves all workers for the app of these jobs. */
+function proveAll(net: SimulatedNetwork): void {
+  const apps = { [appClass(simulatedJob('').spec.app)]: { passes: 200, at: net.now } }
+  for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+}
+
+it('a dispute that is left open in a stalled job does not make each later job wait', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
+  let lied = 0
+  net.addWorker('honest', { taskMs: 500, slots: 1, network: 'honest' })
+  net.addWorker('liar', { taskMs: 500, slots: 1, lies: ({ epoch }) => epoch > 1 && lied++ === 0, network: 'one' })
+  proveAll(net)
+  const [first, later] = [...'ab'].map(letter => simulatedJob(`j-${letter.repeat(16)}`, { replicas: undefined }))
+  if (first === undefined || later === undefined) throw new Error('there are two jobs')
+  net.submit(first, 40)
+  net.quiet(260_000)
+  net.submit(later, 40)
+  net.quiet(40_000)
+  expect([first.state, later.state]).toEqual(['STALLED', 'COMPLETED'])
+})

@@ -133,23 +133,25 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
       endBatch(turn, job, batch)
       continue
     }
-    // after an audit that failed, those that pass say nothing of the rest; and another one may be open for a day
-    if (
-      members.some(({ attempt }) => !isProven(turn.state, job, batch.worker, turn.now, attempt.network)) ||
-      hasWaited(turn, batch, filesDueMs(job))
-    )
-      for (const { attempt } of members) if (attempt.commitment !== undefined) attempt.commitment.auditBy ??= 'any'
+    // after an audit that failed, those that pass say nothing of the rest
+    if (members.some(({ attempt }) => !isProven(turn.state, job, batch.worker, turn.now, attempt.network)))
+      drawAll(members)
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
     if (drawn.length === 0 && batch.passed > 0) {
       const since = (batch.heldSince ??= turn.now)
       const open = (contradicted ??= contradictedSince(turn.state, job))
       const names = [batch.worker, ...members.map(({ attempt }) => hostOf(attempt))]
-      // later audits are not waited for, as they have no end; each tick looks at the batch again
-      if (names.some(name => (open.get(name) ?? Infinity) <= since)) continue
-      yield members
-      endBatch(turn, job, batch)
-      continue
+      const began = Math.min(...names.map(name => open.get(name) ?? Infinity))
+      // later audits are not waited for, as they have no end
+      if (began > since) {
+        yield members
+        endBatch(turn, job, batch)
+        continue
+      }
+      // each tick looks at the batch again; an audit has time for its run and its files, but may stay open for good
+      if (turn.now < Math.min(since, began + filesDueMs(job)) + filesDueMs(job)) continue
+      drawn.push(...drawAll(members))
     }
     if (drawn.length === 0) drawn.push(drawNext(job, members))
     for (const member of drawn) startAudit(turn, member)
@@ -179,10 +181,6 @@ function contradictedSince(state: CoordinatorState, { appClass, record }: Job): 
   return since
 }
 
-function hasWaited({ now }: Turn, { heldSince = Infinity }: Batch, ms: number): boolean {
-  return now - heldSince >= ms
-}
-
 /** Large files of an honest worker take a while: that is no news before this time. */
 const QUIET_MS = 60_000
 const HELD_UP = reason(
@@ -191,8 +189,13 @@ const HELD_UP = reason(
     'after --task-timeout others run them again'
 )
 
-export function whyBatchesWait(turn: Turn, job: Job): Reason | undefined {
-  return [...job.batches.values()].some(batch => hasWaited(turn, batch, QUIET_MS)) ? HELD_UP : undefined
+export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
+  return [...job.batches.values()].some(({ heldSince = now }) => now - heldSince >= QUIET_MS) ? HELD_UP : undefined
+}
+
+function drawAll(members: readonly Member[]): readonly Member[] {
+  for (const { attempt } of members) if (attempt.commitment !== undefined) attempt.commitment.auditBy ??= 'any'
+  return members
 }
 
 /** Those drawn ended without a verdict: the member with the next number takes their place. */
