@@ -42,6 +42,8 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   readonly hostsPaid = new Map<string, string>()
   /** workers that may get a receipt at the end of the turn */
   readonly receiptsDue = new Set<string>()
+  /** by user and class of app: see verification/audits.ts */
+  readonly contradicted = new Map<string, ReadonlyMap<string, number>>()
   readonly #dirtyChunks = new Map<Chunk, Job>()
   readonly #dirtyJobs = new Set<Job>()
 

@@ -1,4 +1,4 @@
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { resultHash } from '../../src/model/files.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
@@ -131,4 +131,22 @@ it('a dispute that is left open in a stalled job does not make each later job wa
   net.submit(later, 40)
   net.quiet(40_000)
   expect([first.state, later.state]).toEqual(['STALLED', 'COMPLETED'])
+})
+
+it('a tick goes through the open chunks of a job no more often when batches of many other jobs wait', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ ran }) => ran < 40, network: 'one' })
+  net.addWorker('honest', { taskMs: 1000, slots: 1, network: 'honest' })
+  holdBack(net, isReferenceRun)
+  proveAll(net)
+  for (const letter of 'abcdefghijklmnop') {
+    net.submit(simulatedJob(`j-${letter.repeat(16)}`, { replicas: undefined }), 8)
+    net.quiet(3000)
+  }
+  const jobs = [...net.coordinator.openJobs]
+  const waiting = jobs.filter(({ batches }) => [...batches.values()].some(({ heldSince }) => heldSince !== undefined))
+  const looks = vi.spyOn(jobs[0]?.active ?? new Set(), Symbol.iterator)
+  net.onCoordinator({ kind: 'tick' })
+  expect(waiting.length).toBeGreaterThan(6)
+  expect(looks.mock.calls.length).toBeLessThan(12)
 })

@@ -124,7 +124,6 @@ function hashOf({ commitment }: Attempt): Uint8Array {
  * @yields the members of a batch whose audits have passed: they all count now
  */
 export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[]> {
-  let contradicted: ReadonlyMap<string, number> | undefined
   for (const batch of job.batches.values()) {
     if (!batch.dirty) continue
     batch.dirty = false
@@ -140,7 +139,7 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
     if (drawn.length === 0 && batch.passed > 0) {
       const since = (batch.heldSince ??= turn.now)
-      const open = (contradicted ??= contradictedSince(turn.state, job))
+      const open = contradictedIn(turn, job)
       const names = [batch.worker, ...members.map(({ attempt }) => hostOf(attempt))]
       const began = Math.min(...names.map(name => open.get(name) ?? Infinity))
       // later audits are not waited for, as they have no end
@@ -156,6 +155,14 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
     if (drawn.length === 0) drawn.push(drawNext(job, members))
     for (const member of drawn) startAudit(turn, member)
   }
+}
+
+/** Each tick looks at the waiting batches of many jobs, and one look goes through the open chunks of them all. */
+function contradictedIn({ state, contradicted }: Turn, job: Job): ReadonlyMap<string, number> {
+  const key = `${job.record.user} ${job.appClass}`
+  const since = contradicted.get(key) ?? contradictedSince(state, job)
+  contradicted.set(key, since)
+  return since
 }
 
 /**
