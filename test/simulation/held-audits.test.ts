@@ -17,6 +17,12 @@ const isFileOfLie: IsHeld = (net, event) =>
 
 const isReferenceRun: IsHeld = (_, event) => event.kind === 'reference-done'
 
+/** Proves all workers for the app of a job. */
+function proveAll(net: SimulatedNetwork, { spec } = simulatedJob('')): void {
+  const apps = { [appClass(spec.app)]: { passes: 200, at: net.now } }
+  for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+}
+
 function holdBack(net: SimulatedNetwork, isHeld: IsHeld): void {
   const handle = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
@@ -74,8 +80,7 @@ function acceptedLies(jobs: number, chunks: number, manifest: object, isHeld: Is
     seed: letter
   }))
   for (const record of records) {
-    const apps = { [appClass(record.spec.app)]: { passes: 200, at: net.now } }
-    for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+    proveAll(net, record)
     net.submit(record, chunks)
   }
   net.quiet(140_000)
@@ -103,20 +108,13 @@ it('a worker that contradicts the audit of another and keeps its own files back 
   net.addWorker('liar', { taskMs: 6000, slots: 1, lies, coalition: 'x', network: 'one' })
   holdBack(net, isFileOfLie)
   const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined }, 50_000_000_000n, FUZZY)
-  const apps = { [appClass(record.spec.app)]: { passes: 200, at: net.now } }
-  for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+  proveAll(net, record)
   net.submit(record, 200)
   net.quiet(140_000)
   const job = net.coordinator.jobs.get(record.id)
   expect(job?.resultChecksDue.size).toEqual(1)
   expect([...(job?.batches.values() ?? [])].filter(({ heldSince }) => heldSince !== undefined).length).toEqual(0)
 })
-
-/** Proves all workers for the app of these jobs. */
-function proveAll(net: SimulatedNetwork): void {
-  const apps = { [appClass(simulatedJob('').spec.app)]: { passes: 200, at: net.now } }
-  for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
-}
 
 it('a dispute that is left open in a stalled job does not make each later job wait', () => {
   const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
