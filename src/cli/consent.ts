@@ -69,7 +69,7 @@ export async function requireTrustToRun(blocks: readonly (string | BlockFolder)[
   for (const block of blocks)
     // the block itself, or any job that names it later, can take it out of its container
     if (typeof block !== 'string' && choosePlatform(block.block.manifest, true, () => undefined) !== 'docker')
-      await askForTrust(block.dir, 'would run without isolation: it can do everything you can')
+      await askForTrust(block.dir, 'would run without isolation: it can do everything you can', { isForAll: true })
 }
 
 /**
@@ -137,7 +137,8 @@ export async function trustFolder(dir: string): Promise<void> {
  * @throws NS_E_ISOLATION without a yes
  */
 export async function requireTrustInRecipe({ dir }: Recipe): Promise<void> {
-  await askForTrust(dir, 'names programs and files for its image: these programs can do everything you can')
+  const what = 'names programs and files for its image: these programs can do everything you can'
+  await askForTrust(dir, what, { isForAll: true })
 }
 
 /**
@@ -146,7 +147,8 @@ export async function requireTrustInRecipe({ dir }: Recipe): Promise<void> {
  * @throws NS_E_ISOLATION without a yes
  */
 export async function requireTrustInPackages(dir: string): Promise<void> {
-  await askForTrust(dir, 'names Python packages: while pip gets them, they can do everything you can')
+  const what = 'names Python packages: while pip gets them, they can do everything you can'
+  await askForTrust(dir, what, { isForAll: true })
 }
 
 /**
@@ -163,7 +165,7 @@ export async function requireTrustInBlock(
     ...((block.manifest.platform_config.network ?? 'none') !== 'none' ? ['the internet'] : [])
   ]
   if (asksFor.length === 0) return
-  await askForTrust(dir, `asks for ${asksFor.join(' and ')}: it could send away all that it is given`, isFetched)
+  await askForTrust(dir, `asks for ${asksFor.join(' and ')}: it could send away all that it is given`, { isFetched })
 }
 
 /**
@@ -228,10 +230,11 @@ export function showsName(path: string, name: string): boolean {
 /** Names folders and files that need no question, for scripts. They are separated as in PATH. */
 const TRUSTED = 'NIGHTSHIFT_TRUSTED_FOLDERS'
 
-const ALL = 'can do everything you can'
-
-/** Asks once for each folder or file, which may be a stranger's. Without a terminal to ask at, the answer is no. */
-async function askForTrust(dir: string, what: string, isFetched = false): Promise<void> {
+/**
+ * Asks once for each folder or file, which may be a stranger's. Without a terminal to ask at, the answer is no.
+ * @param isForAll `what` says already that it can do everything
+ */
+async function askForTrust(dir: string, what: string, { isForAll = false, isFetched = false } = {}): Promise<void> {
   const place = await realpath(dir)
   const named = (process.env[TRUSTED] ?? '').split(delimiter).filter(path => path !== '')
   // examples came with the program; elsewhere in the cache apps write, and a checkout may hold a stranger's folder
@@ -248,8 +251,8 @@ async function askForTrust(dir: string, what: string, isFetched = false): Promis
   if (isTrusted && isPlain) return
   say(`${dir} ${what}`)
   // the folder may ask for little first, and have its programs run a moment later
-  if (!what.endsWith(ALL) && (await stat(place)).isDirectory())
-    say(`a yes counts for all of it: programs that it names for its image or packages then ${ALL}`)
+  if (!isForAll && (await stat(place)).isDirectory())
+    say('a yes counts for all of it: programs that it names for its image or packages then can do everything you can')
   const input = keyboard()
   if (input === undefined)
     throw new NightshiftError('NS_E_ISOLATION', `there is no terminal to ask at whether you trust who made ${dir}`, {
