@@ -23,6 +23,25 @@ describe('an honest worker', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', executions: runs })
   })
 
+  it('whose line is dead before its connection ends gets no lease meanwhile, and no pause afterwards', () => {
+    const network = new SimulatedNetwork(1, { trusted: ['laptop'], platforms: [] })
+    network.addWorker('laptop', { taskMs: 1000 })
+    network.submit(simulatedJob(ID, { replicas: 1 }), 5)
+    network.run(10_000, job => job.record.executions > 0)
+    const laptop = network.workers.get('laptop') ?? expect.fail()
+    const { record } = network.coordinator.jobs.get(ID) ?? expect.fail()
+    const before = record.executions
+    laptop.alive = false
+    network.quiet(45_000)
+    expect(record.executions).toBe(before)
+    laptop.alive = true
+    network.onCoordinator({ kind: 'peer-down', peer: 'laptop' })
+    network.onWorker('laptop', { kind: 'peer-down', peer: 'coordinator' })
+    network.reconnect('laptop')
+    network.run(20_000)
+    expect(record.state).toBe('COMPLETED')
+  })
+
   it.runIf(SLOW)('does not wait for its pay where results have thousands of files', () => {
     const files = Array.from({ length: 3000 }, (_, i) => ({
       path: `${'folder/'.repeat(70)}${i}.bin`,

@@ -153,6 +153,8 @@ export function expireAttempts(turn: Turn, job: Job): void {
       }
       const silent = ((turn.now - attempt.expiresAt + turn.state.config.leaseTtlMs) / 1000).toFixed(1)
       noteExpiry(turn, job, attempt.worker)
+      // it has to bid again: a dead line counts as connected for a while, and each lease sent into it would expire too
+      job.awards.delete(attempt.worker)
       endAttempt(turn, { job, chunk, attempt }, 'EXPIRED', reason('LEASE_EXPIRED', `no heartbeat for ${silent} s`))
       if (chunk.attempts.length >= MOST_ATTEMPTS && !runHereInstead(turn, job, chunk))
         failChunk(turn, job, chunk, 'LEASE_EXPIRED', `${chunk.epoch} attempts ended without a result`)
