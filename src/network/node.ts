@@ -2,12 +2,13 @@ import './polyfill.ts'
 import type { Server, Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Identify } from '@libp2p/identify'
-import type { Libp2p, Listener, PeerInfo, PrivateKey } from '@libp2p/interface'
+import type { Libp2p, Listener, PeerInfo, PrivateKey, Upgrader } from '@libp2p/interface'
 import type { KadDHT } from '@libp2p/kad-dht'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
+import { HANDSHAKES, shareHandshakes } from './limits/connection-places.ts'
 import { type DialPolicy, dialToldApart, isToldDial } from './limits/dial-policy.ts'
 import { hostNetwork, isRelayed, plainIp } from './addresses.ts'
 import { hostAt, HostRates } from './limits/host-rates.ts'
@@ -46,7 +47,7 @@ export type NetworkNode = Libp2p<NodeServices>
 
 /** libp2p's class has this property, its type does not. */
 interface WithComponents {
-  readonly components: { readonly connectionManager: object }
+  readonly components: { readonly connectionManager: object; readonly upgrader: Upgrader }
 }
 
 interface NodeInit {
@@ -76,7 +77,8 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const local = init.profile === 'local'
   const relays = new RelayTransport(async (address, options) => await countDial(init.policy, address, options))
   const dials = new HostRates(DIALS, { local })
-  const mayCome = (host: string, now = performance.now()): boolean => dials.of(host, now).tryTake(now)
+  const mayCome = (host: string, now = performance.now()): boolean =>
+    (local || hasPlaceFor(host)) && dials.of(host, now).tryTake(now)
   const node: NetworkNode = await createLibp2p<NodeServices>({
     start: false,
     privateKey: init.privateKey,
@@ -94,8 +96,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     connectionManager: {
       // strangers have a limit of their own, see connection-places.ts
       maxConnections: local ? 3000 : 1000,
-      // a host may have thirty that say nothing: those of a few hosts must not keep all others out
-      maxIncomingPendingConnections: 1000,
+      maxIncomingPendingConnections: HANDSHAKES.most,
       inboundConnectionThreshold: Infinity,
       inboundUpgradeTimeout: local ? 10_000 : 3000,
       dialTimeout: 10_000,
@@ -123,7 +124,9 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   })
   keepFewAddresses(node.peerStore)
   noteStreamsSeldom(node.peerStore, node.peerId)
-  dialToldApart((node as NetworkNode & WithComponents).components, init.hasNamedWay)
+  const { components } = node as NetworkNode & WithComponents
+  dialToldApart(components, init.hasNamedWay)
+  const hasPlaceFor = shareHandshakes(components.upgrader)
   return node
 }
 

@@ -1,7 +1,10 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
+import { generateKeyPair } from '@libp2p/crypto/keys'
 import { multiaddr } from '@multiformats/multiaddr'
-import { afterAll, it, onTestFinished, vi } from 'vitest'
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
+import { createNode } from '../../src/network/node.ts'
+import { Traffic } from '../../src/network/traffic.ts'
 import { startNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 
@@ -33,4 +36,29 @@ it.runIf(process.platform === 'linux')('some hosts whose connections say nothing
   // as nodes do, it dials again where the system was too busy to take its connection
   await vi.waitFor(async () => await greet(peer, a), { timeout: 10_000 })
   await until(() => a.ups.length === 1)
+})
+
+it.runIf(process.platform === 'linux')('nor do a hundred, with more connections than there are places', async () => {
+  const node = await createNode({
+    privateKey: await generateKeyPair('Ed25519'),
+    listen: ['/ip4/127.0.0.1/tcp/0'],
+    announce: [],
+    profile: 'open',
+    bans: { isBanned: () => false },
+    traffic: new Traffic()
+  })
+  // as if the hosts opened a new one for each that the node gives up
+  Object.assign((node as unknown as { components: { upgrader: object } }).components.upgrader, {
+    inboundUpgradeTimeout: 600_000
+  })
+  await node.start()
+  onTestFinished(async () => await node.stop())
+  const port = Number(node.getMultiaddrs()[0]?.getComponents()[1]?.value)
+  for (let i = 0; i < 1000; i++) {
+    const socket = connect({ port, host: '127.0.0.1', localAddress: `127.0.0.${2 + (i % 100)}` })
+    onTestFinished(() => void socket.destroy())
+    await new Promise(resolve => socket.on('error', resolve).once('connect', resolve))
+  }
+  const peer = await rawPeer()
+  expect((await peer.node.dial(node.getMultiaddrs())).status).toBe('open')
 })

@@ -1,4 +1,4 @@
-import type { Connection, Libp2p } from '@libp2p/interface'
+import type { Connection, Libp2p, Upgrader } from '@libp2p/interface'
 import type { Clock } from '../../model/services.ts'
 import type { Logger } from '../../util/logger.ts'
 import { isRelayed, publicNetwork, relayOf, siteOf } from '../addresses.ts'
@@ -167,4 +167,33 @@ function ofLargestShare(strangers: readonly Connection[], newest: Connection): C
   }
   const partOf = (connection: Connection): number => used.get(siteAt(connection)) ?? 0
   return strangers.reduce((one, other) => (partOf(other) > partOf(one) ? other : one), newest)
+}
+
+/** Connections that have come and not said yet whose they are. A host can have thirty that say nothing. */
+export const HANDSHAKES = { most: 1000, crowded: 500, ofSiteThen: 2 } as const
+
+/**
+ * Keeps half of the places for handshakes for sites that have few. Else three dozen hosts could take them all, and keep
+ * even the machines of the owner out.
+ * @returns whether a host may begin one more
+ */
+export function shareHandshakes(upgrader: Pick<Upgrader, 'upgradeInbound'>): (host: string) => boolean {
+  const sites = new Map<string, number>()
+  let all = 0
+  const count = (site: string, change: number): void => {
+    all += change
+    sites.set(site, (sites.get(site) ?? 0) + change)
+    if (sites.get(site) === 0) sites.delete(site)
+  }
+  const upgrade = upgrader.upgradeInbound.bind(upgrader)
+  upgrader.upgradeInbound = async (connection, options) => {
+    const site = siteOf(hostAt(connection.remoteAddr))
+    count(site, 1)
+    try {
+      await upgrade(connection, options)
+    } finally {
+      count(site, -1)
+    }
+  }
+  return host => all < HANDSHAKES.crowded || (sites.get(siteOf(host)) ?? 0) < HANDSHAKES.ofSiteThen
 }
