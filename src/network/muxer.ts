@@ -32,6 +32,8 @@ const WORK = { perSecond: 250_000, atOnce: 500_000 } as const
  * one by one. Every thousand bytes take one off, so that large content comes as fast as it can.
  */
 const COST = { packet: 20, frame: 5, stream: 2000, oddGrant: 2000, readByte: 1 / 2, byte: -1 / 1000 } as const
+/** A shorter piece of a packet counts as two frames: a peer can send each byte by itself. */
+const SHORT_PIECE_BYTES = 1024
 /** What may still come of a peer that was told to wait, microseconds as well: the rest of what was read at once. */
 const MOST_LATE = 100_000
 /** The same for a connection that has to wait from its start: a host can open ten a second. Nodes begin with less. */
@@ -41,7 +43,7 @@ const MOST_LATE_OF_RELAY = 600_000
 
 /** Has what came of a packet or a frame, until that is whole. */
 interface Gathering {
-  readonly decoder: { readonly buffer: Uint8ArrayList }
+  readonly decoder: { readonly buffer: Uint8ArrayList; decode: (data: { readonly byteLength: number }) => unknown }
 }
 
 /** The connection below a muxer: the encrypted one, with what it runs on. libp2p's types do not have that. */
@@ -107,6 +109,11 @@ export function boundedMuxer(
       internals._newStream = (...about) => grantSeldom(countOddGrants(waitForRoom(make(...about), connection), spend))
       // streams go on in this order, and the first could take all the room each time
       connection.addEventListener('drain', () => muxer.streams.push(...muxer.streams.splice(0, 1)))
+      const decode = encrypted.decoder.decode.bind(encrypted.decoder)
+      encrypted.decoder.decode = data => {
+        if (data.byteLength < SHORT_PIECE_BYTES && encrypted.decoder.buffer.length > 0) spend(2 * COST.frame)
+        return decode(data)
+      }
       const decrypted = encrypted.onData.bind(encrypted)
       encrypted.onData = data => {
         spend(COST.packet + COST.byte * data.byteLength)

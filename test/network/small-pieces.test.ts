@@ -1,6 +1,9 @@
 import type { MessageStream } from '@libp2p/interface'
+import { multiaddrConnectionPair } from '@libp2p/utils'
 import type { Uint8ArrayList } from 'uint8arraylist'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { HostRates } from '../../src/network/limits/host-rates.ts'
+import { encryption } from '../../src/network/limits/openings.ts'
 import { carrier, frameHead, sendEncrypted } from './support/carrier.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
@@ -44,6 +47,30 @@ describe('what a stranger sends byte by byte is not kept that way', () => {
     const packet = gathered(carrier(a).maConn)
     expect(packet.length).toBe(BYTES)
     expect([...packet].length).toBeLessThan(BYTES / 10)
+  })
+})
+
+describe('what a stranger sends byte by byte cannot take all time of a node', () => {
+  it('in a handshake', async () => {
+    const [, inside] = multiaddrConnectionPair({ delay: 0 })
+    await encryption()
+      .connectionProtector?.({} as never)
+      .protect(inside)
+    const receiver = inside as unknown as ReturnType<typeof line>
+    receiver.onData(Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n'))
+    expect(inside.status).toBe('open')
+    for (let i = 0; i < BYTES; i++) receiver.onData(Uint8Array.of(0xff))
+    expect(inside.status).toBe('aborted')
+  })
+
+  it('in a packet', async () => {
+    const take = vi.fn(() => 0)
+    const shares = vi.spyOn(HostRates.prototype, 'shareAt').mockReturnValue({ take, end: () => undefined })
+    onTestFinished(() => shares.mockRestore())
+    const { a } = await connected()
+    take.mockClear()
+    for (let i = 0; i <= BYTES; i++) line(a).onData(Uint8Array.of(0xff))
+    expect(take.mock.calls.length).toBeGreaterThanOrEqual(BYTES)
   })
 })
 

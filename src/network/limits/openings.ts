@@ -14,6 +14,8 @@ import { drainTruly } from '../stream-io.ts'
 const OPENING = Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n')
 /** Until the handshake is done. What comes with its end is decrypted before anything counts it. Nodes send a tenth. */
 const HANDSHAKE_BYTES = 8 * 1024
+/** The same for pieces, as each takes microseconds however short it is. Nodes send far fewer. */
+const HANDSHAKE_PIECES = 512
 const SECURED = new WeakSet<MessageStream>()
 
 /** How connections are encrypted; those that do not begin as nodes do are ended. */
@@ -66,22 +68,22 @@ function dropUnsent(socket: Socket): void {
 
 /** libp2p's classes have this method, their types do not. */
 interface Receiver {
-  onData: (data: Uint8Array | (Iterable<Uint8Array> & { readonly byteLength: number })) => void
+  onData: (data: Uint8Array | Uint8ArrayList) => void
 }
 
 function opened(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8Array): MessageStream {
   // libp2p's class has this property, its type does not
   const receiver = connection as MessageStream & Receiver & { readonly readBuffer: Uint8ArrayList }
   const take = receiver.onData.bind(receiver)
-  let seen = 0
-  receiver.onData = came => {
-    if (decrypt === undefined && SECURED.has(connection)) return take(came)
-    const whole = came instanceof Uint8Array ? came : Buffer.concat([...came])
-    const data = decrypt?.(whole) ?? whole
+  let [seen, pieces] = [0, 0]
+  const isRight = (data: Uint8Array): boolean => {
     const expected = OPENING.subarray(seen, seen + data.length)
     seen += data.length
-    const isRight = seen <= HANDSHAKE_BYTES && expected.equals(data.subarray(0, expected.length))
-    if (isRight || SECURED.has(connection)) take(data)
+    return seen <= HANDSHAKE_BYTES && ++pieces <= HANDSHAKE_PIECES && expected.equals(data.subarray(0, expected.length))
+  }
+  receiver.onData = came => {
+    const data = decrypt?.(came.subarray()) ?? came
+    if (SECURED.has(connection) || isRight(data.subarray())) take(data)
     else connection.abort(new PeerFault('MISBEHAVED', 'it does not begin as nodes do'))
   }
   // what came right behind the message of a relay, or the nonce of a private network, is here already
@@ -89,10 +91,6 @@ function opened(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8
   receiver.readBuffer.consume(early.length)
   receiver.onData(early)
   return connection
-}
-
-function piecesOf(data: Uint8Array | Iterable<Uint8Array>): readonly Uint8Array[] {
-  return data instanceof Uint8Array ? [data] : [...data]
 }
 
 /** Names that a peer may try on one stream. */
@@ -171,7 +169,7 @@ export function checkMessages(stream: Stream, onBytes: (count: number) => void, 
   let isOver = false
   receiver.onData = data => {
     if (isOver) return take(data)
-    for (const piece of piecesOf(data)) {
+    for (const piece of data instanceof Uint8Array ? [data] : data) {
       for (let at = 0; at < piece.length;) {
         if (lengths.isStart) {
           protocol = stream.protocol === '' && names >= ANSWER_LINES ? asked : stream.protocol
