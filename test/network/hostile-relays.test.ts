@@ -91,6 +91,7 @@ describe('a place at a relay', () => {
     onTestFinished(() => limits.mockRestore())
     const peer = await rawPeer()
     const hadPlace: boolean[] = []
+    const told = (peer.node.services.relays.onNotRenewed = vi.fn())
     const relay = await falseRelay(stream => {
       hadPlace.push(peer.node.services.own.relayed().length > 0)
       if (hadPlace.length === 1 || hadPlace.length === 3) stream.send(framed(RESERVED))
@@ -99,5 +100,6 @@ describe('a place at a relay', () => {
     await listenAt(peer, relay)
     await until(() => peer.node.services.own.relayed().length === 0, 4000)
     expect(hadPlace.slice(0, 4)).toEqual([false, true, true, true])
+    expect(told).toHaveBeenCalledWith(relay.peerId, expect.any(Error))
   })
 })

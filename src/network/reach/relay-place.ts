@@ -17,6 +17,8 @@ const MOST_ADDRESSES = 2
 /** Of those that a relay names. An answer has room for so many that they would take a fifth of a second. */
 const LOOKED_AT = 32
 
+export type OnNotRenewed = (relay: string, why: Error) => void
+
 /**
  * A reservation at one relay, which ends with its connection. In libp2p's own store one can outlast that for weeks, and
  * the answer of one relay makes it forget the questions that wait for others.
@@ -25,6 +27,7 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
   /** undefined before the relay has given the place, and after its end. `expires`: milliseconds since the epoch */
   held: { readonly connection: Connection; readonly expires: number } | undefined
   readonly #connections: Pick<ConnectionManager, 'openConnection'>
+  readonly #onNotRenewed: OnNotRenewed
   readonly #stop = new AbortController()
   #addresses: Multiaddr[] = []
   #timer: NodeJS.Timeout | undefined
@@ -39,8 +42,9 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
     queueMicrotask(() => this.safeDispatchEvent('close'))
   }
 
-  constructor(connections: Pick<ConnectionManager, 'openConnection'>) {
+  constructor(connections: Pick<ConnectionManager, 'openConnection'>, onNotRenewed: OnNotRenewed) {
     super()
+    this.#onNotRenewed = onNotRenewed
     this.#connections = connections
   }
 
@@ -51,7 +55,8 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
       if (isRelayed(connection.remoteAddr)) throw new Error('the relay is behind another')
       await this.#reserve(connection)
       const renew = (): void => {
-        this.#reserve(connection).catch(() => {
+        this.#reserve(connection).catch((error: unknown) => {
+          if (this.held !== undefined) this.#onNotRenewed(connection.remotePeer.toString(), toError(error))
           if (Date.now() >= (this.held?.expires ?? 0)) this.#end()
         })
       }

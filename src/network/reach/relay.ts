@@ -13,7 +13,7 @@ import { hostOrPeer, isRelayed } from '../addresses.ts'
 import { isToldDial } from '../limits/dial-policy.ts'
 import { toError } from '../stream-io.ts'
 import type { OwnAddresses } from './own-addresses.ts'
-import { RelayPlace } from './relay-place.ts'
+import { type OnNotRenewed, RelayPlace } from './relay-place.ts'
 import { RELAY_LIMITS } from './relay-server.ts'
 
 const LOOK_MS = 10_000
@@ -60,6 +60,8 @@ export class RelayKeeper {
   }
 
   start(): void {
+    this.#init.relays.onNotRenewed = (relay, { message: why }) =>
+      this.#init.log.warn({ relay, why }, 'a relay has not renewed the place of this node, which asks again')
     this.#init.node.addEventListener('peer:identify', this.#onIdentify)
     this.#timer = setInterval(() => this.look(), LOOK_MS)
     this.#timer.unref()
@@ -173,6 +175,7 @@ const nothing = (): void => undefined
 
 /** Dials through relays, and knows which listeners are theirs. */
 export class RelayTransport {
+  onNotRenewed: OnNotRenewed = nothing
   readonly #places = new Set<RelayPlace>()
   /** the connections that strangers have this node keep, or open, by their relay */
   readonly #ofStrangers = new Set<{ readonly relay: string }>()
@@ -211,7 +214,7 @@ export class RelayTransport {
       return await this.#asStranger(remotePeer.toString(), async () => await dial(through, options))
     }
     transport.createListener = () => {
-      const place = new RelayPlace(components.connectionManager)
+      const place = new RelayPlace(components.connectionManager, (relay, why) => this.onNotRenewed(relay, why))
       this.#places.add(place)
       place.addEventListener('close', () => this.#places.delete(place))
       return place
