@@ -4,6 +4,7 @@ import { isIPv4 } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import { buildConnector } from 'undici'
 import { errorMessage } from '../../model/errors.ts'
+import { BoundedMap } from '../../util/bounded-map.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
 import { boundedDispatcher } from '../../util/http-client.ts'
@@ -14,6 +15,8 @@ import type { OwnAddresses } from './own-addresses.ts'
 const EVERY_ROUTER = { address: '239.255.255.250', port: 1900, waitMs: 3_000 } as const
 /** Any machine of the local network can say that it is a router. */
 const MOST_ROUTERS = 4
+/** Ports that are taken back at the end. A false router can have another address each time, and a long one for this. */
+const MOST_FORWARDED = 32
 const ANSWER_MS = 5_000
 const GOODBYE_MS = 1_000
 const MOST_CHARS = 256 * 1024
@@ -43,7 +46,7 @@ interface Service {
 export class PortForwarding {
   readonly #init: PortForwardingInit
   readonly #stop = new AbortController()
-  readonly #forwarded = new Map<string, { readonly service: Service; readonly port: number }>()
+  readonly #forwarded = new BoundedMap<string, { readonly service: Service; readonly port: number }>(MOST_FORWARDED)
   #timer: NodeJS.Timeout | undefined
   #running: Promise<void> | undefined
   /** why the last attempt failed */
