@@ -9,7 +9,7 @@ import { counted } from '../../model/words.ts'
 import { withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew, replaceFile, saveStream } from '../../util/files/replace-file.ts'
 import { type CommandOptions, EXIT, formatBytes, formatTime, printResult, say } from '../output.ts'
-import { downloadFiles, folderBelow, saveFiles, saveResult } from './result-folder.ts'
+import { claimResultFolder, downloadFiles, folderBelow, saveFiles, saveResult } from './result-folder.ts'
 
 interface GetCommand extends CommandOptions {
   readonly out?: string
@@ -41,6 +41,7 @@ async function getOutput(client: Nightshift, id: string, command: GetCommand): P
         `"nightshift job logs ${job.id}" shows what its tasks printed so far`
     })
   const out = command.out ?? `job-${job.id}`
+  await claimResultFolder(out)
   const [outputs, logFolder] = [await folderBelow(out, 'outputs'), await folderBelow(out, 'logs')]
   const files = await saveResult(client, job.id, outputs)
   await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logFolder, 'tasks.ndjson'))
@@ -77,6 +78,7 @@ export async function saveInput(
   out = chunkFolder(chunk),
   signal?: AbortSignal
 ): Promise<{ readonly out: string; readonly data: string; readonly params: string }> {
+  await claimResultFolder(out)
   const data = await downloadInput(client, chunk, out, signal)
   const params = join(out, 'params.json')
   const text = `${JSON.stringify(chunk.environment.params ?? {}, undefined, 2)}\n`
@@ -104,6 +106,7 @@ export async function downloadInput(
 async function getChunkResult(client: Nightshift, chunk: ChunkView, command: GetCommand): Promise<void> {
   const { jobId, chunk: index, state, result, error } = chunk
   const out = command.out ?? chunkFolder(chunk)
+  await claimResultFolder(out)
   const [results, logs] = [join(out, 'result'), join(out, 'logs.ndjson')]
   if (result !== undefined) await saveFiles(client, jobId, result, await folderBelow(out, 'result'))
   await saveLogs(client, `/v1/computing/jobs/${jobId}/logs?chunk=${index}`, logs)

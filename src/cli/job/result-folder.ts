@@ -127,6 +127,16 @@ export async function checkResultFolder(dir: string): Promise<void> {
   if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
 }
 
+/**
+ * The same for a folder that gets other files of strangers than the output of a job: logs, chunks, a receipt.
+ * @throws as `checkResultFolder`
+ */
+export async function claimResultFolder(dir: string): Promise<void> {
+  await checkResultFolder(dir)
+  // or the next call would find it full of other things
+  if (await leavesByLink(dir)) await writeResultRecord(await folderBelow(dir, '.'), '', await earlierFiles(dir))
+}
+
 /** A new folder counts as the one that it is made in: Python would take it for a package there. */
 async function isForOtherThings(place: string): Promise<boolean> {
   const there = existingPart(place)

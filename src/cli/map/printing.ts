@@ -1,10 +1,8 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
-import { leavesByLink } from '../../util/files/folder-files.ts'
 import { withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew } from '../../util/files/replace-file.ts'
-import { checkResultFolder, folderBelow } from '../job/result-folder.ts'
-import { earlierFiles, writeResultRecord } from '../job/result-record.ts'
+import { folderBelow } from '../job/result-folder.ts'
 import { escapeControls } from '../output.ts'
 import type { CommandRun } from './chunks.ts'
 import type { Arguments } from './replacement.ts'
@@ -63,16 +61,6 @@ interface Shown {
   readonly epoch: number
   readonly stdout: ShownLines
   readonly stderr: ShownLines
-}
-
-/**
- * Checks the folder for what commands print, in which values of a stranger name the places.
- * @throws as `checkResultFolder`
- */
-export async function claimPrintFolder(dir: string): Promise<void> {
-  await checkResultFolder(dir)
-  // or the next call would find it full of other things
-  if (await leavesByLink(dir)) await writeResultRecord(await folderBelow(dir, '.'), 'map', await earlierFiles(dir))
 }
 
 /** Prints what commands printed: in order of the commands, and never two of them mixed, unless lines come live. */

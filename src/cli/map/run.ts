@@ -9,6 +9,7 @@ import { expectManyListeners } from '../../util/deadline.ts'
 import { openChecked } from '../../util/files/other-users.ts'
 import { ifItRuns, sayAway, sayElsewhere } from '../connection.ts'
 import { warnOfApps } from '../consent.ts'
+import { claimResultFolder } from '../job/result-folder.ts'
 import { Leaving } from '../leaving.ts'
 import { EXIT, formatDuration, print, printError, printJson, say } from '../output.ts'
 import { Collector } from './collector.ts'
@@ -18,7 +19,7 @@ import { mapManifest, mayGoToOthers, programOf, provideImage } from './manifest.
 import { MapJobs } from './jobs.ts'
 import { FROM_OTHERS, OutputFiles } from './output-files.ts'
 import { type MappedCommand, type MapWords, type PreparedMap, prepareMap } from './prepare.ts'
-import { claimPrintFolder, Printer } from './printing.ts'
+import { Printer } from './printing.ts'
 import { MapProgress } from './progress.ts'
 import { commandKey, CommandRecord, PlacedFiles } from './record.ts'
 import { commandText, quoted } from './replacement.ts'
@@ -33,7 +34,7 @@ export async function runMap(words: MapWords, options: MapCommand): Promise<numb
   }
   const sent = [...prepared.commands.flatMap(({ command }) => command.files), ...prepared.base, ...prepared.lists]
   if (mayGoToOthers(options)) await checkForOthers(sent, cwd)
-  if (options.results !== undefined) await claimPrintFolder(options.results)
+  if (options.results !== undefined) await claimResultFolder(options.results)
   const record = await CommandRecord.open(cwd, [prepared.template, options.image ?? ''])
   const goesOn = options.resume === true || options.resumeFailed === true
   const all = keyed(prepared.commands)

@@ -1,0 +1,56 @@
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { readdir, readFile, symlink } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { runCommand } from '../../src/cli/program.ts'
+import { folder } from '../support/folder.ts'
+import { hear } from '../support/heard.ts'
+
+const JOB = 'j-aaaaaaaaaaaaaaaa'
+const input = { isHere: true, size: 6, sha256: createHash('sha256').update('theirs').digest('hex') }
+const ANSWER = { job: { run: { id: JOB, state: 'COMPLETED' } }, results: [], jobId: JOB, input, environment: {} }
+
+const server = createServer(({ url = '' }, response) => {
+  response.end(url.includes('/content/') ? 'theirs' : JSON.stringify(ANSWER))
+})
+const before = process.cwd()
+
+beforeEach(async () => {
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': { url, token: 'token' } }))
+  for (const name of ['NIGHTSHIFT_DATA', 'NIGHTSHIFT_CLUSTER']) vi.stubEnv(name, await folder())
+  process.chdir(await folder({ data: 'theirs\n' }))
+})
+afterEach(() => {
+  process.chdir(before)
+  vi.unstubAllEnvs()
+  server.closeAllConnections()
+  server.close()
+})
+
+async function run(command: string, out: string) {
+  let told = ''
+  hear('stderr', text => (told += text))
+  hear('stdout', () => undefined)
+  const exitCode = await runCommand(['node', 'nightshift', ...command.split(' '), '--out', out])
+  return { exitCode, told }
+}
+
+it.each([
+  `job get ${JOB}`,
+  `job get ${JOB} --chunk 0`,
+  `job get ${JOB} --chunk 0 --input`,
+  'engine test lines --input data'
+])('"%s" follows no link that came with the folder of a stranger to one of other things', async command => {
+  const [home, empty] = [await folder({ 'receipt.json': 'mine', '.bashrc.d/a': '' }), await folder()]
+  await Promise.all([symlink(home, 'home'), symlink(join(home, '.bashrc.d'), 'hidden'), symlink(empty, 'disk')])
+  expect((await run(command, 'home')).told).toContain('among other files')
+  expect((await run(command, 'hidden')).told).toContain('the hidden folder')
+  expect((await readdir(home, { recursive: true })).sort()).toEqual(['.bashrc.d', '.bashrc.d/a', 'receipt.json'])
+  expect(await readFile(join(home, 'receipt.json'), 'utf8')).toBe('mine')
+  for (const _ of ['first', 'again']) expect((await run(command, 'disk')).exitCode).toBe(0)
+})
