@@ -6,6 +6,7 @@ import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { excessOfPaths, type FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
+import { JOBLOG_HEAD } from './joblog.ts'
 import { namedPaths, type OutputFiles } from './output-files.ts'
 import type { MappedCommand } from './prepare.ts'
 import type { EndedCommand, Printer } from './printing.ts'
@@ -209,7 +210,6 @@ export class Collector {
 
 /** For any program that may read the file: npm and Python know more of them than SSH. */
 const LINE_END = /[\n-\r\x1c-\x1e\x85\u2028\u2029]/g
-const JOBLOG_HEAD = 'Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n'
 
 function exitText(exitCode: number): string {
   if (exitCode === 124) return 'took too long'

@@ -6,7 +6,6 @@ import { throwAwayCluster } from '../../cluster/throw-away.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
 import { counted } from '../../model/words.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
-import { openChecked } from '../../util/files/other-users.ts'
 import { ifItRuns, sayAway, sayElsewhere } from '../connection.ts'
 import { warnOfApps } from '../consent.ts'
 import { claimResultFolder } from '../job/result-folder.ts'
@@ -14,6 +13,7 @@ import { Leaving } from '../leaving.ts'
 import { EXIT, formatDuration, print, printError, printJson, say } from '../output.ts'
 import { Collector } from './collector.ts'
 import { checkForOthers } from './files.ts'
+import { openJoblog } from './joblog.ts'
 import { isHalted, type MapCommand } from './options.ts'
 import { mapManifest, mayGoToOthers, programOf, provideImage } from './manifest.ts'
 import { MapJobs } from './jobs.ts'
@@ -148,7 +148,7 @@ async function runCommands(call: Call): Promise<number> {
     beforeWrite: () => progress.clear()
   })
   const manifest = await mapManifest(prepared, options)
-  const joblog = options.joblog === undefined ? undefined : await openChecked(options.joblog, 'a')
+  const joblog = options.joblog === undefined ? undefined : await openJoblog(options.joblog)
   const collector: Collector = new Collector(
     left,
     { record, outputs, printer },

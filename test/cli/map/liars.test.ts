@@ -176,3 +176,15 @@ it('a link that came with the folder of a stranger leads --results to no folder 
   for (const _ of ['first', 'again']) expect((await map(results, '--results', 'disk')).exitCode).toBe(0)
   expect(await readdir(join(empty, '1'))).toEqual(['a', 'b'])
 })
+
+it('nor does it lead --joblog to a file of other things, which a shell may run', async () => {
+  const results = [result(0, { 'a.gz': '' }), result(1, {})]
+  const home = await folder({ 'config.fish': 'mine', '.bashrc.d/a': '' })
+  await Promise.all([symlink(join(home, 'config.fish'), 'log'), symlink(join(home, '.bashrc.d'), 'hidden')])
+  await Promise.all([symlink(home, 'disk'), mkdir('from-others')])
+  for (const log of ['log', 'hidden/log', 'disk/config.fish'])
+    expect((await map(results, '--joblog', log)).told).toContain('by a link')
+  expect(await readFile('log', 'utf8')).toBe('mine')
+  expect(await readdir('hidden')).toEqual(['a'])
+  for (const _ of ['first', 'again']) expect((await map(results, '--joblog', 'disk/log')).exitCode).toBe(0)
+})
