@@ -1,13 +1,44 @@
+import { lstat, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
+import { checkOwnFolder } from '../util/files/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
 
 /** Where in its data folder a node keeps its database, and the second copy of it. */
 export function storeFolders(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
   return { dir: join(dataDir, 'state'), mirrorDir: join(dataDir, 'mirror') }
+}
+
+/**
+ * To be called before a command opens the data of a node, which may have come in the archive of a stranger: even to be
+ * read, a database writes to where links in it lead.
+ * @throws NS_E_PATH_UNSAFE for such a link, and as `checkOwnFolder`
+ */
+export async function checkDataFolder(dataDir: string): Promise<void> {
+  await checkOwnFolder(dataDir)
+  for (const name of await readdir(dataDir))
+    if (/^(state|mirror|archive)/iu.test(name)) await checkLinks(join(dataDir, name))
+}
+
+/** How the names in a database, a mirror and an archive begin. */
+const OF_STORE = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journal)-\d|lost\+found)/
+
+/** The folder itself may be a link, as to a second disk, where nothing else is there. */
+async function checkLinks(dir: string): Promise<void> {
+  const isLinked = (await lstat(dir)).isSymbolicLink()
+  for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
+    const path = join(dir, entry.name)
+    if (entry.name === 'archive') await checkLinks(path)
+    else if (entry.isSymbolicLink() || (isLinked && !OF_STORE.test(entry.name)))
+      throw new NightshiftError(
+        'NS_E_PATH_UNSAFE',
+        entry.isSymbolicLink() ? `${path} is a link` : `${dir} is a link to a folder with other files, such as ${path}`,
+        { remedy: 'put what it leads to in its place, if you mean it' }
+      )
+  }
 }
 
 /**

@@ -1,4 +1,4 @@
-import { chown, readFile, symlink } from 'node:fs/promises'
+import { chown, mkdir, readdir, readFile, rename, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { storeFolders } from '../../src/node/data-folder.ts'
@@ -9,8 +9,7 @@ import { folder } from '../support/folder.ts'
 it.runIf(process.getuid?.() === 0).each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
   '"%s" opens no database of another user, whose links would have any file written',
   async command => {
-    const [mine, theirs] = [await folder({ notes: 'mine' }), await folder()]
-    await (await openDurableStore({ ...storeFolders(theirs), log: () => undefined })).close()
+    const [mine, theirs] = [await folder({ notes: 'mine' }), await dataFolder()]
     // the names that the database takes next
     for (const name of ['MANIFEST-000004', '000005.log', '000006.log'])
       await symlink(join(mine, 'notes'), join(theirs, 'state', name))
@@ -21,3 +20,33 @@ it.runIf(process.getuid?.() === 0).each(['ledger verify', 'ledger repair --yes',
     expect(stderr).toContain('belongs to another user')
   }
 )
+
+async function dataFolder(): Promise<string> {
+  const dir = await folder()
+  await (await openDurableStore({ ...storeFolders(dir), log: () => undefined })).close()
+  return dir
+}
+
+it.each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
+  '"%s" opens none with links that came in the archive of a stranger',
+  async command => {
+    const [mine, theirs] = [await folder({ notes: 'mine' }), await dataFolder()]
+    for (const name of ['MANIFEST-000004', '000005.log', '000006.log'])
+      await symlink(join(mine, 'notes'), join(theirs, 'state', name))
+    const words = command.split(' ').map(word => (word === 'OUT' ? join(mine, 'out') : word))
+    const { stderr } = await nightshift(...words, '--data', theirs)
+    expect(await readFile(join(mine, 'notes'), 'utf8')).toBe('mine')
+    expect(stderr).toContain('is a link')
+  }
+)
+
+it('a mirror may be on another disk, but no copy of an archive goes to a folder of other things', async () => {
+  const [mine, disk, data] = [await folder({ notes: 'mine' }), await folder(), await dataFolder()]
+  await rename(join(data, 'mirror'), join(disk, 'mirror'))
+  await symlink(join(disk, 'mirror'), join(data, 'mirror'))
+  await mkdir(join(data, 'archive'))
+  expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).code).toBe(0)
+  await symlink(mine, join(disk, 'mirror', 'archive'))
+  expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).stderr).toContain('with other files')
+  expect(await readdir(mine)).toEqual(['notes'])
+})

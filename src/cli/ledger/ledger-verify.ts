@@ -10,13 +10,12 @@ import { formatByc } from '../../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import { loadIdentity } from '../../network/identity.ts'
-import { storeFolders } from '../../node/data-folder.ts'
+import { checkDataFolder, storeFolders } from '../../node/data-folder.ts'
 import { verifySignature } from '../../protocol/signing.ts'
 import { archiveFolders, checkArchive, readJournalArchive } from '../../storage/journal-archive.ts'
 import { checkMirror, mirroredValues } from '../../storage/mirror-files.ts'
 import { checkDatabase } from '../../storage/repair.ts'
 import { loadRecords } from '../../worker/coordinator-records.ts'
-import { checkOwnFolder } from '../../util/files/private-folder.ts'
 import { givenLines, givenText } from '../user-input.ts'
 import { EXIT, type Format, printResult, say } from '../output.ts'
 
@@ -84,7 +83,7 @@ export async function verifyFolder(folder: string, format: Format): Promise<numb
     throw new NightshiftError('NS_E_CONFIG', `the data in ${folder} has no mirror to check it with`, {
       remedy: 'start the node: it makes a new mirror from its database'
     })
-  await checkOwnFolder(folder)
+  await checkDataFolder(folder)
   const { dir, mirrorDir } = storeFolders(folder)
   const database = await checkDatabase(dir)
   const { peerId } = await loadIdentity(folder)

@@ -5,13 +5,12 @@ import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
 import type { Checkpoint } from '../../ledger/checkpoint.ts'
 import { counted, shortPeer } from '../../model/words.ts'
-import { storeFolders } from '../../node/data-folder.ts'
+import { checkDataFolder, storeFolders } from '../../node/data-folder.ts'
 import { archiveFolders, repairArchive } from '../../storage/journal-archive.ts'
 import { repairFromMirror } from '../../storage/repair.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { confirmed } from '../consent.ts'
 import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
-import { checkOwnFolder } from '../../util/files/private-folder.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import { verifyFile, verifyFolder } from './ledger-verify.ts'
@@ -114,7 +113,7 @@ async function repair(command: ConfirmedCommand): Promise<number> {
   const folder = folderOf(command.data)
   const question = `The database in ${folder} is rebuilt from its mirror; the present one is kept beside it. Go on?`
   if (!(await confirmed(command, question))) return EXIT.error
-  await checkOwnFolder(folder)
+  await checkDataFolder(folder)
   const { dir, mirrorDir } = storeFolders(folder)
   const { position, snapshot, batches, kept } = await repairFromMirror(dir, mirrorDir, say)
   const archiveFiles = await repairArchive(archiveFolders(folder), say)

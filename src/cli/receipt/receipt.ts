@@ -12,7 +12,7 @@ import { checkRelativePath } from '../../model/paths.ts'
 import type { Signer } from '../../model/services.ts'
 import { counted } from '../../model/words.ts'
 import { loadIdentity } from '../../network/identity.ts'
-import { openNodeStore } from '../../node/data-folder.ts'
+import { checkDataFolder, openNodeStore } from '../../node/data-folder.ts'
 import { nodeSigner, peerVerifier } from '../../protocol/signing.ts'
 import { createLogger } from '../../util/logger.ts'
 import { dataFolder } from '../../util/paths.ts'
@@ -23,7 +23,6 @@ import { MOST_LINE_CHARS, type Problems } from '../../verification/sealed-file.t
 import type { WorkerReceiptCheck, WorkerStatement } from '../../verification/worker-receipt.ts'
 import { lifetimeReceipt } from '../../worker/payments.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { checkOwnFolder } from '../../util/files/private-folder.ts'
 import { givenLines } from '../user-input.ts'
 import { addCommand, ALLOW_PROCESS_ISOLATION, type Run, wholeIn, withCoordinator } from '../options.ts'
 import { type CommandOptions, EXIT, present, printResult } from '../output.ts'
@@ -183,7 +182,7 @@ async function exportLifetime(command: CommandOptions & { readonly out: string }
     throw new NightshiftError('NS_E_CONFIG', `no worker has run on ${folder}`, {
       remedy: 'name the data folder of a worker with --data'
     })
-  await checkOwnFolder(folder)
+  await checkDataFolder(folder)
   const identity = await loadIdentity(folder)
   const signer = nodeSigner(identity.peerId, identity.privateKey.raw)
   const store = await openNodeStore(folder, identity, createLogger('warn', { role: 'worker' })).catch(

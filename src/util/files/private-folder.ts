@@ -23,10 +23,7 @@ export async function privateFolder(path: string): Promise<void> {
   })
 }
 
-/**
- * To be called before the data of a node is opened: even to be read, a database writes to where links in it lead.
- * @throws NS_E_CONFIG when it is missing or belongs to another user, and as `checkOwner`
- */
+/** @throws NS_E_CONFIG when the folder of a node is missing or belongs to another user, and as `checkOwner` */
 export async function checkOwnFolder(path: string): Promise<void> {
   const { uid } = await stat(path).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `there is no folder ${path} that you may read`, {
