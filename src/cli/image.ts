@@ -12,7 +12,7 @@ import { OWN, type Recipe, readRecipe } from '../images/recipes/recipe.ts'
 import { formatReference, parseReference } from '../images/references.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
-import { saveStream } from '../util/files/replace-file.ts'
+import { saveNamed } from '../util/files/replace-file.ts'
 import { cacheFolder } from '../util/paths.ts'
 import { requireTrustInRecipe } from './consent.ts'
 import { Leaving } from './leaving.ts'
@@ -117,7 +117,7 @@ async function build(dir: string, command: BuildCommand): Promise<number> {
   try {
     const { id, bytes, archive } = await makeImage(name, recipe, leaving.signal)
     if (command.out !== undefined) {
-      await saveArchive(archive(name, leaving.signal), command.out)
+      await saveArchive(async () => archive(name, leaving.signal), command.out)
       if (command.out !== '-')
         printResult(command.output, { name, id, bytes, out: command.out }, `${name} is in ${command.out}`)
       return EXIT.done
@@ -146,7 +146,10 @@ async function sizeOf(file: string): Promise<number> {
 
 async function exportImage(name: string, command: CommandOptions & { readonly out: string }): Promise<void> {
   const client = await findCoordinator(command.data)
-  await saveArchive(await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`), command.out)
+  await saveArchive(
+    async () => await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`),
+    command.out
+  )
   if (command.out === '-') return
   const { size } = await stat(command.out)
   printResult(
@@ -157,9 +160,9 @@ async function exportImage(name: string, command: CommandOptions & { readonly ou
   )
 }
 
-async function saveArchive(data: AsyncIterable<Uint8Array>, out: string): Promise<void> {
-  if (out === '-') await pipeline(data, process.stdout)
-  else await saveStream(out, data)
+async function saveArchive(read: () => Promise<AsyncIterable<Uint8Array>>, out: string): Promise<void> {
+  if (out === '-') await pipeline(await read(), process.stdout)
+  else await saveNamed(out, read)
 }
 
 async function remove(name: string, command: CommandOptions): Promise<void> {

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { readdir, readFile, symlink } from 'node:fs/promises'
+import { chmod, readdir, readFile, symlink } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -54,3 +54,16 @@ it.each([
   expect(await readFile(join(home, 'receipt.json'), 'utf8')).toBe('mine')
   for (const _ of ['first', 'again']) expect((await run(command, 'disk')).exitCode).toBe(0)
 })
+
+it.each(['ledger export', 'ledger checkpoint', 'image export x'])(
+  '"%s" writes no file where a link leads',
+  async command => {
+    const home = await folder({ notes: 'mine' })
+    await Promise.all([symlink(join(home, 'notes'), 'file'), symlink(home, 'folder')])
+    expect((await run(command, 'file')).exitCode).toBe(0)
+    // any user can have made the link then
+    await chmod('.', 0o777)
+    if (process.platform === 'linux') expect((await run(command, 'folder/notes')).told).toContain('NS_E_PATH_UNSAFE')
+    expect(await readFile(join(home, 'notes'), 'utf8')).toBe('mine')
+  }
+)

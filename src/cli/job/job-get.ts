@@ -7,7 +7,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
 import { counted } from '../../model/words.ts'
 import { withHeldFolder } from '../../util/files/other-users.ts'
-import { openNew, replaceFile, saveStream } from '../../util/files/replace-file.ts'
+import { openNew, replaceFile, saveNamed } from '../../util/files/replace-file.ts'
 import { type CommandOptions, EXIT, formatBytes, formatTime, printResult, say } from '../output.ts'
 import { claimResultFolder, downloadFiles, folderBelow, saveFiles, saveResult } from './result-folder.ts'
 
@@ -126,7 +126,7 @@ function chunkFolder({ jobId, chunk }: ChunkView): string {
 
 export async function saveReceipt(client: Nightshift, id: string, file: string, signal?: AbortSignal): Promise<void> {
   const path = `/v1/computing/jobs/${id}/receipt`
-  await withHeldFolder(file, async held => await saveStream(held, await client.stream(path, signal)))
+  await saveNamed(file, async () => await client.stream(path, signal))
 }
 
 async function saveLogs(client: Nightshift, path: string, target: string): Promise<void> {

@@ -1,6 +1,6 @@
-import { createWriteStream, existsSync } from 'node:fs'
-import { writeFile } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
 import type { Checkpoint } from '../../ledger/checkpoint.ts'
@@ -9,6 +9,7 @@ import { checkDataFolder, storeFolders } from '../../node/data-folder.ts'
 import { archiveFolders, repairArchive } from '../../storage/journal-archive.ts'
 import { repairFromMirror } from '../../storage/repair.ts'
 import { dataFolder } from '../../util/paths.ts'
+import { saveNamed } from '../../util/files/replace-file.ts'
 import { confirmed } from '../consent.ts'
 import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
@@ -56,7 +57,8 @@ async function checkpoint(command: CommandOptions & { readonly out?: string }): 
   const { out } = command
   const api = await findCoordinator(command.data)
   const taken = await api.post<Checkpoint>('/v1/wallet/checkpoint')
-  if (out !== undefined) await writeFile(out, `${JSON.stringify(await api.get('/v1/wallet/checkpoint'))}\n`)
+  if (out !== undefined)
+    await saveNamed(out, async () => Readable.from(`${JSON.stringify(await api.get('/v1/wallet/checkpoint'))}\n`))
   printResult(
     command.output,
     taken,
@@ -72,8 +74,9 @@ async function exportJournal(
 ): Promise<void> {
   const { out } = command
   const since = command.sinceCheckpoint === true ? '?since=checkpoint' : ''
-  const data = await (await findCoordinator(command.data)).stream(`/v1/wallet/journal${since}`)
-  await pipeline(data, out === '-' ? process.stdout : createWriteStream(out))
+  const api = await findCoordinator(command.data)
+  const read = async () => await api.stream(`/v1/wallet/journal${since}`)
+  await (out === '-' ? pipeline(await read(), process.stdout) : saveNamed(out, read))
   if (out !== '-')
     printResult(
       command.output,

@@ -16,7 +16,7 @@ import { checkDataFolder, openNodeStore } from '../../node/data-folder.ts'
 import { nodeSigner, peerVerifier } from '../../protocol/signing.ts'
 import { createLogger } from '../../util/logger.ts'
 import { dataFolder } from '../../util/paths.ts'
-import { saveStream } from '../../util/files/replace-file.ts'
+import { saveNamed } from '../../util/files/replace-file.ts'
 import { type JobReceiptCheck, ReceiptCheck } from '../../verification/check-receipt.ts'
 import type { ChunkLine, JobStatement } from '../../verification/job-receipt.ts'
 import { MOST_LINE_CHARS, type Problems } from '../../verification/sealed-file.ts'
@@ -195,7 +195,7 @@ async function exportLifetime(command: CommandOptions & { readonly out: string }
   )
   const { out } = command
   try {
-    await saveStream(out, Readable.from(lifetimeReceipt(store, signer, Date.now())))
+    await saveNamed(out, async () => Readable.from(lifetimeReceipt(store, signer, Date.now())))
   } finally {
     await store.close()
   }

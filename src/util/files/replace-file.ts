@@ -1,6 +1,8 @@
+import { createWriteStream } from 'node:fs'
 import { type FileHandle, link, open, rename, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { OF_SHELL, withHeldFolder } from './other-users.ts'
 
 /**
  * Replaces a file in one step: after a crash or a power loss it has its old content or the new one, whole. The new
@@ -34,7 +36,7 @@ export async function openNew(path: string, mode?: number): Promise<FileHandle> 
 }
 
 /** Writes data as it comes to a file, which has its name only once it is whole. */
-export async function saveStream(path: string, data: AsyncIterable<Uint8Array>): Promise<void> {
+async function saveStream(path: string, data: AsyncIterable<Uint8Array>): Promise<void> {
   const part = `${path}.part`
   try {
     await pipeline(data, (await openNew(part)).createWriteStream())
@@ -43,6 +45,19 @@ export async function saveStream(path: string, data: AsyncIterable<Uint8Array>):
     await rm(part, { force: true })
     throw error
   }
+}
+
+/**
+ * The same for a file that a user named. It takes the place of a link, which may be another user's or a stranger's.
+ * @param read called once the file is open: an answer that is not read would keep the command from ending
+ * @throws NS_E_PATH_UNSAFE where another user has led the way to it elsewhere
+ */
+export async function saveNamed(path: string, read: () => Promise<AsyncIterable<Uint8Array>>): Promise<void> {
+  const data = (async function* () {
+    yield* await read()
+  })()
+  if (OF_SHELL.test(path) || path === '/dev/null') await pipeline(data, createWriteStream(path))
+  else await withHeldFolder(path, async held => await saveStream(held, data))
 }
 
 /** Gives a file or folder another name, which survives power loss when this resolves. Its content must be flushed. */
