@@ -324,3 +324,16 @@ it.runIf(process.getuid?.() === 0)('nor where the shared folder itself is named,
   await symlink(join(dir, 'parts/out'), link)
   await expect(saveResult(client, 'tuesday', link)).rejects.toMatchObject(refused)
 })
+
+it.runIf(process.platform === 'linux')(
+  'no folder of a result is made where another user has led the way since',
+  async () => {
+    const system = await folder()
+    // any user can have made the link then
+    await chmod(dir, 0o777)
+    await symlink(system, join(dir, 'out'))
+    await expect(folderBelow(join(dir, 'out'), 'nologin/a')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+    expect(await readdir(system)).toEqual([])
+    expect(await readdir(await folderBelow(join(dir, 'plain'), 'a/b'))).toEqual([])
+  }
+)

@@ -1,4 +1,4 @@
-import { constants, mkdir, open } from 'node:fs/promises'
+import { constants, open } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
@@ -6,7 +6,7 @@ import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
 import { existingPart, placeBehindLink } from '../../util/files/folder-files.ts'
-import { checkOwner, withHeldFolder } from '../../util/files/other-users.ts'
+import { checkOwner, makeFolders, withHeldFolder } from '../../util/files/other-users.ts'
 import { resultNames } from '../../util/files/result-names.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
 import type { Nightshift } from './nightshift.ts'
@@ -104,7 +104,7 @@ export class ResultFile {
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by a link`, {
         remedy: 'name that place itself, if you mean it'
       })
-    await mkdir(dirname(path), { recursive: true })
+    await makeFolders(dirname(path))
     const file = await withHeldFolder(path, async held => await open(held, REPLACING)).catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link`, { remedy: 'name the file that you mean' })

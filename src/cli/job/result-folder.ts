@@ -1,5 +1,5 @@
 import { constants, existsSync } from 'node:fs'
-import { lstat, mkdir, open, readdir, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
+import { lstat, open, readdir, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path'
 import type { Nightshift } from '../../api/client/nightshift.ts'
@@ -11,7 +11,14 @@ import { resultNames } from '../../util/files/result-names.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { existingPart, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
-import { checkOwner, folderContains, isLedAway, withHeldFolder, withoutWayUp } from '../../util/files/other-users.ts'
+import {
+  checkOwner,
+  folderContains,
+  isLedAway,
+  makeFolders,
+  withHeldFolder,
+  withoutWayUp
+} from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
 import { earlierFiles, RESULT_RECORD, writeResultRecord } from './result-record.ts'
 
@@ -156,7 +163,7 @@ export async function folderBelow(dir: string, path: string): Promise<string> {
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${folder} leads out of ${dir} by a link`, {
       remedy: 'remove the link, or choose another folder'
     })
-  await mkdir(folder, { recursive: true })
+  await makeFolders(folder)
   // not earlier, or another user could make it meanwhile
   await checkOwner(folder)
   return folder
@@ -343,7 +350,7 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
     removed++
     // only empty folders can be removed this way
     for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder))
-      await rmdir(join(dir, folder)).catch(() => undefined)
+      await withHeldFolder(join(dir, folder), rmdir).catch(() => undefined)
   }
   return removed
 }

@@ -1,5 +1,16 @@
 import { constants, existsSync, fstatSync, readFileSync, type Stats } from 'node:fs'
-import { access, type FileHandle, lstat, open, readFile, readlink, realpath, stat, statfs } from 'node:fs/promises'
+import {
+  access,
+  type FileHandle,
+  lstat,
+  mkdir,
+  open,
+  readFile,
+  readlink,
+  realpath,
+  stat,
+  statfs
+} from 'node:fs/promises'
 import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
@@ -165,6 +176,22 @@ export async function withHeldFolder<T>(file: string, use: (file: string) => Pro
   } finally {
     await folder.close()
   }
+}
+
+/**
+ * Makes a folder and those above it, but none where another user leads: even an empty one can stop logins.
+ * @throws as `withHeldFolder`
+ */
+export async function makeFolders(named: string): Promise<void> {
+  const path = resolve(named)
+  if ((await stat(path).catch(() => undefined))?.isDirectory() === true) return
+  const missing = [path]
+  for (let above = dirname(path); !existsSync(above); above = dirname(above)) missing.push(above)
+  const isOwn = (await wayAlong(dirname(missing.at(-1) ?? path))).passed.length === 0
+  if (isOwn) await mkdir(path, { recursive: true })
+  else
+    for (const next of missing.reverse())
+      await withHeldFolder(next, async held => await mkdir(held, { recursive: true }))
 }
 
 /** The real path of what was opened by a name. Only Linux tells; elsewhere it is where the name leads now. */
