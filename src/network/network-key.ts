@@ -1,9 +1,10 @@
 import { createCipheriv, createHmac, randomBytes } from 'node:crypto'
-import { open, readFile, stat } from 'node:fs/promises'
+import { open, stat } from 'node:fs/promises'
 import type { MessageStream } from '@libp2p/interface'
 import { byteStream } from '@libp2p/utils'
 import { NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
+import { obeyedText } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 
 /** Has a connection of a private network encrypt all that is sent on it. Resolves with what decrypts all that comes. */
@@ -17,7 +18,7 @@ const NONCE_BYTES = 24
 
 /**
  * Loads the key of a private network. A node without the key cannot even begin a connection.
- * @throws NS_E_CONFIG when the file is missing, readable by others, or no such key
+ * @throws NS_E_CONFIG when the file is missing, readable by others, or no such key; and as `obeyedText`
  */
 export async function loadNetworkKey(file: string): Promise<Protector> {
   return protectorOf(await readNetworkKey(file))
@@ -76,7 +77,7 @@ export async function readNetworkKey(file: string): Promise<Uint8Array> {
       remedy: `let only its owner read it: chmod 600 ${file}`
     })
   }
-  const text = size > KEY_BYTES * 2 ? '' : await readFile(file, 'utf8')
+  const text = size > KEY_BYTES * 2 ? '' : await obeyedText(file)
   if (!FORMAT.test(text)) {
     throw new NightshiftError('NS_E_CONFIG', `${file} is not a network key`, {
       remedy: 'copy it again from a node of the network; a new one is made with "nightshift key network --out FILE"'

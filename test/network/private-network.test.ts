@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { chmod, readFile, stat, writeFile } from 'node:fs/promises'
+import { chmod, chown, readFile, stat, writeFile } from 'node:fs/promises'
 import { type AddressInfo, connect, createServer } from 'node:net'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { multiaddrConnectionPair } from '@libp2p/utils'
 import { describe, expect, it, vi } from 'vitest'
 import { encryption } from '../../src/network/limits/openings.ts'
@@ -135,5 +135,11 @@ describe('a private network', () => {
       message: expect.stringContaining('not a network key') as string
     })
     await expect(startNode({ networkKey: `${file}.missing` })).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+  })
+
+  it.runIf(process.getuid?.() === 0)('takes no key that another user has put into a shared folder', async () => {
+    const file = await newKey()
+    await Promise.all([chown(file, 4711, 4711), chmod(dirname(file), 0o1777)])
+    await expect(startNode({ networkKey: file })).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 })
