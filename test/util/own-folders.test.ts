@@ -33,6 +33,11 @@ describe.runIf(process.getuid?.() === 0)('a cache that another user could make w
     await expect(claimOwnFolders()).rejects.toMatchObject(refused)
   })
 
+  it.each(['CACHE', 'CONFIG', 'DATA'])('and where the folder for %s is itself the shared one', async name => {
+    vi.stubEnv(`NIGHTSHIFT_${name}`, shared)
+    await expect(claimOwnFolders()).rejects.toMatchObject(refused)
+  })
+
   it('is made at once where the home itself is shared', async () => {
     vi.stubEnv('HOME', shared)
     await claimOwnFolders()

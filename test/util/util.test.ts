@@ -84,6 +84,14 @@ describe.skipIf(process.platform === 'win32')('a private folder', () => {
     await expect(privateFolder(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
   })
 
+  it.runIf(process.getuid?.() === 0)('or has what another user put there while it was open, at every try', async () => {
+    await chmod(dir, 0o1777)
+    await privateFolder(join(dir, 'state'))
+    await chown(join(dir, 'state'), 65534, 65534)
+    for (const _ of ['first', 'again']) await expect(privateFolder(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+    expect((await stat(dir)).mode & 0o7777).toBe(0o1777)
+  })
+
   it.runIf(process.getuid?.() === 0)('or in one that another user made first in a shared folder', async () => {
     await chmod(dir, 0o1777)
     await privateFolder(join(dir, 'nodes'))

@@ -65,7 +65,7 @@ async function checkPassed(passed: readonly Passed[]): Promise<void> {
 }
 
 /** Whether a folder is like /tmp, where all users, or those of a group, make theirs. */
-function isShared({ mode }: Stats): boolean {
+export function isShared({ mode }: Stats): boolean {
   return (mode & STICKY) !== 0 && (mode & (GROUP_WRITES | ALL_WRITE)) !== 0
 }
 

@@ -1,26 +1,44 @@
-import { chmod, mkdir, stat } from 'node:fs/promises'
+import { chmod, lstat, mkdir, readdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { resolve } from 'node:path'
+import { join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder, privateFolders } from '../paths.ts'
-import { checkOwner, folderContains, isFreeForAll } from './other-users.ts'
+import { checkOwner, folderContains, isFreeForAll, isShared } from './other-users.ts'
 
 /**
  * Makes a folder that only this user can enter. One that was there before is closed to others, together with all that
  * is in it.
- * @throws NS_E_CONFIG when it belongs to another user, who could change what is in it
+ * @throws NS_E_CONFIG when it or something in it belongs to another user, who could change what is in it
  */
 export async function privateFolder(path: string): Promise<void> {
   await mkdir(path, { recursive: true, mode: 0o700 })
   if (process.platform === 'win32') return
   await checkOwnFolder(path)
-  if (((await stat(path)).mode & 0o077) === 0) return
+  const { mode } = await stat(path)
+  if ((mode & 0o077) === 0) return
   await chmod(path, 0o700).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `the folder ${path} cannot be closed to other users`, {
       remedy: 'choose a folder on a disk that knows the permissions of files',
       cause
     })
   })
+  // not earlier, or they could add it meanwhile
+  const theirs = (mode & 0o022) === 0 ? undefined : await entryOfOthers(path)
+  if (theirs === undefined) return
+  // or the next call would take it
+  await chmod(path, mode)
+  throw new NightshiftError('NS_E_CONFIG', `${theirs} belongs to another user`, {
+    remedy: 'choose a folder that is new, or one in which only you have written'
+  })
+}
+
+/** Settings of another user would be followed, and a database in their folder be theirs to read. */
+async function entryOfOthers(folder: string): Promise<string | undefined> {
+  for (const name of await readdir(folder)) {
+    const uid = (await lstat(join(folder, name)).catch(() => undefined))?.uid ?? 0
+    if (uid !== 0 && uid !== process.getuid?.()) return join(folder, name)
+  }
+  return undefined
 }
 
 /** @throws NS_E_CONFIG when the folder of a node is missing or belongs to another user, and as `checkOwner` */
@@ -50,6 +68,11 @@ export async function claimOwnFolders(): Promise<void> {
     if (await isFreeForAll(folder))
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${folder} cannot be made, and another user could take its name`, {
         remedy: 'make that folder, or the one that a link there leads to; or choose another'
+      })
+    const info = await stat(folder).catch(() => undefined)
+    if (info !== undefined && isShared(info))
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `other users may put files into ${folder}, which would be obeyed`, {
+        remedy: `name a new folder in it, such as ${join(folder, 'nightshift')}`
       })
   }
 }
