@@ -20,11 +20,11 @@ export function storeFolders(dataDir: string): { readonly dir: string; readonly 
 export async function checkDataFolder(dataDir: string): Promise<void> {
   await checkOwnFolder(dataDir)
   for (const name of await readdir(dataDir))
-    if (/^(state|mirror|archive)/iu.test(name)) await checkLinks(join(dataDir, name))
+    if (/^(state(\.building|\.repaired)?|mirror|archive)$/iu.test(name)) await checkLinks(join(dataDir, name))
 }
 
 /** How the names in a database, a mirror and an archive begin. */
-const OF_STORE = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journal)-\d|lost\+found)/
+const OF_STORE = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journal)-\d|lost\+found|\.DS_Store)/
 
 /** The folder itself may be a link, as to a second disk, where nothing else is there. */
 async function checkLinks(dir: string): Promise<void> {
