@@ -290,6 +290,16 @@ it('a link leads a result only to a folder that is empty, or has an earlier one'
   await mkdir(join(home, 'runs'))
   await symlink(join(home, 'runs'), join(dir, 'runs'))
   for (const day of ['monday', 'tuesday']) await saveResult(client, day, join(dir, 'runs', day))
+  await writeFile(join(home, 'runs/tuesday.log'), 'mine')
+  await saveResult(client, 'parts', join(dir, 'runs/wednesday'))
+})
+
+it('nor to a new one in a project that only has a result below it, where Python would find a package', async () => {
+  const project = await folder({ 'main.py': 'mine', 'theirs/.nightshift-result.json': {} })
+  await symlink('..', join(project, 'theirs/results'))
+  const saved = saveResult(client, 'tuesday', join(project, 'theirs/results/json'))
+  await expect(saved).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect((await readdir(project)).sort()).toEqual(['main.py', 'theirs'])
 })
 
 it.runIf(process.getuid?.() === 0)(

@@ -129,9 +129,12 @@ export async function checkResultFolder(dir: string): Promise<void> {
   const refusal = (what: string): NightshiftError =>
     new NightshiftError('NS_E_USAGE', `${dir} leads to ${what}`, { remedy: 'name that folder itself, if you mean it' })
   if (await hidesByLink(dir, place)) throw refusal(`the hidden folder ${place}`)
-  if ((await leavesByLink(dir)) && (await isForOtherThings(place))) throw refusal(`${place}, among other files`)
+  const isAway = await leavesByLink(dir)
+  if (isAway && (await isForOtherThings(place))) throw refusal(`${place}, among other files`)
   const there = existingPart(resolve(dir))
   if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
+  // the user may keep logs beside the folders of results from now on
+  if (isAway && !existsSync(place) && !existsSync(join(there, RESULT_RECORD))) await writeResultRecord(there, '', [])
 }
 
 /**
@@ -147,9 +150,11 @@ export async function claimResultFolder(dir: string): Promise<void> {
 /** A new folder counts as the one that it is made in: Python would take it for a package there. */
 async function isForOtherThings(place: string): Promise<boolean> {
   const there = existingPart(place)
-  const names = (await readdir(there)).filter(name => !name.endsWith('.part'))
-  const forResults = there === place ? ['.'] : ['.', ...names]
-  return names.length > 0 && !forResults.some(name => existsSync(join(there, name, RESULT_RECORD)))
+  const entries = (await readdir(there, { withFileTypes: true })).filter(({ name }) => !name.endsWith('.part'))
+  // a project has results below it too, and a stranger's folder there may say that it is one
+  const hasFiles = entries.some(entry => !entry.isDirectory() && !entry.name.endsWith('.receipt.json'))
+  const forResults = there === place || hasFiles ? ['.'] : ['.', ...entries.map(({ name }) => name)]
+  return entries.length > 0 && !forResults.some(name => existsSync(join(there, name, RESULT_RECORD)))
 }
 
 /**
