@@ -10,10 +10,14 @@ const FUZZY = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
 
 type IsHeld = (net: SimulatedNetwork, event: CoordinatorEvent) => boolean
 
-const isFileOfLie: IsHeld = (net, event) =>
-  event.kind === 'results-stored' &&
-  event.value === resultHash({ exitCode: 0, files: [fileOf(event.chunk, true, 'x')] }) &&
-  net.coordinator.jobs.get(event.jobId)?.chunks[event.chunk]?.state === 'ACTIVE'
+const isFileOf =
+  (coalition: string): IsHeld =>
+  (net, event) =>
+    event.kind === 'results-stored' &&
+    event.value === resultHash({ exitCode: 0, files: [fileOf(event.chunk, true, coalition)] }) &&
+    net.coordinator.jobs.get(event.jobId)?.chunks[event.chunk]?.state === 'ACTIVE'
+
+const isFileOfLie = isFileOf('x')
 
 const isReferenceRun: IsHeld = (_, event) => event.kind === 'reference-done'
 
@@ -114,6 +118,23 @@ it('a worker that contradicts the audit of another and keeps its own files back 
   const job = net.coordinator.jobs.get(record.id)
   expect(job?.resultChecksDue.size).toEqual(1)
   expect([...(job?.batches.values() ?? [])].filter(({ heldSince }) => heldSince !== undefined).length).toEqual(0)
+})
+
+it('an accomplice that keeps the files of a third result back does not end the wait of a liar', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
+  const lies = ({ ran, epoch }: SimulatedTask) => epoch === 1 && (ran < 7 || ran % 5 === 0)
+  net.addWorker('liar', { taskMs: 4000, slots: 1, lies, coalition: 'x', network: 'one' })
+  net.addWorker('honest', { taskMs: 6000, slots: 1, network: 'honest' })
+  holdBack(net, isFileOf('y'))
+  const config = { replicas: undefined, taskTimeout: 3600 }
+  const record = { ...simulatedJob('j-aaaaaaaaaaaaaaaa', config, 500_000_000_000n, FUZZY), seed: 's1' }
+  proveAll(net, record)
+  net.submit(record, 400)
+  net.quiet(50_000)
+  expect(record.disputes).toEqual(1)
+  net.addWorker('accomplice', { taskMs: 6000, slots: 1, lies: true, coalition: 'y', network: 'two' })
+  net.quiet(150_000)
+  expect(net.wrong(record.id)).toEqual([])
 })
 
 it('a dispute that is left open in a stalled job does not make each later job wait', () => {

@@ -176,16 +176,17 @@ function contradictedSince(state: CoordinatorState, { appClass, record }: Job): 
   for (const chunk of jobs.flatMap(job => chunksAt(job, job.active))) {
     if (chunk.attempts.length < 2) continue
     const results = revealedAttempts(chunk)
-    // else one that checks could keep its own files back, and have all results of others run twice
-    const owing = results.filter(result => owesFiles(state, result))
-    for (const audited of (owing.length > 0 ? owing : results).filter(
-      ({ commitment }) => commitment?.batch !== undefined
-    ))
-      for (const { leasedAt } of results.filter(other => countedValue(other) !== countedValue(audited)))
+    for (const audited of results.filter(({ commitment }) => commitment?.batch !== undefined))
+      for (const { leasedAt } of results.filter(other => contradicts(state, other, audited)))
         for (const name of [audited.worker, hostOf(audited)])
           since.set(name, Math.min(leasedAt, since.get(name) ?? Infinity))
   }
   return since
+}
+
+/** One that alone owes its files does not: it could keep them back, and have all results of others run twice. */
+function contradicts(state: CoordinatorState, other: RevealedAttempt, audited: RevealedAttempt): boolean {
+  return countedValue(other) !== countedValue(audited) && (owesFiles(state, audited) || !owesFiles(state, other))
 }
 
 /** Large files of an honest worker take a while: that is no news before this time. */
