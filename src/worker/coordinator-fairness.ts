@@ -66,6 +66,7 @@ const CAUSED_BY_USERS: readonly (string | undefined)[] = [
   'JOB_ENDED',
   'CHUNK_FAILED',
   'BANNED',
+  'LEASES_EXPIRED',
   'RESULT_CHECKER_FAILED'
 ]
 

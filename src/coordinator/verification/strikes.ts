@@ -92,7 +92,7 @@ export function chargeHost(turn: Turn, { job, chunk: decided, attempt }: Found, 
 }
 
 const HOST_REFUSED = {
-  no: reason('BANNED', 'too many other results of its host were wrong'),
+  no: reason('LEASES_EXPIRED', 'too many other results of its host were wrong'),
   failed: reason('RESULT_CHECKER_FAILED', "the app's result checker could not read another result of its host")
 }
 
