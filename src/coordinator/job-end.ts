@@ -13,7 +13,8 @@ import { chunksAt, type Job } from './job-state.ts'
 import { OUTPUTS, UNCLEANED } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { dropLateResults } from './verification/apply.ts'
-import { tellDraw } from './verification/audits.ts'
+import { tellDraw, withheldResults } from './verification/audits.ts'
+import { doubtWorker } from './verification/strikes.ts'
 
 /** The output is whole. It stays here, and is copied to the job's destination where there is one. */
 export function takeOutputs(turn: Turn, job: Job, outputs: readonly FileRef[]): void {
@@ -56,6 +57,8 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   const why = reason('JOB_ENDED', `job ${job.record.id} ended: ${state}`)
   dropLateResults(turn, job, why)
   settleJob(turn, job)
+  // else a liar would keep the files of each audited lie back until the job is given up, and never be caught
+  for (const found of withheldResults(turn, job)) doubtWorker(turn, found)
   for (const chunk of chunksAt(job, job.active)) {
     for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
     if (chunk.state === 'ACTIVE' || chunk.state === 'VERIFIED') chunk.state = 'PENDING'

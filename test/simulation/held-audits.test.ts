@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { resultHash } from '../../src/model/files.ts'
-import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { appClass, hostName, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { fileOf, type SimulatedTask } from './simulated-worker.ts'
@@ -70,6 +70,23 @@ it('a job that waits for those files says so, and is not held up for as long as 
   net.run(300_000, ({ record }) => !waiting.includes(record.id) || record.state === 'COMPLETED')
   for (const id of waiting)
     expect([net.coordinator.jobs.get(id)?.record.state, net.wrong(id)]).toEqual(['COMPLETED', []])
+})
+
+it.each([
+  [70_000, true],
+  [1000, false]
+])('a job is aborted %i ms after it asked for such files: their host is caught: %s', (ms, isCaught) => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ epoch }) => epoch === 1, coalition: 'x', network: 'one' })
+  net.addWorker('honest', { taskMs: 1000, slots: 1, network: 'honest' })
+  holdBack(net, isFileOfLie)
+  const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined, taskTimeout: 300 }, undefined, FUZZY)
+  proveAll(net, record)
+  net.submit(record, 16)
+  net.run(60_000, ({ resultChecksDue }) => resultChecksDue.size > 0)
+  net.quiet(ms)
+  net.onCoordinator({ kind: 'abort', jobId: record.id })
+  expect(['one', 'honest'].map(host => net.coordinator.reputations.has(hostName(host)))).toEqual([isCaught, false])
 })
 
 /** The lies that count after 140 s. The first seven results of a proven liar are wrong, and then every fifth. */

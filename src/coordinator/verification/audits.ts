@@ -201,6 +201,17 @@ export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
   return [...job.batches.values()].some(({ heldSince = now }) => now - heldSince >= QUIET_MS) ? HELD_UP : undefined
 }
 
+/** For each worker a result in a batch whose files a result checker has long waited for, though there was room. */
+export function withheldResults({ state, now }: Turn, job: Job): readonly Found[] {
+  const withheld = new Map<string, Found>()
+  if (state.isFull === true || (state.fullUntil ?? -Infinity) > now - QUIET_MS) return []
+  for (const chunk of chunksAt(job, job.resultChecksDue.keys()))
+    for (const attempt of revealedAttempts(chunk))
+      if (attempt.commitment?.batch !== undefined && owesFiles(state, attempt, now - QUIET_MS))
+        withheld.set(attempt.worker, { job, chunk, attempt })
+  return [...withheld.values()]
+}
+
 function drawAll(members: readonly Member[]): readonly Member[] {
   for (const { attempt } of members) if (attempt.commitment !== undefined) attempt.commitment.auditBy ??= 'any'
   return members

@@ -70,9 +70,10 @@ function hasFilesHere({ self, awaitedFiles }: CoordinatorState, { worker, result
   return worker === self || result.files?.length === 0 || awaitedFiles.get(result)?.state === 'here'
 }
 
-/** True while the files of a result are waited for. */
-export function owesFiles({ awaitedFiles }: CoordinatorState, { result }: RevealedAttempt): boolean {
-  return (awaitedFiles.get(result)?.state ?? 'here') !== 'here'
+/** True while the files of a result are waited for. @param since they were by then already */
+export function owesFiles({ awaitedFiles }: CoordinatorState, { result }: RevealedAttempt, since = Infinity): boolean {
+  const awaited = awaitedFiles.get(result)
+  return awaited !== undefined && awaited.state !== 'here' && awaited.since <= since
 }
 
 export function noteFilesHere(turn: Turn, chunk: Chunk, value: string): void {
