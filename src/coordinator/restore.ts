@@ -21,6 +21,7 @@ import {
   BATCHES,
   CHUNKS,
   CONTRIBUTORS,
+  HAS_ADOPTED,
   INCARNATION,
   INCIDENTS,
   JOB_SPECS,
@@ -70,6 +71,7 @@ export async function loadCoordinator(
     await loadLedger(store, boot.signer)
   )
   await loadChannels(store, state)
+  if ((await HAS_ADOPTED.get(store)) === true) state.adoptsUpTo = state.ledger.head.seq
   await loadRecords(store, state, now)
   await store.batch([INCARNATION.put(state.incarnation)])
   return state
@@ -129,6 +131,7 @@ export function freshState(
     contributors: new Map(),
     spending: new Map(),
     ahead: new Map(),
+    adoptsUpTo: -1,
     jobs: new Map(),
     openJobs: new Set(),
     newJobs: new Map(),

@@ -165,6 +165,11 @@ export interface CoordinatorState {
   readonly unpaid: Map<string, bigint>
   /** receipts of this coordinator that its ledger does not know, until they are adopted */
   readonly ahead: Map<string, SignedReceipt>
+  /**
+   * such receipts are adopted without asking up to this entry of their ledger: none (-1) until the operator has adopted
+   * any, then all, and after a restart those that cannot mean that this start is from an old copy too
+   */
+  adoptsUpTo: number
 }
 
 /**

@@ -176,3 +176,5 @@ export const UNACKED_RECEIPTS = new Collection<StoredReceipt>('receipt')
 export const ACKED_RECEIPTS = new Collection<StoredReceipt>('acked')
 /** receipts of this coordinator that its ledger does not know, by worker */
 export const UNKNOWN_RECEIPTS = new Collection<StoredReceipt>('ahead')
+/** Set once the operator has had such receipts adopted. */
+export const HAS_ADOPTED = new StoredValue<boolean>('has-adopted')

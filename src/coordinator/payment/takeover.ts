@@ -15,7 +15,7 @@ import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Refusal, Resume, ResumeReply, Incarnation as WireIncarnation } from '../../protocol/control.ts'
 import { fromHex } from '../../util/hex.ts'
 import type { CoordinatorState } from '../state.ts'
-import { INCARNATION, UNKNOWN_RECEIPTS } from '../tables.ts'
+import { HAS_ADOPTED, INCARNATION, UNKNOWN_RECEIPTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { channelOf, ledgerIsBehind, postedTo, resendReceipts, resetChannel } from './receipts.ts'
 
@@ -27,12 +27,25 @@ const GREETING_MS = 1000
  * coordinator signed both, so they are right even where the ledger says otherwise.
  */
 export function compareReceipts(turn: Turn, worker: string, resume: Resume): void {
+  const { state } = turn
   if (!mayGreet(turn, worker)) return
   const receipt = ownReceipt(turn, worker, resume)
-  if (receipt !== undefined && contradictsLedger(turn.state, worker, receipt)) fallBehind(turn, worker, receipt)
+  const isNews =
+    receipt !== undefined && contradictsLedger(state, worker, receipt) && noteUnknown(turn, worker, receipt)
   if (resume.seen !== undefined) onLaterStart(turn, worker, resume.seen)
-  if (ledgerIsBehind(turn.state) && turn.state.config.adoptReceipts === true) adoptReceipts(turn)
-  if (!ledgerIsBehind(turn.state)) resendReceipts(turn, worker, receipt?.receipt.seq ?? 0)
+  if (isNews && areOfLostLedger(state)) adoptAll(turn, [])
+  else if (ledgerIsBehind(state) && state.config.adoptReceipts === true) adoptReceipts(turn)
+  else if (isNews) stopWork(turn, worker)
+  if (!ledgerIsBehind(state)) resendReceipts(turn, worker, receipt?.receipt.seq ?? 0)
+}
+
+/**
+ * True for receipts of a ledger that the operator has given up already. A stranger can keep some back, or show two of
+ * one number in turns, and would stop all work each time.
+ */
+function areOfLostLedger({ ahead, adoptsUpTo, shown, incarnation }: CoordinatorState): boolean {
+  if (shown !== undefined && shown.incarnation >= incarnation) return false
+  return [...ahead.values()].every(({ receipt }) => receipt.ledger.seq <= adoptsUpTo)
 }
 
 function mayGreet({ state, now }: Turn, worker: string): boolean {
@@ -103,6 +116,15 @@ export function adoptReceipts(turn: Turn): void {
       'NS_E_USAGE',
       'there is nothing to adopt: the ledger knows every receipt that workers have shown'
     )
+  state.adoptsUpTo = Infinity
+  turn.write(HAS_ADOPTED.put(true))
+  const connected = [...state.workers.values()].filter(worker => worker.connected).map(worker => worker.peer)
+  adoptAll(turn, connected)
+}
+
+/** @param others workers that are told of this start again, beside those that showed the receipts */
+function adoptAll(turn: Turn, others: readonly string[]): void {
+  const { state } = turn
   for (const [worker, receipt] of state.ahead) {
     adoptOne(turn, worker, receipt)
     turn.write(UNKNOWN_RECEIPTS.delete(worker))
@@ -110,8 +132,7 @@ export function adoptReceipts(turn: Turn): void {
   const workers = [...state.ahead.keys()]
   state.ahead.clear()
   takeOver(turn)
-  const connected = [...state.workers.values()].filter(worker => worker.connected).map(worker => worker.peer)
-  for (const worker of new Set([...connected, ...workers]))
+  for (const worker of new Set([...others, ...workers]))
     turn.send(worker, { resumeReply: { ...resumeStateFor(state, worker), drop: [] } })
 }
 
@@ -169,12 +190,18 @@ function contradictsLedger(state: CoordinatorState, worker: string, { receipt, h
   return ours !== undefined && ours.hash !== hash
 }
 
-function fallBehind(turn: Turn, worker: string, receipt: SignedReceipt): void {
+/** @returns false when this or a later one of the worker is known already */
+function noteUnknown(turn: Turn, worker: string, receipt: SignedReceipt): boolean {
   const { state } = turn
   const known = state.ahead.get(worker)
-  if (known !== undefined && known.receipt.seq >= receipt.receipt.seq) return
+  if (known !== undefined && known.receipt.seq >= receipt.receipt.seq) return false
   state.ahead.set(worker, receipt)
   turn.write(UNKNOWN_RECEIPTS.put(worker, { body: receipt.body, signature: receipt.signature }))
+  return true
+}
+
+function stopWork(turn: Turn, worker: string): void {
+  const { state } = turn
   for (const job of state.jobs.values()) job.awards.clear()
   turn.warn(behindReason(state)?.text ?? '', { worker, code: 'COORDINATOR_BEHIND' })
 }

@@ -1,0 +1,76 @@
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
+import { channelOf } from '../../src/coordinator/payment/receipts.ts'
+import { loadCoordinator } from '../../src/coordinator/restore.ts'
+import type { CoordinatorState } from '../../src/coordinator/state.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
+import { receiptToWire, type SignedReceipt } from '../../src/ledger/payment-receipt.ts'
+import type { Write } from '../../src/model/services.ts'
+import { folder } from '../support/folder.ts'
+import { openPlainStore } from '../support/plain-store.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+/** One history of a coordinator: it has paid a job, and the first receipt to w1 is not acknowledged. */
+function history(id: string, chunks: number): { net: SimulatedNetwork; receipt: SignedReceipt } {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  net.withholdReceipts = true
+  for (const name of ['w1', 'w2']) net.addWorker(name, { taskMs: 100 })
+  net.submit(simulatedJob(id), chunks)
+  net.run(60_000)
+  net.quiet(2000)
+  return { net, receipt: channelOf(net.coordinator, 'w1').unacked[0] as SignedReceipt }
+}
+
+function greeting(receipt: SignedReceipt): CoordinatorEvent {
+  return { kind: 'message', peer: 'w1', message: { resume: { live: [], receipt: receiptToWire(receipt) } } }
+}
+
+function oneTurn(state: CoordinatorState, now: number, ...events: readonly CoordinatorEvent[]): readonly Write[] {
+  const turn = new Turn(state, now)
+  for (const event of events) handleCoordinatorEvent(turn, event)
+  finishCoordinatorTurn(turn)
+  return turn.writes()
+}
+
+/** The coordinator as it starts again from what is on its disk. */
+async function reloaded(net: SimulatedNetwork, more: readonly Write[] = []): Promise<CoordinatorState> {
+  const { signer, bootId, config } = net.coordinator
+  const store = await openPlainStore(join(await folder(), 'state'))
+  try {
+    await store.batch([...net.written(), ...more])
+    return await loadCoordinator(store, { signer, bootId }, config, net.now)
+  } finally {
+    await store.close()
+  }
+}
+
+/** The worker has two receipts of one number and sum, and the operator has adopted the one of the lost ledger. */
+function adopted() {
+  const [lost, { net, receipt }] = [history('j-aaaaaaaaaaaaaaaa', 4).receipt, history('j-bbbbbbbbbbbbbbbb', 4)]
+  net.onCoordinator(greeting(lost))
+  expect(net.coordinator.ahead.size).toBe(1)
+  net.onCoordinator({ kind: 'adopt-receipts' })
+  return { net, other: receipt }
+}
+
+it('a worker does not stop the work again with another receipt once the operator has adopted one', () => {
+  const { net, other } = adopted()
+  net.quiet(2000)
+  net.onCoordinator(greeting(other))
+  expect(net.coordinator.ahead.size).toBe(0)
+  expect(channelOf(net.coordinator, 'w1').hash).toBe(other.hash)
+})
+
+it('after a restart only a receipt of a longer ledger does, as this start may be from an old copy again', async () => {
+  const { net, other } = adopted()
+  const behind: number[] = []
+  for (const receipt of [other, history('j-cccccccccccccccc', 20).receipt]) {
+    const state = await reloaded(net)
+    oneTurn(state, net.now, { kind: 'peer-up', peer: 'w1', role: 'worker' }, greeting(receipt))
+    behind.push(state.ahead.size)
+  }
+  expect(behind).toEqual([0, 1])
+})
