@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
-import { channelOf } from '../../src/coordinator/payment/receipts.ts'
+import { channelOf, postedTo, promised } from '../../src/coordinator/payment/receipts.ts'
 import { loadCoordinator } from '../../src/coordinator/restore.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
@@ -73,4 +73,16 @@ it('after a restart only a receipt of a longer ledger does, as this start may be
     behind.push(state.ahead.size)
   }
   expect(behind).toEqual([0, 1])
+})
+
+it('pay that a worker asks for in the turn in which its receipt is adopted is owed once', async () => {
+  const { receipt } = history('j-aaaaaaaaaaaaaaaa', 4)
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  for (const name of ['w1', 'w2']) net.addWorker(name, { taskMs: 1000, slots: 1 })
+  net.submit(simulatedJob('j-bbbbbbbbbbbbbbbb'), 20)
+  net.run(60_000, ({ unpaid }) => unpaid.size > 2)
+  const asking: CoordinatorEvent = { kind: 'message', peer: 'w1', message: { settleRequest: {} } }
+  const writes = oneTurn(net.coordinator, net.now, asking, greeting(receipt), { kind: 'adopt-receipts' })
+  const state = await reloaded(net, writes)
+  expect(promised(channelOf(state, 'w1'))).toBe(postedTo(state, 'w1'))
 })

@@ -122,6 +122,8 @@ export function resetChannel(turn: Turn, worker: string, truth: SignedReceipt, o
   const before = channelOf(turn.state, worker)
   for (const receipt of before.unacked) turn.write(UNACKED_RECEIPTS.delete([worker, receipt.receipt.seq]))
   turn.write(ACKED_RECEIPTS.delete(worker))
+  // the ledger has what this turn posted, so the receipt and `owed` account for it already
+  turn.posted.delete(worker)
   const { seq, cumulative } = truth.receipt
   saveChannel(turn, { ...newPayerChannel(turn.state.self, worker), seq, cumulative, hash: truth.hash, owed })
 }
