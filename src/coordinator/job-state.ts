@@ -169,6 +169,8 @@ export interface JobRecord {
   risk: number
   /** workers that were caught, and their hosts, until their paid results have been looked at again */
   doubted?: readonly string[]
+  /** it went on in a ledger that was lost, where workers may have been shown the lots of attempts that come again */
+  areLotsKnown?: true
 
   // what came of it
   /** output files, listed under a key of their own */

@@ -8,10 +8,16 @@ import type { CoordinatorState } from '../../src/coordinator/state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { receiptToWire, type SignedReceipt } from '../../src/ledger/payment-receipt.ts'
 import type { Write } from '../../src/model/services.ts'
+import { fromHex, hex } from '../../src/util/hex.ts'
+import { drawnNumber, lotOf } from '../../src/verification/audit-draw.ts'
+import { commitment } from '../../src/verification/commitment.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import type { WorkerAttempt } from '../../src/worker/attempts.ts'
 import { folder } from '../support/folder.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import { readReceipt, receiptOf } from './receipt.ts'
 
 /** One history of a coordinator: it has paid a job, and the first receipt to w1 is not acknowledged. */
 function history(id: string, chunks: number): { net: SimulatedNetwork; receipt: SignedReceipt } {
@@ -85,4 +91,32 @@ it('pay that a worker asks for in the turn in which its receipt is adopted is ow
   const writes = oneTurn(net.coordinator, net.now, asking, greeting(receipt), { kind: 'adopt-receipts' })
   const state = await reloaded(net, writes)
   expect(promised(channelOf(state, 'w1'))).toBe(postedTo(state, 'w1'))
+})
+
+it('a liar that was shown the lots of a job before its ledger was lost is caught all the same', async () => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  const record = simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: undefined })
+  const lies = ({ chunk, epoch }: { chunk: number; epoch: number }) => epoch === 1 && chunk % 5 !== 0
+  net.addWorker('liar', { taskMs: 100, slots: 4, lies })
+  for (const name of ['w1', 'w2']) net.addWorker(name, { taskMs: 1000, slots: 1 })
+  const apps = { [appClass(record.spec.app)]: { passes: 200, at: net.now } }
+  for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+  const handle = net.onWorker.bind(net)
+  net.onWorker = (name, event) => {
+    if (name !== 'liar' || event.kind !== 'task-done' || !event.result.ok) return handle(name, event)
+    const { id } = net.worker(name).attempts.get(event.key) as WorkerAttempt
+    const { value } = event.result
+    const numberOf = (nonce: Uint8Array) =>
+      drawnNumber(lotOf(record.seed, id), commitment(id, name, fromHex(value), nonce))
+    // the lowest numbers are audited
+    const nonces = Array.from({ length: 20 }, () => net.random.bytes(32)).sort((a, b) => numberOf(a) - numberOf(b))
+    handle(name, { ...event, result: { ...event.result, nonce: hex(nonces.at(lies(id) ? -1 : 0) as Uint8Array) } })
+  }
+  net.quiet(2000)
+  net.submit(record, 60)
+  net.onCoordinator(greeting(history('j-aaaaaaaaaaaaaaaa', 4).receipt))
+  net.onCoordinator({ kind: 'adopt-receipts' })
+  net.run(600_000)
+  expect([record.state, net.wrong(record.id).length]).toEqual(['COMPLETED', 0])
+  expect(readReceipt(await receiptOf(net, record.id)).chunks).toHaveLength(60)
 })

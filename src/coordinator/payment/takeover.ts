@@ -11,6 +11,7 @@ import {
 import { formatByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { reason, type Reason } from '../../model/reasons.ts'
+import { jobFinal } from '../../model/states.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Refusal, Resume, ResumeReply, Incarnation as WireIncarnation } from '../../protocol/control.ts'
 import { fromHex } from '../../util/hex.ts'
@@ -116,6 +117,11 @@ export function adoptReceipts(turn: Turn): void {
       'NS_E_USAGE',
       'there is nothing to adopt: the ledger knows every receipt that workers have shown'
     )
+  for (const job of state.adoptsUpTo === Infinity ? [] : state.jobs.values()) {
+    if (jobFinal(job.record.state)) continue
+    job.record.areLotsKnown = true
+    turn.saveJob(job)
+  }
   state.adoptsUpTo = Infinity
   turn.write(HAS_ADOPTED.put(true))
   const connected = [...state.workers.values()].filter(worker => worker.connected).map(worker => worker.peer)

@@ -83,21 +83,26 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
       member.attempt.state === 'COMMITTED' && member.attempt.reveal.askedAt === undefined
   )
   if (committed.length === 0) return
-  const { id: jobId, seed } = job.record
+  const { id: jobId, seed, areLotsKnown } = job.record
   const results: BatchResult[] = committed.map(({ chunk, attempt }) => [
     chunk.index,
     attempt.epoch,
     attempt.commitment.hash
   ])
   const passed = passesFor(turn.state, job, worker, turn.now, committed[0]?.attempt.network)
-  const drawn = drawBatch(seed, jobId, results, auditRate(passed, job.policy))
+  const rate = auditRate(passed, job.policy)
+  const drawn = drawBatch(seed, jobId, results, rate)
+  // a worker that knows its lots can choose what they draw: so as many are drawn again, by lots that are never shown
+  const secretSeed = `${seed}/secret`
+  const secret = areLotsKnown === true ? drawBatch(secretSeed, jobId, results, rate) : undefined
   const id = `${turn.state.incarnation}.${++turn.state.batchId}`
   for (const [place, found] of committed.entries()) {
     const { chunk, attempt } = found
     const { commitment } = attempt
     commitment.batch = { id, place }
-    if (drawn.has(place))
-      commitment.auditBy = isTrustedAudit(lotOf(seed, idOf(found)), hashOf(attempt)) ? 'trusted' : 'any'
+    const drawnBy = secret?.has(place) === true ? secretSeed : drawn.has(place) ? seed : undefined
+    if (drawnBy !== undefined)
+      commitment.auditBy = isTrustedAudit(lotOf(drawnBy, idOf(found)), hashOf(attempt)) ? 'trusted' : 'any'
     attempt.reveal = { askedAt: turn.now, lost: 0 }
     turn.askReveal(worker, id, { ...idOf(found), commitment: commitment.hash }, { drawFollows: true })
     turn.saveChunk(job, chunk)
