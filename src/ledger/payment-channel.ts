@@ -138,7 +138,7 @@ export interface PayeeChannel {
   readonly kept: readonly SignedReceipt[]
 }
 
-type ReceiptRefusal = 'NOT_OURS' | 'OLD' | 'GAP' | 'COVERED_TWICE' | 'UNDERPAID' | 'WRONG_SUM'
+type ReceiptRefusal = 'NOT_OURS' | 'OLD' | 'GAP' | 'UNDERPAID' | 'WRONG_SUM'
 
 export type Taken =
   /** must be stored and synced before the payee acknowledges it */
@@ -159,7 +159,8 @@ export function highest(channel: PayeeChannel): SignedReceipt | undefined {
 /**
  * Takes a receipt whose signature is valid. `priceOf` returns the agreed price of a
  * hold without receipt, or undefined for an unknown hold (one side lost its data).
- * Unknown holds may raise the sum of a receipt, but never lower it.
+ * Unknown holds may raise the sum of a receipt, but never lower it. A payer that
+ * goes on from a backup may cover a hold a second time.
  */
 export function takeReceipt(
   channel: PayeeChannel,
@@ -185,9 +186,6 @@ function checkSum(
   priceOf: (holdId: string) => bigint | undefined
 ): Taken {
   const { receipt } = signed
-  const before = new Set(channel.kept.flatMap(kept => kept.receipt.covers))
-  const twice = receipt.covers.find(holdId => before.has(holdId))
-  if (twice !== undefined) return refused('COVERED_TWICE', `hold ${twice} is in an earlier receipt`)
   const prices = receipt.covers.map(priceOf)
   const known = prices.reduce<bigint>((sum, price) => sum + (price ?? 0n), 0n)
   const amount = receipt.cumulative - channel.cumulative

@@ -192,10 +192,6 @@ describe('a channel of receipts', () => {
     expect(line.to.seq).toBe(0)
     expect(line.deliver(forged({})).kind).toBe('accepted')
     expect(line.deliver(forged({})).kind).toBe('repeated')
-    expect(line.deliver(forged({ seq: 2, cumulative: 5n, prevHash: line.to.hash }))).toMatchObject({
-      kind: 'refused',
-      code: 'COVERED_TWICE'
-    })
     const stranger = forged({}, namedSigner('stranger'))
     expect(() => openReceipt(stranger.body, stranger.signature, payee)).toThrow('signature')
   })

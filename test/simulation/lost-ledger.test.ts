@@ -120,3 +120,21 @@ it('a liar that was shown the lots of a job before its ledger was lost is caught
   expect([record.state, net.wrong(record.id).length]).toEqual(['COMPLETED', 0])
   expect(readReceipt(await receiptOf(net, record.id)).chunks).toHaveLength(60)
 })
+
+it('an honest worker takes the pay for attempts that it has had before the ledger was lost', () => {
+  const runJob = (net: SimulatedNetwork): void => {
+    net.submit(simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: 1 }), 4)
+    net.run(60_000)
+    net.quiet(2000)
+  }
+  const [before, after] = [new SimulatedNetwork(1), new SimulatedNetwork(2, { incarnation: 2 })]
+  before.addWorker('w1', { taskMs: 100 })
+  runJob(before)
+  // as after its restart
+  before.worker('w1').ended.clear()
+  after.takeWorker('w1', before.worker('w1'), { taskMs: 100 })
+  after.quiet(1000)
+  after.onCoordinator({ kind: 'adopt-receipts' })
+  runJob(after)
+  expect(channelOf(after.coordinator, 'w1')).toMatchObject({ cumulative: 2n * before.earned('w1'), unacked: [] })
+})
