@@ -93,6 +93,8 @@ export async function logTail(logFile: string): Promise<string> {
 
 /** True while the process is there and works on the node's data folder, or on the one around those of its crew. */
 export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>): Promise<boolean> {
+  // they may be from a stranger's file: a signal to -1 goes to all processes, and the words of each end with ""
+  if (!(node.pid > 0) || node.dataDir === '') return false
   try {
     process.kill(node.pid, 0)
   } catch {

@@ -45,6 +45,7 @@ it.runIf(process.platform === 'linux')(
         seen.mockReturnValue(platform)
         expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '/cluster/worker-1' })).toBe(false)
         expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '60' })).toBe(true)
+        for (const pid of [other.pid ?? 0, -1]) expect(await nodeIsRunning({ pid, dataDir: '' })).toBe(false)
       }
     } finally {
       seen.mockRestore()
