@@ -1,10 +1,11 @@
-import { statfsSync } from 'node:fs'
+import { statfsSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { describe, expect, it } from 'vitest'
 import { EngineImageStore } from '../../src/execution/containers/engine-image-store.ts'
-import type { ContainerEngine } from '../../src/execution/containers/engine.ts'
+import { type ContainerEngine, containerdFolder, type EngineInfo } from '../../src/execution/containers/engine.ts'
 import type { ImageContent, ReadyImage } from '../../src/execution/containers/image-store.ts'
 import type { TaskFailure } from '../../src/execution/failures.ts'
 import { freeBytes } from '../../src/util/files/disk-reserve.ts'
@@ -13,29 +14,39 @@ import { getImage, scratch } from './support/tasks.ts'
 
 const MIB = 1024 * 1024
 
-it('Podman gets no image where the disk has no room for the copy that it makes first', async () => {
+it('an engine gets no image where a disk has no room for it, or for the copy that Podman makes first', async () => {
   const dataDir = scratch()
   const { image, parts } = makeImage([await tar([{ name: 'a', content: 'a' }])])
-  const unpacked = 0.6 * (await freeBytes(dataDir))
-  const load = async (name: string): Promise<void> => {
+  const free = await freeBytes(dataDir)
+  const load = async (info: Partial<EngineInfo>, share: number): Promise<void> => {
     const loadImage = async (archive: Readable): Promise<Readable> =>
       Readable.from([(await buffer(archive)).subarray(0, 0)])
-    const store = new EngineImageStore({
-      api: { loadImage, getImage },
-      info: { name, dataDir }
-    } as unknown as ContainerEngine)
+    const store = new EngineImageStore({ api: { loadImage, getImage }, info } as unknown as ContainerEngine)
     const content = {
       from: 'c',
       config: parts.get(image.config.sha256) ?? new Uint8Array(),
       diffIds: [''],
       layer: ({ sha256 }: { readonly sha256: string }) => Readable.from([parts.get(sha256)]),
       keep: () => {},
-      unpackedBytes: () => unpacked
+      unpackedBytes: () => share * free
     }
     await store.load(image, content, new AbortController().signal)
   }
-  await load('docker')
-  await expect(load('podman')).rejects.toThrow(/disk of this machine is full/)
+  await load({ name: 'docker', dataDir, containerdDir: dataDir }, 0.6)
+  await expect(load({ name: 'podman', dataDir }, 0.6)).rejects.toThrow(/disk of this machine is full/)
+  const apart = { name: 'docker', dataDir: join(dataDir, 'elsewhere'), containerdDir: dataDir } as const
+  await expect(load(apart, 1.5)).rejects.toThrow(/disk of this machine is full/)
+})
+
+it.each([
+  ['version = 2\nroot = "/big/images" # moved\n', '/big/images'],
+  ["  root='/big'\r\n[grpc]\n", '/big'],
+  ['#root = "/big"\n[plugins]\n  root = "/run/other"\n', '/var/lib/containerd'],
+  [undefined, '/var/lib/containerd']
+])('containerd with the settings %j keeps images in %s', async (settings, folder) => {
+  const file = join(scratch(), 'config.toml')
+  if (settings !== undefined) writeFileSync(file, settings)
+  expect(await containerdFolder(file)).toBe(folder)
 })
 
 describe.each([

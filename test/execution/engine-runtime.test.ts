@@ -3,6 +3,7 @@ import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { ContainerExecutor } from '../../src/execution/containers/container-executor.ts'
+import { connectEngine, containerdFolder } from '../../src/execution/containers/engine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { scratch } from './support/tasks.ts'
 
@@ -69,4 +70,19 @@ it.each([
   onTestFinished(async () => await executor.close())
   await executor.selfTest(new AbortController().signal).catch(() => undefined)
   expect(notes.join()).toContain(isKept ? '--oci-seccomp' : 'needs Docker Engine')
+})
+
+it('Docker tells that containerd has its images, and whether that copies layers', async () => {
+  const infoOf = async (answer: object) =>
+    (await connectEngine(await engineWith(answer), new AbortController().signal)).info
+  const DriverStatus = [['driver-type', 'io.containerd.snapshotter.v1']]
+  expect(await infoOf({ Driver: 'overlayfs', DriverStatus })).toMatchObject({
+    containerdDir: await containerdFolder(),
+    copiesLayers: false
+  })
+  expect(await infoOf({ Driver: 'native', DriverStatus, Rootless: true })).toMatchObject({
+    containerdDir: undefined,
+    copiesLayers: true
+  })
+  expect((await infoOf({ Driver: 'overlay2', DriverStatus: null })).containerdDir).toBeUndefined()
 })

@@ -216,7 +216,7 @@ export class EngineImageStore implements ImageStore {
 
   /** @throws TaskFailure when what is coming would take the last space of the engine's disk */
   async #admit(): Promise<void> {
-    const { name, dataDir } = this.#engine.info
+    const { name, dataDir, containerdDir } = this.#engine.info
     let { bytes: kept, files: keptFiles } = this.#copying
     let copied = 0
     for (const { unpackedBytes, sentBytes, files } of this.#coming) {
@@ -226,6 +226,7 @@ export class EngineImageStore implements ImageStore {
     }
     const looks = [
       isDiskLow(dataDir, kept + copied, keptFiles),
+      ...(containerdDir === undefined ? [] : [isDiskLow(containerdDir, kept, keptFiles)]),
       ...(copied > 0 ? [isDiskLow(COPIES_FOLDER, copied)] : [])
     ]
     // the disk of one in a virtual machine is not ours

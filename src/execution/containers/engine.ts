@@ -1,5 +1,6 @@
 import { spawn } from 'node:child_process'
 import { existsSync, lstatSync, statSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { homedir } from 'node:os'
 import { basename, isAbsolute, join } from 'node:path'
@@ -27,6 +28,8 @@ export interface EngineInfo {
   readonly architecture: string
   /** where it keeps images; on this machine, unless it runs in a virtual one */
   readonly dataDir: string
+  /** where they may be instead, if Docker leaves them to containerd: that does not follow it to another disk */
+  readonly containerdDir?: string | undefined
 }
 
 export interface ContainerEngine {
@@ -48,6 +51,7 @@ interface InfoAnswer {
   readonly CgroupVersion?: string
   readonly CgroupDriver?: string
   readonly Driver?: string
+  readonly DriverStatus?: readonly (readonly string[])[] | null
   readonly MemoryLimit?: boolean
   readonly Runtimes?: Readonly<Record<string, { readonly path?: string; readonly runtimeArgs?: readonly string[] }>>
   readonly DefaultRuntime?: string
@@ -70,6 +74,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
     // a rootless Podman says that it does in any case, and may drop them without a word
     const setsLimits = !rootless || (info.CgroupVersion === '2' && info.CgroupDriver === 'systemd')
     const podman = (version.Components ?? []).some((part: { Name: string }) => /podman/i.test(part.Name))
+    const usesContainerd = (info.DriverStatus ?? []).flat().includes('io.containerd.snapshotter.v1')
     return {
       socket,
       api,
@@ -88,11 +93,13 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         rootless,
         remapped: options.some(option => option.includes('userns')),
         filters: podman || options.some(option => option.includes('seccomp')),
-        copiesLayers: info.Driver === 'vfs',
+        copiesLayers: info.Driver === 'vfs' || info.Driver === 'native',
         // Podman lists others too, but takes its usual one whatever a container asks for
         runtimes: podman ? [basename(info.DefaultRuntime ?? '')] : Object.keys(info.Runtimes ?? {}),
         architecture: String(version.Arch),
-        dataDir: info.DockerRootDir ?? ''
+        dataDir: info.DockerRootDir ?? '',
+        // a rootless one has its own
+        containerdDir: usesContainerd && !rootless ? await containerdFolder() : undefined
       }
     }
   } catch (error) {
@@ -101,6 +108,13 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
       remedy: 'start Docker or Podman, or name its socket with --engine'
     })
   }
+}
+
+/** Where the containerd of this machine keeps images. Docker does not tell it. */
+export async function containerdFolder(settingsFile = '/etc/containerd/config.toml'): Promise<string> {
+  // sections have settings of the same name
+  const [top = ''] = (await readFile(settingsFile, 'utf8').catch(() => '')).split(/^[ \t]*\[/m)
+  return /^[ \t]*root *= *(["'])(\/.*?)\1/m.exec(top)?.[2] ?? '/var/lib/containerd'
 }
 
 /** The first socket that exists; undefined without one. */
