@@ -132,7 +132,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
       'cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max 2>/dev/null; ' +
       'cat /sys/fs/cgroup/memory/memory.memsw.limit_in_bytes /sys/fs/cgroup/memory.swap.max 2>/dev/null; ' +
       'cat /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/pids.max 2>/dev/null; ' +
-      'ulimit -n; ulimit -c; cat /proc/1/oom_score_adj'
+      'ulimit -n; ulimit -H -c; cat /proc/1/oom_score_adj'
     const { log } = await rig.run(image, script)
     const [memory, swap, pids, files, core, adj] = log.trim().split('\n')
     expect(memory).toBe(String(64 * 1024 * 1024))

@@ -1,8 +1,10 @@
+import { spawn } from 'node:child_process'
+import { readFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { PassThrough } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import type Docker from 'dockerode'
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { runContainer } from '../../src/execution/containers/container.ts'
 import type { UsageReader } from '../../src/execution/containers/usage.ts'
 import { LogCapture } from '../../src/execution/log-capture.ts'
@@ -57,7 +59,7 @@ class SlowContainer {
   }
 }
 
-function run(container: SlowContainer, cores = () => 1) {
+function run(container: SlowContainer, cores = () => 1, mayDump = false) {
   const listeners = new Set<() => void>()
   const gate = {
     isOpen: true,
@@ -78,7 +80,8 @@ function run(container: SlowContainer, cores = () => 1) {
     logs: new LogCapture(10, undefined),
     signal: ending.signal,
     gate,
-    cores
+    cores,
+    mayDump
   })
   const turn = (isOpen: boolean): void => {
     gate.isOpen = isOpen
@@ -139,5 +142,31 @@ describe('a container that is held', () => {
     await delay(1)
     ending.abort()
     expect((await ended).stopped).toMatchObject({ code: 'CANCELLED' })
+  })
+})
+
+describe.runIf(process.platform === 'linux')('a container whose engine may have dropped its limit for dumps', () => {
+  const limitsOf = (pid = process.pid) =>
+    /^Max core file size +(\w+) +(\w+)/m.exec(readFileSync(`/proc/${pid}/limits`, 'utf8'))?.slice(1)
+
+  // the mounts of a container name its id, as those of any process name /proc
+  it.each([
+    ['has it before it starts', '/proc', () => ['0', '0']],
+    ['leaves a process of this machine alone that only has the same number', 'c0ffee'.repeat(10), limitsOf]
+  ])('%s', async (_, id, expected) => {
+    const first = spawn('cat')
+    onTestFinished(() => void first.kill('SIGKILL'))
+    let atStart: unknown
+    const container: SlowContainer = Object.assign(new SlowContainer(), {
+      id,
+      inspect: () => Promise.resolve({ State: { OOMKilled: false, Pid: first.pid } }),
+      start: () => {
+        atStart = limitsOf(first.pid)
+        container.exits(0)
+        return Promise.resolve()
+      }
+    })
+    await run(container, undefined, true).ended
+    expect(atStart).toEqual(expected())
   })
 })

@@ -1,12 +1,15 @@
+import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
+import { promisify } from 'node:util'
 import type Docker from 'dockerode'
 import { errorMessage } from '../../model/errors.ts'
 import type { Limits, LogStream, RunGate } from '../../model/task.ts'
 import { deadline } from '../../util/deadline.ts'
 import { areaFull, cancelledFailure, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
+import { processFile } from '../processes.ts'
 import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
@@ -23,6 +26,8 @@ interface RunBounds {
   readonly sockets: Pick<SocketLimits, 'around'>
   /** sums over all containers */
   readonly used: { cpuMs: number }
+  /** whether its engine may have dropped its limit for dumps of memory, see `forbidDumps` */
+  readonly mayDump?: boolean
   /** gets its first process once it runs; it must not go on where this fails */
   readonly fence?: ((pid: number) => Promise<void>) | undefined
   readonly logs: LogCapture
@@ -59,6 +64,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
   try {
     const { ended } = await bounds.sockets.around(container.id, limits.memoryMiB * 1024 * 1024, async () => {
       output = await started(attachOutput(container, logs))
+      if (bounds.mayDump === true) await forbidDumps(container)
       await started(container.start())
       return output
     })
@@ -93,6 +99,24 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     watch?.end()
     output?.close()
   }
+}
+
+const COMMAND_MS = 10_000
+
+/**
+ * A rootless Podman may drop the limits of processes without a word. A service of the machine then writes all addresses
+ * of an app that crashes to its disk, gigabytes of empty ones too, and keeps them after the task.
+ * @param container with its output attached: from then on its first process is there, and waits for the start
+ */
+async function forbidDumps(container: Docker.Container): Promise<void> {
+  const { Pid } = (await container.inspect()).State
+  // an engine in a virtual machine has other processes than this node
+  if ((await processFile(Pid, 'mountinfo'))?.includes(container.id) !== true) return
+  await promisify(execFile)('prlimit', [`--pid=${Pid}`, '--core=0'], { timeout: COMMAND_MS }).catch(
+    (error: unknown) => {
+      throw new TaskFailure(sandboxFailure(`it needs prlimit of the package "util-linux": ${errorMessage(error)}`))
+    }
+  )
 }
 
 const NO_PROGRAM =

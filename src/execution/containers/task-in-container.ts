@@ -115,6 +115,7 @@ class ContainerRun {
   async #runToEnd(): Promise<ProgramEnd | Failure> {
     const { host, task, io, image, container, folders, devices } = this.#input
     const { slots, workspace } = host
+    const { name, rootless } = workspace.engine.info
     const created: Docker.Container[] = []
     let hasSlot = false
     let why = ''
@@ -139,6 +140,7 @@ class ContainerRun {
                 usage: workspace.usage,
                 sockets: workspace.sockets,
                 used: host.used,
+                mayDump: name === 'podman' && rootless,
                 fence: isFenced(container) ? fenceNameServer : undefined,
                 logs: this.#logs,
                 signal,
