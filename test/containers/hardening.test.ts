@@ -143,8 +143,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(Number(adj)).toBeGreaterThanOrEqual(500)
   })
 
-  // an engine is asked for the same, see paused-container.test.ts
-  it.skipIf(HAS_ENGINE)('is held to the cores that its owner lends at the moment', async () => {
+  it('is held to the cores that its owner lends at the moment', async () => {
     let lent = 1
     const { log } = await rig.run(
       image,

@@ -6,6 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type Docker from 'dockerode'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { runContainer } from '../../src/execution/containers/container.ts'
+import type { EngineInfo } from '../../src/execution/containers/engine.ts'
 import type { UsageReader } from '../../src/execution/containers/usage.ts'
 import { LogCapture } from '../../src/execution/log-capture.ts'
 
@@ -59,7 +60,7 @@ class SlowContainer {
   }
 }
 
-function run(container: SlowContainer, cores = () => 1, mayDump = false) {
+function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineInfo> = {}) {
   const listeners = new Set<() => void>()
   const gate = {
     isOpen: true,
@@ -72,7 +73,7 @@ function run(container: SlowContainer, cores = () => 1, mayDump = false) {
   }
   const ending = new AbortController()
   const ended = runContainer(container as unknown as Docker.Container, {
-    limits: { wallMs: 10_000, memoryMiB: 64, outputBytes: 1, outputFiles: 1, logBytes: 10 },
+    limits: { wallMs: 10_000, memoryMiB: 64, outputBytes: 2 ** 40, outputFiles: 1, logBytes: 10 },
     area: { path: tmpdir(), fullness: () => Promise.resolve(undefined) },
     usage: { read: () => Promise.resolve(undefined) } as unknown as UsageReader,
     sockets: { around: async (_id, _bytes, start) => await start() },
@@ -81,7 +82,7 @@ function run(container: SlowContainer, cores = () => 1, mayDump = false) {
     signal: ending.signal,
     gate,
     cores,
-    mayDump
+    engine: { name: 'docker', rootless: false, limitsMemory: true, ...engine }
   })
   const turn = (isOpen: boolean): void => {
     gate.isOpen = isOpen
@@ -137,6 +138,19 @@ describe('a container that is held', () => {
     await ended
   })
 
+  it('is ended where its engine cannot take cores away, unless it keeps only a little too much', async () => {
+    const container = new SlowContainer()
+    const update = vi.spyOn(container, 'update').mockRejectedValue(new Error('not implemented'))
+    let lent = 2
+    const { ended } = run(container, () => lent)
+    await until(() => container.isStarted)
+    for (const cores of [4, 1.8, 1.5]) {
+      lent = cores
+      await vi.waitFor(() => expect(update).toHaveBeenCalledWith({ NanoCpus: cores * 1e9 }), 10_000)
+    }
+    expect((await ended).stopped).toMatchObject({ code: 'CANCELLED' })
+  })
+
   it('is ended although it was just starting', async () => {
     const { ended, ending } = run(new SlowContainer())
     await delay(1)
@@ -166,7 +180,7 @@ describe.runIf(process.platform === 'linux')('a container whose engine may have 
         return Promise.resolve()
       }
     })
-    await run(container, undefined, true).ended
+    await run(container, undefined, { name: 'podman', rootless: true }).ended
     expect(atStart).toEqual(expected())
   })
 })

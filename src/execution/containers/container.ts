@@ -14,20 +14,19 @@ import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { nanoCpus } from './container-spec.ts'
-import { abortable, engineGone, engineIsGone, statusOf } from './engine.ts'
+import { abortable, engineGone, type EngineInfo, engineIsGone, statusOf } from './engine.ts'
 import type { Full, ResultArea } from '../result-area.ts'
 import type { SocketLimits } from './socket-limits.ts'
 import type { UsageReader } from './usage.ts'
 
 interface RunBounds {
+  readonly engine: Pick<EngineInfo, 'name' | 'rootless' | 'limitsMemory'>
   readonly limits: Limits
   readonly area: ResultArea
   readonly usage: UsageReader
   readonly sockets: Pick<SocketLimits, 'around'>
   /** sums over all containers */
   readonly used: { cpuMs: number }
-  /** whether its engine may have dropped its limit for dumps of memory, see `forbidDumps` */
-  readonly mayDump?: boolean
   /** gets its first process once it runs; it must not go on where this fails */
   readonly fence?: ((pid: number) => Promise<void>) | undefined
   readonly logs: LogCapture
@@ -57,14 +56,14 @@ export class ProgramMissing extends Error {
  * @throws ProgramMissing when its program could not start
  */
 export async function runContainer(container: Docker.Container, bounds: RunBounds): Promise<ProgramEnd> {
-  const { limits, signal, logs } = bounds
+  const { engine, limits, signal, logs } = bounds
   let output: Output | undefined
   const running = new RunningContainer(container, bounds)
   let watch: RunWatch | undefined
   try {
     const { ended } = await bounds.sockets.around(container.id, limits.memoryMiB * 1024 * 1024, async () => {
       output = await started(attachOutput(container, logs))
-      if (bounds.mayDump === true) await forbidDumps(container)
+      if (engine.name === 'podman' && engine.rootless) await forbidDumps(container)
       await started(container.start())
       return output
     })
@@ -142,6 +141,26 @@ function missingProgram(exitCode: number, logs: LogCapture): string | undefined 
   return stdout === '' ? INIT_FAILURE.exec(stderr)?.[1] : undefined
 }
 
+const PERIOD_US = 100_000
+
+/** Podman does not know Docker's way to ask, or says yes and changes nothing. */
+async function setCores(container: Docker.Container, engine: EngineInfo['name'], cores: number): Promise<void> {
+  if (engine === 'docker') {
+    await container.update({ NanoCpus: nanoCpus(cores) })
+    return
+  }
+  const request = {
+    method: 'POST',
+    path: `/v4.3.0/libpod/containers/${container.id}/update`,
+    options: { cpu: { quota: Math.round((nanoCpus(cores) / 1e9) * PERIOD_US), period: PERIOD_US } },
+    statusCodes: { 200: true, 201: true }
+  }
+  const modem = container.modem as { dial: (request: object, done: (error: Error | null) => void) => void }
+  await promisify(modem.dial.bind(modem))(request)
+}
+
+/** The part of each task changes a little with their number, which is not worth the work that it has done. */
+const CORES_TOLERANCE = 1.25
 const END_KNOWN_MS = 10_000
 
 /** A container that is measured by the kernel's files. */
@@ -151,20 +170,23 @@ class RunningContainer implements Watched {
   readonly #bounds: RunBounds
   readonly #deleted: DeletedFiles
   #firstProcess: number | undefined
-  #cores: number
+  /** the last that its engine was asked for */
+  #askedCores: number
+  #heldCores: number
   peak = { cpuMs: 0, peakBytes: 0 }
 
   constructor(container: Docker.Container, bounds: RunBounds) {
     this.#container = container
     this.#bounds = bounds
-    this.#cores = bounds.cores()
+    this.#askedCores = this.#heldCores = bounds.cores()
     this.folder = bounds.area.path
     this.#deleted = new DeletedFiles(this.folder, bounds.limits.outputBytes)
   }
 
   async check(): Promise<Failure | undefined> {
     const { usage, used, limits } = this.#bounds
-    await this.#limitCores()
+    // the machine's owner comes first
+    if (!(await this.#limitCores())) return cancelledFailure()
     const [sample, full] = await Promise.all([usage.read(this.#container.id), this.#fullness().catch(() => undefined)])
     used.cpuMs += Math.max(0, (sample?.cpuMs ?? 0) - this.peak.cpuMs)
     if (sample !== undefined)
@@ -196,12 +218,20 @@ class RunningContainer implements Watched {
     )
   }
 
-  /** Its end is told by the wait for it, and an engine that cannot change a container leaves it as it was made. */
-  async #limitCores(): Promise<void> {
+  /** @returns false where it keeps far more than is lent now: not all engines and runtimes can change a container */
+  async #limitCores(): Promise<boolean> {
+    const { engine } = this.#bounds
     const cores = this.#bounds.cores()
-    if (cores === this.#cores) return
-    this.#cores = cores
-    await this.#container.update({ NanoCpus: nanoCpus(cores) }).catch(() => undefined)
+    if (cores === this.#askedCores) return true
+    this.#askedCores = cores
+    try {
+      await setCores(this.#container, engine.name, cores)
+      this.#heldCores = cores
+      return true
+    } catch {
+      // without control groups the next one would be held no better
+      return this.#heldCores <= cores * CORES_TOLERANCE || !engine.limitsMemory
+    }
   }
 
   async setPaused(isPaused: boolean): Promise<void> {

@@ -115,7 +115,6 @@ class ContainerRun {
   async #runToEnd(): Promise<ProgramEnd | Failure> {
     const { host, task, io, image, container, folders, devices } = this.#input
     const { slots, workspace } = host
-    const { name, rootless } = workspace.engine.info
     const created: Docker.Container[] = []
     let hasSlot = false
     let why = ''
@@ -135,12 +134,12 @@ class ContainerRun {
             io.signal,
             async signal =>
               await runContainer(next, {
+                engine: workspace.engine.info,
                 limits: task.limits,
                 area: folders.area,
                 usage: workspace.usage,
                 sockets: workspace.sockets,
                 used: host.used,
-                mayDump: name === 'podman' && rootless,
                 fence: isFenced(container) ? fenceNameServer : undefined,
                 logs: this.#logs,
                 signal,
