@@ -331,7 +331,8 @@ export function seccompProfile(): string {
   return JSON.stringify({
     defaultAction: 'SCMP_ACT_ALLOW',
     syscalls: [
-      refuse(['clone3'], ENOSYS),
+      // with no tracer it counts as missing, also in gVisor: that makes EPERM of each error, and no thread could start
+      { names: ['clone3'], action: 'SCMP_ACT_TRACE' },
       refuse([...FORBIDDEN.map(([name]) => name), ...Object.keys(FORBIDDEN_X64)], EPERM),
       ...REFUSALS.map(([[name], errno, ...when]) => refuse([name], errno, when.map(comparisonOf)))
     ]
