@@ -137,6 +137,7 @@ export class TarNames {
     const isFile = (kind || entryOf(block, this.#headers)?.kind) === TAR_KIND.file
     if (Number.isNaN(size) || (!isFile && size > 0)) this.#isPlain = false
     if (this.#isPlain) this.#content = size
+    // from the text, so that those count too which an engine reads where `entryOf` finds them unclear
     const attributes = (this.#headers.get(PAX) ?? '').split(' SCHILY.xattr.').length - 1
     this.count += 1 + Math.ceil(attributes / ATTRIBUTES_AS_FILE)
     const path = this.#tell(block)

@@ -110,10 +110,11 @@ export async function openEgress(
       }
     }
   } catch (error) {
-    log(
-      `Tasks get no network: the fence around it could not be built: ${errorMessage(error)}. ` +
-        'It needs the packages "iptables", "conntrack" and "util-linux".'
-    )
+    const needs =
+      (error as NodeJS.ErrnoException).path === NO_IP6
+        ? 'to write in /proc/sys, or a machine without IPv6'
+        : 'the packages "iptables", "conntrack" and "util-linux"'
+    log(`Tasks get no network: the fence around it could not be built: ${errorMessage(error)}. It needs ${needs}.`)
     if (hasBegun) await closeEgress(engine, log)
     return undefined
   }
@@ -125,7 +126,7 @@ async function prepareEgress(engine: ContainerEngine, resolver: string): Promise
   if (!hasBridge()) throw new Error('the engine has another network than this node')
   await raiseFence()
   // the fence has no rules for it, and a task may have an address of it after all
-  if (existsSync(NO_IP6)) await writeFile(NO_IP6, '1')
+  if (existsSync(NO_IP6) && readFileSync(NO_IP6, 'utf8').trim() !== '1') await writeFile(NO_IP6, '1')
   const servers = nameServers()
   const settings = (servers.length > 0 ? servers : [NAME_SERVER]).map(server => `nameserver ${server}\n`).join('')
   // tasks that run would find it empty for a moment
