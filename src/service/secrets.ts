@@ -68,7 +68,7 @@ export class Secrets {
   }
 
   async delete(userId: string, type: string, id: string): Promise<void> {
-    await this.#find(userId, id, type)
+    if (!(await this.#named(userId, id)).some(({ secretType }) => secretType === type)) throw noSecret(id)
     await this.#store.batch([SECRETS.delete([userId, type, id])])
   }
 
@@ -76,11 +76,8 @@ export class Secrets {
    * Opens a secret for a job of its user.
    * @throws NS_E_SECRET when it is not there, or has ended
    */
-  async login(userId: string, id: string, type?: string): Promise<Login> {
-    const { sealed, secretType, accessKey, params, expiresAt } = await this.#find(userId, id, type)
-    if ((expiresAt ?? Infinity) <= this.#clock.now())
-      throw new NightshiftError('NS_E_SECRET', `the secret ${id} has ended`, { remedy: 'store it again' })
-    return { accessKey, secretKey: this.#key.open(sealed, [userId, secretType, id].join('/')), params }
+  async login(userId: string, id: string): Promise<Login> {
+    return this.#open(userId, usualOf(await this.#named(userId, id), id))
   }
 
   /**
@@ -88,9 +85,9 @@ export class Secrets {
    * something else, as that of a job is for both of its places.
    */
   async webLogin(userId: string, id: string): Promise<Login | undefined> {
-    if ((await this.list(userId, 'http')).some(secret => secret.id === id)) return await this.login(userId, id, 'http')
-    await this.#find(userId, id)
-    return undefined
+    const named = await this.#named(userId, id)
+    const secret = named.find(isForWeb) ?? usualOf(named, id)
+    return isForWeb(secret) ? this.#open(userId, secret) : undefined
   }
 
   /**
@@ -100,13 +97,14 @@ export class Secrets {
    */
   async variables(userId: string, ids: readonly string[]): Promise<Variables> {
     const variables: Record<string, string> = {}
+    const named = ids.length === 0 ? [] : await this.#named(userId, ...ids)
     let bytes = 0
     for (const id of new Set(ids)) {
-      const { secretType } = await this.#find(userId, id)
-      const { accessKey, secretKey } = await this.login(userId, id)
+      const secret = usualOf(named, id)
+      const { accessKey, secretKey } = this.#open(userId, secret)
       bytes += Buffer.byteLength(accessKey + secretKey)
       for (const name of new Set([id, id.toUpperCase().replace(/[^A-Z0-9]/g, '_')]))
-        if (secretType === 'other') variables[name] = secretKey
+        if (secret.secretType === 'other') variables[name] = secretKey
         else Object.assign(variables, { [`${name}_ACCESS_KEY`]: accessKey, [`${name}_SECRET_KEY`]: secretKey })
     }
     if (bytes <= LIMITS.secretBytes) return variables
@@ -115,13 +113,27 @@ export class Secrets {
     })
   }
 
-  async #find(userId: string, id: string, type?: string): Promise<StoredSecret> {
+  /** Those of all types that have one of these ids. */
+  async #named(userId: string, ...ids: readonly string[]): Promise<readonly StoredSecret[]> {
     const found: StoredSecret[] = []
-    for await (const secret of SECRETS.values(this.#store, userId))
-      if (secret.id === id && (type === undefined || secret.secretType === type)) found.push(secret)
-    // one id may name the keys of both places of a job, and a web server's are asked for by their type
-    const secret = found.find(({ secretType }) => secretType !== 'http') ?? found[0]
-    if (secret !== undefined) return secret
-    throw new NightshiftError('NS_E_SECRET', `there is no secret ${id}`)
+    for await (const secret of SECRETS.values(this.#store, userId)) if (ids.includes(secret.id)) found.push(secret)
+    return found
   }
+
+  #open(userId: string, { id, sealed, secretType, accessKey, params, expiresAt }: StoredSecret): Login {
+    if ((expiresAt ?? Infinity) <= this.#clock.now())
+      throw new NightshiftError('NS_E_SECRET', `the secret ${id} has ended`, { remedy: 'store it again' })
+    return { accessKey, secretKey: this.#key.open(sealed, [userId, secretType, id].join('/')), params }
+  }
+}
+
+const isForWeb = ({ secretType }: Secret): boolean => secretType === 'http'
+const noSecret = (id: string): NightshiftError => new NightshiftError('NS_E_SECRET', `there is no secret ${id}`)
+
+/** One id may name the keys of both places of a job, and a web server's are asked for by their type. */
+function usualOf(secrets: readonly StoredSecret[], id: string): StoredSecret {
+  const named = secrets.filter(secret => secret.id === id)
+  const secret = named.find(secret => !isForWeb(secret)) ?? named[0]
+  if (secret === undefined) throw noSecret(id)
+  return secret
 }
