@@ -3,7 +3,7 @@ import type { ListedJob } from '../../src/dashboard/data.ts'
 
 // the page reads there which node serves it
 vi.stubGlobal('document', { querySelector: () => null })
-const { commandOf, draftOf, EMPTY } = await import('../../src/dashboard/pages/new-job/draft.ts')
+const { commandOf, draftOf, EMPTY, movedTo } = await import('../../src/dashboard/pages/new-job/draft.ts')
 
 const jobOf = (owner: string): ListedJob =>
   ({
@@ -38,4 +38,14 @@ it('what a template or a job of another user says runs nothing where its command
 it("a job like another user's names no template: its id could mean one's own, and give their app its data", () => {
   const templateOf = (owner: string): string => draftOf({ ...jobOf(owner), templateId: 'payroll' }, 'local').template
   expect([templateOf('eve'), templateOf('local')]).toEqual(['', 'payroll'])
+})
+
+it('a key stays with its web server: an address is tried while it is typed, also with half of a name', () => {
+  const secretAt = (address: string, before: string): string =>
+    movedTo(address, { address: before, secret: 'k' }).secret
+  expect(secretAt('https://example.co', 'https://example.com')).toBe('')
+  expect(secretAt('http://example.com/a', 'https://example.com/a')).toBe('')
+  expect(secretAt('https://example.co', '')).toBe('')
+  expect(secretAt('https://example.com/b', 'https://example.com/a')).toBe('k')
+  expect(secretAt('s3://other/', 's3://bucket/')).toBe('k')
 })

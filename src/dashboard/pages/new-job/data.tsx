@@ -8,7 +8,7 @@ import { useAnswer } from '../../data.ts'
 import { DropFiles } from '../../parts/drop-files.tsx'
 import { FailureNotice, Quiet } from '../../parts/states.tsx'
 import { bytes, countOf } from '../../words.ts'
-import { type Draft, isAddress } from './draft.ts'
+import { type Draft, isAddress, movedTo } from './draft.ts'
 import type { SentFiles } from './sent-files.ts'
 
 interface DataProps {
@@ -70,12 +70,12 @@ function Elsewhere({ address, secret, onChange }: ElsewhereProps) {
         placeholder="s3://, gs://, az:// or https://"
         error={address === '' || isAddress(address) ? undefined : 'It begins with s3://, gs://, az:// or https://'}
         value={address}
-        onChange={event => onChange({ address: event.currentTarget.value.trim() })}
+        onChange={event => onChange(movedTo(event.currentTarget.value.trim(), { address, secret }))}
       />
       {ids.length > 0 && (
         <Select
           label="Key to get in"
-          description="One of those on the page Keys; none for what is open to all"
+          description="One of those on the page Keys, chosen after the address; none for what is open to all"
           clearable
           data={ids}
           value={secret === '' ? null : secret}

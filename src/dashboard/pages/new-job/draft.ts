@@ -65,6 +65,16 @@ export function whereIs(dataSource: DataLocation | null | undefined): Pick<Draft
   return { address: address ?? '', secret: typeof secret === 'string' ? secret : '' }
 }
 
+/**
+ * The draft's data at another address. It is tried while it is typed, and a web server is shown the key itself: so that
+ * goes when the server changes, which may be a stranger's with half of the name.
+ */
+export function movedTo(address: string, before: Pick<Draft, 'address' | 'secret'>): Pick<Draft, 'address' | 'secret'> {
+  const serverOf = (text: string): string | undefined => /^https?:[/\\]*[^/]*/.exec(text)?.[0]
+  const server = serverOf(address)
+  return { address, secret: server === undefined || server === serverOf(before.address) ? before.secret : '' }
+}
+
 /** Pieces that a text is cut into for a command, when no size is named: enough for some machines to share. */
 const PIECES = 24
 const LEAST_BYTES = 10_000
