@@ -26,6 +26,8 @@ const KINDS: readonly (readonly [endings: RegExp, kind: Kind, type: string])[] =
 const MOST_MEDIA = 100_000_000
 const MOST_TEXT = 200_000
 const MOST_ROWS = 100
+/** A line of commas would stop the page for minutes. */
+const MOST_COLUMNS = 200
 
 export function previewKindOf({ name, size }: Result): Kind | undefined {
   const kind = KINDS.find(([endings]) => endings.test(name))?.[1]
@@ -137,7 +139,9 @@ function TextPreview({ result, isTable }: { result: Result; isTable: boolean }) 
 
 function indented(text: string): string {
   try {
-    return JSON.stringify(JSON.parse(text), null, 2)
+    const wide = JSON.stringify(JSON.parse(text), null, 2)
+    // with many levels it is thousands of times as long
+    return wide.length > 10 * MOST_TEXT ? text : wide
   } catch {
     // it is cut off, or no JSON after all
     return text
@@ -179,7 +183,7 @@ export function cells(text: string, comma: string, most: number): readonly (read
     if (whole === '' && row.length === 0) break
     row.push(quoted === undefined ? plain : quoted.replaceAll('""', '"'))
     if (end === comma) continue
-    rows.push(row)
+    rows.push(row.slice(0, MOST_COLUMNS))
     row = []
     if (rows.length >= most || end === '') break
   }
