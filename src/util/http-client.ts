@@ -1,6 +1,7 @@
 import { subscribe } from 'node:diagnostics_channel'
 import type { ClientRequest, IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
+import { constants, createGunzip } from 'node:zlib'
 import { Agent, type buildConnector, type Dispatcher } from 'undici'
 
 /** Whether the content of an answer with this status is read. */
@@ -13,7 +14,7 @@ interface ClientOptions extends Omit<Agent.Options, 'connect'> {
 
 /** What `fetch` asks servers of others by: no answer holds more memory, time or connections than its content needs. */
 export function boundedDispatcher({ connect, isRead = hasContent, ...options }: ClientOptions): Dispatcher {
-  return new Agent({ ...options, connect: unpadded(connect) }).compose(packedOnce, headsOnly(isRead))
+  return new Agent({ ...options, connect: unpadded(connect) }).compose(packedOnce, headsOnly(isRead), unpacked)
 }
 
 function hasContent(status: number): boolean {
@@ -142,3 +143,57 @@ const headsOnly =
       onResponseError: (...args) => rest.onResponseError?.(...args)
     })
   }
+
+/** Unpacks gzip in place of `fetch`, which would read blocks without content for as long as they come. */
+const unpacked: Dispatcher.DispatcherComposeInterceptor = dispatch => (options, handler) => {
+  let rest = handler
+  return dispatch(options, {
+    onRequestStart: (...args) => handler.onRequestStart?.(...args),
+    onResponseStart: (controller, status, headers, text) => {
+      if (status >= 200 && /gzip/i.test(String(headers['content-encoding']))) rest = gunzipFor(handler, controller)
+      rest.onResponseStart?.(controller, status, headers, text)
+    },
+    onResponseData: (...args) => rest.onResponseData?.(...args),
+    onResponseEnd: (...args) => rest.onResponseEnd?.(...args),
+    onResponseError: (...args) => rest.onResponseError?.(...args)
+  })
+}
+
+function gunzipFor(
+  handler: Dispatcher.DispatchHandler,
+  source: Dispatcher.DispatchController
+): Dispatcher.DispatchHandler {
+  // as browsers do, it takes an answer without its last block
+  const gunzip = createGunzip({ finishFlush: constants.Z_SYNC_FLUSH })
+  // a reader that takes its time keeps the unpacking waiting, and that the connection
+  const flow = { pause: () => gunzip.pause(), resume: () => gunzip.resume() } as unknown as typeof source
+  let spare = SPARE_BYTES
+  gunzip
+    .on('data', (content: Buffer) => {
+      spare = Math.min(spare + BYTES_FOR_ONE * content.length, SPARE_BYTES)
+      handler.onResponseData?.(flow, content)
+    })
+    .on('drain', () => source.resume())
+    .on('end', () => {
+      handler.onResponseEnd?.(flow, {})
+      // something else may follow it, without end
+      gunzip.destroy()
+    })
+    .on('error', error => handler.onResponseError?.(flow, error))
+    // where all has come, this does nothing
+    .on('close', () => source.abort(new Error('this answer is read no further')))
+  return {
+    // `fetch` does not know this way, and its caller still sees that length and ranges are not of the content
+    onResponseStart: (_, status, headers, text) =>
+      handler.onResponseStart?.(flow, status, { ...headers, 'content-encoding': 'unpacked' }, text),
+    onResponseData: (_, piece) => {
+      const hasRoom = gunzip.write(piece, () => {
+        spare -= piece.length
+        if (spare < 0) gunzip.destroy(new Error(PADDED))
+      })
+      if (!hasRoom) source.pause()
+    },
+    onResponseEnd: () => gunzip.end(),
+    onResponseError: (_, error) => gunzip.destroy(error)
+  }
+}

@@ -41,6 +41,13 @@ async function servePacked(levels: number, header: string | string[]): Promise<s
   return (await listen(server)).host
 }
 
+const GZIP_HEAD = gzipSync('').subarray(0, 10)
+
+async function serveGzip(body: Buffer): Promise<string> {
+  return (await listen(createHttpServer((_, response) => response.setHeader('content-encoding', 'gzip').end(body))))
+    .host
+}
+
 async function asUserNamed(host: string): Promise<string> {
   const { dispatcher, close } = openConnections(true)
   onTestFinished(close)
@@ -81,6 +88,19 @@ describe.each([
 
   it('may be compressed once', async () => {
     expect(await read(await servePacked(1, 'gzip'))).toHaveLength(TEXT.length)
+  })
+
+  it.each([
+    ['blocks without content', Buffer.concat([GZIP_HEAD, Buffer.alloc(1_000_000, '000000ffff', 'hex')])],
+    ['empty files', Buffer.alloc(1_000_000, gzipSync(''))]
+  ])('is ended when its gzip is padded with %s, which could come for as long as a job runs', async (_how, body) => {
+    expect(await errorAt(await serveGzip(body))).toMatch(/padded/)
+  })
+
+  it('is read to its end where little gzip has much content, and fails where that is damaged', async () => {
+    const body = gzipSync(TEXT.repeat(5))
+    expect(await read(await serveGzip(body))).toBe(TEXT.repeat(5))
+    expect(await errorAt(await serveGzip(body.fill(0, body.length - 8)))).toMatch(/incorrect data check/)
   })
 
   it.each([['gzip, X-GZIP'], [['gzip', 'gzip']]])('is not unpacked as %j, which could take years', async header => {
