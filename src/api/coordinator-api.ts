@@ -4,7 +4,7 @@ import helmet from '@fastify/helmet'
 import rateLimit from '@fastify/rate-limit'
 import swagger from '@fastify/swagger'
 import files from '@fastify/static'
-import type { TObject, TSchema } from '@sinclair/typebox'
+import type { TSchema } from '@sinclair/typebox'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../model/errors.ts'
 import { OWNER, type User } from '../service/people.ts'
@@ -14,6 +14,7 @@ import type { Logger } from '../util/logger.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
 import { describeAll, describeBase, DOCUMENT } from './description.ts'
 import { coordinatorMetrics } from './metrics.ts'
+import { asksForSignature, rateLimits } from './rate-limits.ts'
 import { accountRoutes } from './routes/accounts.ts'
 import { blockRoutes } from './routes/blocks.ts'
 import { type Routes, routesAbout } from './routes/common-schemas.ts'
@@ -31,15 +32,7 @@ import { sampleRoutes } from './routes/sample.ts'
 import { type PageAccess, pageSessionRoutes, sessionOf } from './routes/sessions.ts'
 import { balanceRoute, walletRoutes } from './routes/wallet.ts'
 import { webhookRoutes } from './routes/webhooks.ts'
-import {
-  createServer,
-  credentialOf,
-  isOpenFile,
-  isSameToken,
-  needsNoToken,
-  type RemoteAccess,
-  requireOwnName
-} from './server.ts'
+import { createServer, credentialOf, isSameToken, needsNoToken, type RemoteAccess, requireOwnName } from './server.ts'
 import { tolerantInput, unknownFields } from './tolerant-input.ts'
 import { queueRequests } from './user-queues.ts'
 
@@ -83,13 +76,6 @@ const ROUTES: Readonly<Record<string, readonly Group[]>> = {
   wallet: [['wallet', walletRoutes, ledgerRoutes]]
 }
 
-/**
- * Requests a minute of one user, and of one address that shows no valid token. The machine's own commands have no
- * limit.
- */
-const REQUESTS_A_MINUTE = 6000
-const STRANGERS_REQUESTS_A_MINUTE = 120
-
 /** The HTTP API of a coordinator, for people and programs; it does not listen yet. */
 export function createCoordinatorApi(
   service: Service,
@@ -109,14 +95,7 @@ export function createCoordinatorApi(
   server.setSerializerCompiler(() => data => JSON.stringify(data))
   server.register(swagger, { openapi: DOCUMENT })
   server.register(helmet, { contentSecurityPolicy: false, strictTransportSecurity: remote.tls !== undefined })
-  server.register(rateLimit, {
-    global: true,
-    hook: 'preValidation',
-    max: ({ user }) => ((user as User | undefined) === undefined ? STRANGERS_REQUESTS_A_MINUTE : REQUESTS_A_MINUTE),
-    timeWindow: '1 minute',
-    keyGenerator: ({ user, ip }) => (user as User | undefined)?.id ?? ip,
-    allowList: request => isOpenFile(request.url) || isSameToken(credentialOf(request), localToken)
-  })
+  server.register(rateLimit, rateLimits(service, localToken))
   server.register(files, { root: join(PROGRAM_FOLDER, 'dist/static/docs'), prefix: '/docs/' })
   pageRoutes(server, 'coordinator')
   const page = pageAccess(service)
@@ -160,9 +139,6 @@ export function createCoordinatorApi(
   })
   return server
 }
-
-const asksForSignature = ({ routeOptions: { schema } }: FastifyRequest): boolean =>
-  (schema?.querystring as TObject | undefined)?.required?.includes('signature') === true
 
 /** Figures for Prometheus, where it looks for them. */
 function metricsRoute(server: FastifyInstance, { coordinator }: Service): void {

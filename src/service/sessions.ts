@@ -73,6 +73,11 @@ export class Sessions {
     return { code, endsAt }
   }
 
+  /** Whom a link would sign in that was not opened yet. */
+  userOfLink(code: string): string | undefined {
+    return this.#links.get(hashOf(code))?.userId
+  }
+
   /**
    * @param present who is signed in where the link was opened. Another user may have made it, to be sent what this
    *   browser sends from then on.

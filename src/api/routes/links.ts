@@ -7,7 +7,7 @@ import type { Service } from '../../service/service.ts'
 /** How long a link to upload or to download works, milliseconds. */
 const LINK_MS = 48 * 3_600_000
 
-interface Signed {
+export interface Signed {
   /** the user who asked for it */
   readonly by: string
   readonly until: number
