@@ -1,8 +1,10 @@
 import { IncomingMessage } from 'node:http'
+import { Socket } from 'node:net'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../model/errors.ts'
 import { ByteQueue } from '../util/byte-queue.ts'
 import { MOST_LEVELS, MOST_NAME_LENGTH } from '../util/json-memory.ts'
+import { readInTurns } from './read-turns.ts'
 
 /** Shorter pieces of a body are joined while they wait to be read, up to this size. */
 const JOINED_BYTES = 4096
@@ -70,6 +72,7 @@ async function textOf({ headers, routeOptions }: FastifyRequest, payload: Incomi
     // the client is still told why: the rest of what it sends is dropped
     const refuse = (): void => {
       payload.off('data', take).resume()
+      if (payload.socket instanceof Socket) readInTurns(payload.socket)
       reject(new NightshiftError('NS_E_TOO_LARGE', 'the request body is too large'))
     }
     payload.once('end', resolve)

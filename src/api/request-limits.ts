@@ -4,6 +4,7 @@ import { Socket } from 'node:net'
 import { finished, Readable } from 'node:stream'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../model/errors.ts'
+import { readInTurns } from './read-turns.ts'
 
 /** Longest silence in the middle of a request's body, milliseconds. An answer may take as long as it takes. */
 const BODY_SILENCE_MS = 60_000
@@ -53,7 +54,11 @@ export class CountedAnswer<Request extends IncomingMessage = IncomingMessage> ex
     const socket: Socket & Parsed = this.req.socket
     const open = openAnswers.get(socket) ?? { count: 0 }
     openAnswers.set(socket, open)
-    this.once('finish', () => open.count--)
+    this.once('finish', () => {
+      open.count--
+      // the rest of its body is dropped as fast as it comes
+      if (!this.req.complete && socket instanceof Socket) readInTurns(socket)
+    })
     if (++open.count <= MOST_OPEN) return
     // it would go on to the end of what was read, on hundreds of connections before the first is closed
     if (socket.parser) socket.parser.onIncoming = () => -1
