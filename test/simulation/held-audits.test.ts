@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
-import { resultHash } from '../../src/model/files.ts'
+import { type FileRef, resultHash } from '../../src/model/files.ts'
 import { appClass, hostName, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -87,6 +87,35 @@ it.each([
   net.quiet(ms)
   net.onCoordinator({ kind: 'abort', jobId: record.id })
   expect(['one', 'honest'].map(host => net.coordinator.reputations.has(hostName(host)))).toEqual([isCaught, false])
+})
+
+/** The hosts that count as caught when the job of two honest ones is aborted while their files are on the way. */
+function caughtOfHonest(size: number, wait: (net: SimulatedNetwork) => void): readonly string[] {
+  const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
+  const hosts = ['one', 'two']
+  const shows = (files: readonly FileRef[]) => files.map(file => ({ ...file, size }))
+  for (const host of hosts) net.addWorker(host, { taskMs: 1000, slots: 1, bits: host, network: host, shows })
+  holdBack(net, (_, { kind }) => kind === 'results-stored')
+  const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined, taskTimeout: 3600 }, undefined, FUZZY)
+  proveAll(net, record)
+  net.submit(record, 16)
+  net.run(60_000, ({ resultChecksDue }) => resultChecksDue.size > 0)
+  wait(net)
+  expect(net.coordinator.jobs.get(record.id)?.resultChecksDue.size).toBeGreaterThan(0)
+  net.onCoordinator({ kind: 'abort', jobId: record.id })
+  return hosts.filter(host => net.coordinator.reputations.has(hostName(host)))
+}
+
+it('an abort catches no host whose files are as large as those of its auditor, and take minutes', () => {
+  expect(caughtOfHonest(200_000_000, net => net.quiet(70_000))).toEqual([])
+})
+
+it('an abort catches no host whose files could not come because the coordinator was asleep', () => {
+  const sleep = (net: SimulatedNetwork): void => {
+    net.now += 70_000
+    net.quiet(1000)
+  }
+  expect(caughtOfHonest(100_000, sleep)).toEqual([])
 })
 
 /** The lies that count after 140 s. The first seven results of a proven liar are wrong, and then every fifth. */

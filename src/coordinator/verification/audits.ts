@@ -29,7 +29,7 @@ import { type Batch, chunksAt, type Found, idOf, type Job } from '../job-state.t
 import type { CoordinatorState } from '../state.ts'
 import { BATCHES, type StoredBatch } from '../tables.ts'
 import type { Turn } from '../turn.ts'
-import { filesDueMs, owesFiles } from './awaited-files.ts'
+import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
 
 // The results of an established worker are audited in batches. A batch is open while it fills. When it is closed, lots
 // decide which of its results other workers run again. Once these agree, all of it counts.
@@ -206,14 +206,22 @@ export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
   return [...job.batches.values()].some(({ heldSince = now }) => now - heldSince >= QUIET_MS) ? HELD_UP : undefined
 }
 
-/** For each worker a result in a batch whose files a result checker has long waited for, though there was room. */
+/** What a file gets of a slow line at home that sends four at a time. */
+const SLOW_BYTES_PER_MS = 100
+
+/** For each worker a result in a batch whose files a result checker has waited for longer than they can take. */
 export function withheldResults({ state, now }: Turn, job: Job): readonly Found[] {
   const withheld = new Map<string, Found>()
-  if (state.isFull === true || (state.fullUntil ?? -Infinity) > now - QUIET_MS) return []
-  for (const chunk of chunksAt(job, job.resultChecksDue.keys()))
-    for (const attempt of revealedAttempts(chunk))
-      if (attempt.commitment?.batch !== undefined && owesFiles(state, attempt, now - QUIET_MS))
+  for (const chunk of chunksAt(job, job.resultChecksDue.keys())) {
+    const results = revealedAttempts(chunk)
+    // the smallest result counts, as a liar says itself how large its files are
+    const bytes = Math.min(...results.map(({ result }) => result.files?.reduce((sum, { size }) => sum + size, 0) ?? 0))
+    const since = now - QUIET_MS - bytes / SLOW_BYTES_PER_MS
+    if (readyForFilesSince(state, now) > since) continue
+    for (const attempt of results)
+      if (attempt.commitment?.batch !== undefined && owesFiles(state, attempt, since))
         withheld.set(attempt.worker, { job, chunk, attempt })
+  }
   return [...withheld.values()]
 }
 

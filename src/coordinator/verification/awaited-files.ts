@@ -106,6 +106,11 @@ export function filesDueMs({ record }: Job): number {
   return record.spec.config.taskTimeout * 1000 + 60_000
 }
 
+/** Files wait while the coordinator is away, or its disk is full. */
+export function readyForFilesSince({ isFull, heardSince, fullUntil = 0 }: CoordinatorState, now: number): number {
+  return isFull === true ? now : Math.max(heardSince, fullUntil)
+}
+
 /** They may take so many times longer for each further host that has had such files: they may really be large. */
 const PATIENCE = 4
 
@@ -115,8 +120,7 @@ const PATIENCE = 4
  */
 export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle: readonly string[]): ResultsStored[] {
   const leastMs = filesDueMs(job)
-  // files wait while the coordinator is away, or its disk is full
-  const readySince = state.isFull === true ? now : Math.max(state.heardSince, state.fullUntil ?? 0)
+  const readySince = readyForFilesSince(state, now)
   const isOver = ({ result }: RevealedAttempt, ms: number): boolean => {
     const awaited = state.awaitedFiles.get(result)
     return awaited?.state === 'asked' && now - Math.max(awaited.since, readySince) > ms
