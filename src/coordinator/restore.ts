@@ -132,6 +132,7 @@ export function freshState(
     spending: new Map(),
     ahead: new Map(),
     adoptsUpTo: -1,
+    adoptedFrom: new Set(),
     jobs: new Map(),
     openJobs: new Set(),
     newJobs: new Map(),

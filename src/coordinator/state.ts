@@ -170,6 +170,8 @@ export interface CoordinatorState {
    * any, then all, and after a restart those that cannot mean that this start is from an old copy too
    */
   adoptsUpTo: number
+  /** workers whose receipts this start has adopted: its own receipts to them may be unknown to it since then */
+  readonly adoptedFrom: Set<string>
 }
 
 /**

@@ -6,7 +6,7 @@ import { channelOf, postedTo, promised } from '../../src/coordinator/payment/rec
 import { loadCoordinator } from '../../src/coordinator/restore.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
-import { receiptToWire, type SignedReceipt } from '../../src/ledger/payment-receipt.ts'
+import { receiptToWire, type SignedReceipt, signReceipt } from '../../src/ledger/payment-receipt.ts'
 import type { Write } from '../../src/model/services.ts'
 import { fromHex, hex } from '../../src/util/hex.ts'
 import { drawnNumber, lotOf } from '../../src/verification/audit-draw.ts'
@@ -79,6 +79,16 @@ it('after a restart only a receipt of a longer ledger does, as this start may be
     behind.push(state.ahead.size)
   }
   expect(behind).toEqual([0, 1])
+})
+
+it('a worker cannot stop it then with a new receipt that it has had replaced by a lost one', async () => {
+  const { net, other } = adopted()
+  const state = await reloaded(net)
+  const ledger = { ...other.receipt.ledger, seq: state.ledger.head.seq + 1 }
+  const replaced = signReceipt({ ...other.receipt, ledger }, state.signer)
+  oneTurn(state, net.now, { kind: 'peer-up', peer: 'w1', role: 'worker' }, greeting(other))
+  oneTurn(state, net.now + 2000, greeting(replaced))
+  expect([state.ahead.size, channelOf(state, 'w1').hash]).toEqual([0, replaced.hash])
 })
 
 it('pay that a worker asks for in the turn in which its receipt is adopted is owed once', async () => {

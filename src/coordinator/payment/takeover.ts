@@ -44,9 +44,9 @@ export function compareReceipts(turn: Turn, worker: string, resume: Resume): voi
  * True for receipts of a ledger that the operator has given up already. A stranger can keep some back, or show two of
  * one number in turns, and would stop all work each time.
  */
-function areOfLostLedger({ ahead, adoptsUpTo, shown, incarnation }: CoordinatorState): boolean {
+function areOfLostLedger({ ahead, adoptsUpTo, adoptedFrom, shown, incarnation }: CoordinatorState): boolean {
   if (shown !== undefined && shown.incarnation >= incarnation) return false
-  return [...ahead.values()].every(({ receipt }) => receipt.ledger.seq <= adoptsUpTo)
+  return [...ahead].every(([worker, { receipt }]) => receipt.ledger.seq <= adoptsUpTo || adoptedFrom.has(worker))
 }
 
 function mayGreet({ state, now }: Turn, worker: string): boolean {
@@ -133,6 +133,7 @@ function adoptAll(turn: Turn, others: readonly string[]): void {
   const { state } = turn
   for (const [worker, receipt] of state.ahead) {
     adoptOne(turn, worker, receipt)
+    state.adoptedFrom.add(worker)
     turn.write(UNKNOWN_RECEIPTS.delete(worker))
   }
   const workers = [...state.ahead.keys()]
