@@ -294,7 +294,20 @@ it('a link leads a result only to a folder that is empty, or has an earlier one'
   await saveResult(client, 'parts', join(dir, 'runs/wednesday'))
 })
 
-it('nor to a new one in a project that only has a result below it, where Python would find a package', async () => {
+it('several at once go to a new disk behind a link', async () => {
+  await symlink(await folder({ 'lost+found/1': '', '.DS_Store': '' }), join(dir, 'disk'))
+  await Promise.all([...'abcdefgh'].map(async name => await saveResult(client, 'tuesday', join(dir, 'disk', name))))
+})
+
+it('a new folder among projects does not open these to the next result', async () => {
+  const projects = await folder({ 'parts/1.txt': 'mine', 'theirs/.nightshift-result.json': {} })
+  const link = join(projects, 'theirs/results')
+  await symlink('..', link)
+  await saveResult(client, 'tuesday', join(link, 'first'))
+  await expect(saveResult(client, 'tuesday', link)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+})
+
+it('a link leads no result to a new folder in a project that only has a result below it, where Python would find a package', async () => {
   const project = await folder({ 'main.py': 'mine', 'theirs/.nightshift-result.json': {} })
   await symlink('..', join(project, 'theirs/results'))
   const saved = saveResult(client, 'tuesday', join(project, 'theirs/results/json'))

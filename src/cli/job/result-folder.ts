@@ -1,4 +1,4 @@
-import { constants, existsSync } from 'node:fs'
+import { constants, type Dirent, existsSync } from 'node:fs'
 import { lstat, open, readdir, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path'
@@ -20,7 +20,7 @@ import {
   withoutWayUp
 } from '../../util/files/other-users.ts'
 import { say } from '../output.ts'
-import { earlierFiles, RESULT_RECORD, writeResultRecord } from './result-record.ts'
+import { earlierFiles, markForResults, RESULT_RECORD, writeResultRecord } from './result-record.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
 const MOST_NAMES = 3
@@ -121,7 +121,8 @@ async function replaceResult(
 }
 
 /**
- * A link may have come with the folder of a stranger, and lead to one whose files start by themselves.
+ * A link may have come with the folder of a stranger, and lead to one whose files start by themselves. An empty one
+ * that is to get a new folder is marked as one for results.
  * @throws NS_E_USAGE where it leads to a hidden folder, or away to one that is used for other things
  */
 export async function checkResultFolder(dir: string): Promise<void> {
@@ -133,8 +134,8 @@ export async function checkResultFolder(dir: string): Promise<void> {
   if (isAway && (await isForOtherThings(place))) throw refusal(`${place}, among other files`)
   const there = existingPart(resolve(dir))
   if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
-  // the user may keep logs beside the folders of results from now on
-  if (isAway && !existsSync(place) && !existsSync(join(there, RESULT_RECORD))) await writeResultRecord(there, '', [])
+  // the user may keep logs beside the folders of results from now on; a mark among projects would open them to results
+  if (isAway && !existsSync(place) && (await entriesOf(there)).length === 0) await markForResults(there)
 }
 
 /**
@@ -144,13 +145,19 @@ export async function checkResultFolder(dir: string): Promise<void> {
 export async function claimResultFolder(dir: string): Promise<void> {
   await checkResultFolder(dir)
   // or the next call would find it full of other things
-  if (await leavesByLink(dir)) await writeResultRecord(await folderBelow(dir, '.'), '', await earlierFiles(dir))
+  if (await leavesByLink(dir)) await markForResults(await folderBelow(dir, '.'))
+}
+
+/** Without unfinished files, and those that systems put on a new disk or into any folder. */
+async function entriesOf(folder: string): Promise<readonly Dirent[]> {
+  const entries = await readdir(folder, { withFileTypes: true })
+  return entries.filter(({ name }) => !/\.part$|^(lost\+found|\.DS_Store)$/.test(name))
 }
 
 /** A new folder counts as the one that it is made in: Python would take it for a package there. */
 async function isForOtherThings(place: string): Promise<boolean> {
   const there = existingPart(place)
-  const entries = (await readdir(there, { withFileTypes: true })).filter(({ name }) => !name.endsWith('.part'))
+  const entries = await entriesOf(there)
   // a project has results below it too, and a stranger's folder there may say that it is one
   const hasFiles = entries.some(entry => !entry.isDirectory() && !entry.name.endsWith('.receipt.json'))
   const forResults = there === place || hasFiles ? ['.'] : ['.', ...entries.map(({ name }) => name)]
@@ -326,14 +333,19 @@ async function setOwnFilesAside(
     const there = await stat(full).catch(() => undefined)
     if (there?.isFile() !== true || earlier.has(file.path)) fresh.push(file)
     else if ((await fileSha256(full)) !== file.sha256) {
-      const name = await freeName(full)
-      await withHeldFolder(full, async held => await rename(held, join(dirname(held), basename(name))))
-      say(`warning: ${full} was not a result of a job, or was changed: it is ${name} now`)
+      await setAside(full)
       isRenamed = true
     }
   }
   // the result may have one of the new names too
   return isRenamed ? await setOwnFilesAside(dir, files, earlier) : fresh
+}
+
+/** Renames a file of the user that stands in the way, and says so. */
+export async function setAside(file: string): Promise<void> {
+  const name = await freeName(file)
+  await withHeldFolder(file, async held => await rename(held, join(dirname(held), basename(name))))
+  say(`warning: ${file} was not a result of a job, or was changed: it is ${name} now`)
 }
 
 /** A name beside a file that no other has. */

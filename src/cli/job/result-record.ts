@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { stat } from 'node:fs/promises'
+import { stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
@@ -29,6 +29,15 @@ export async function writeResultRecord(
   )
   const record: ResultRecord = { job, files: found.flat() }
   await withHeldFolder(join(dir, RESULT_RECORD), async held => await replaceFile(held, JSON.stringify(record)))
+}
+
+/** Gives a folder an empty record, unless it has one. Several commands may do so at once. */
+export async function markForResults(dir: string): Promise<void> {
+  const text = JSON.stringify({ job: '', files: [] } satisfies ResultRecord)
+  await withHeldFolder(join(dir, RESULT_RECORD), async held => {
+    // where nothing can be written, the result says so
+    await writeFile(held, text, { flag: 'wx', mode: 0o600 }).catch(() => undefined)
+  })
 }
 
 /**
