@@ -34,9 +34,13 @@ const SIGNATURE = /^"signature":"([0-9a-f]{128})",$/
 export function sealHead(kind: SealKind, statement: string, recipe: string, signer: Signer): string {
   const signature = signDocument(`${kind}-receipt`, statement, signer)
   return (
-    `{"receipt":"${kind}/1",\n"statement":${statement},\n` +
-    `"signature":"${signature}",\n"recipe":${recipe},\n"lines":[\n`
+    `${sealStart(kind)}\n"statement":${statement},\n` + `"signature":"${signature}",\n"recipe":${recipe},\n"lines":[\n`
   )
+}
+
+/** The first line of a sealed file. */
+export function sealStart(kind: SealKind): string {
+  return `{"receipt":"${kind}/1",`
 }
 
 export const SEAL_END = ']}\n'

@@ -1,6 +1,7 @@
+import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { chmod, readdir, readFile, symlink } from 'node:fs/promises'
+import { chmod, chown, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -67,3 +68,32 @@ it.each(['ledger export', 'ledger checkpoint', 'image export x'])(
     expect(await readFile(join(home, 'notes'), 'utf8')).toBe('mine')
   }
 )
+
+it('an export goes into a named pipe, and leaves a private file private', async () => {
+  execFileSync('mkfifo', ['pipe'])
+  const [text] = await Promise.all([readFile('pipe', 'utf8'), run('ledger export', 'pipe')])
+  expect(JSON.parse(text)).toEqual(ANSWER)
+  await chmod('data', 0o600)
+  expect((await run('ledger export', 'data')).exitCode).toBe(0)
+  expect((await stat('data')).mode & 0o777).toBe(0o600)
+})
+
+it.runIf(process.getuid?.() === 0)('but not into the pipe of another user', async () => {
+  execFileSync('mkfifo', ['pipe'])
+  await chown('pipe', 65534, 65534)
+  expect((await run('ledger export', 'pipe')).exitCode).toBe(0)
+  expect((await stat('pipe')).isFile()).toBe(true)
+})
+
+it.each(['missing/x', 'data/x', '.'])('an export to "%s" says that it cannot be written', async out => {
+  expect((await run('ledger export', out)).told).toContain('NS_E_OUTPUT_UNWRITABLE')
+})
+
+it('"job get" replaces an earlier receipt, but no other file of that name', async () => {
+  await writeFile('receipt.json', '{"receipt":"job/1",\n')
+  await run(`job get ${JOB}`, '.')
+  expect(await readdir('.')).not.toContain('receipt.json.old')
+  await writeFile('receipt.json', 'mine')
+  expect((await run(`job get ${JOB}`, '.')).told).toContain('it is receipt.json.old now')
+  expect(await readFile('receipt.json.old', 'utf8')).toBe('mine')
+})

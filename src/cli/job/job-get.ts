@@ -1,15 +1,18 @@
 import { once } from 'node:events'
+import { lstat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { findCoordinator } from '../../api/client/connect.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
 import { counted } from '../../model/words.ts'
-import { withHeldFolder } from '../../util/files/other-users.ts'
+import { fileBytes, withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew, replaceFile, saveNamed } from '../../util/files/replace-file.ts'
+import { sealStart } from '../../verification/sealed-file.ts'
 import { type CommandOptions, EXIT, formatBytes, formatTime, printResult, say } from '../output.ts'
-import { claimResultFolder, downloadFiles, folderBelow, saveFiles, saveResult } from './result-folder.ts'
+import { claimResultFolder, downloadFiles, folderBelow, saveFiles, saveResult, setAside } from './result-folder.ts'
 
 interface GetCommand extends CommandOptions {
   readonly out?: string
@@ -126,7 +129,16 @@ function chunkFolder({ jobId, chunk }: ChunkView): string {
 
 export async function saveReceipt(client: Nightshift, id: string, file: string, signal?: AbortSignal): Promise<void> {
   const path = `/v1/computing/jobs/${id}/receipt`
+  if (await isOtherFile(file)) await setAside(file)
   await saveNamed(file, async () => await client.stream(path, signal))
+}
+
+/** Whether something is there that is no receipt of a job, and no link, which is replaced at no loss. */
+async function isOtherFile(file: string): Promise<boolean> {
+  const info = await lstat(file).catch(() => undefined)
+  if (info === undefined || info.isSymbolicLink()) return false
+  const start = sealStart('job')
+  return !info.isFile() || (await text(fileBytes(file, { end: start.length - 1 })).catch(() => '')) !== start
 }
 
 async function saveLogs(client: Nightshift, path: string, target: string): Promise<void> {

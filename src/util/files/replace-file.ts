@@ -1,7 +1,8 @@
-import { createWriteStream } from 'node:fs'
-import { type FileHandle, link, open, rename, rm } from 'node:fs/promises'
-import { basename, dirname, join } from 'node:path'
+import { constants, createWriteStream } from 'node:fs'
+import { type FileHandle, link, lstat, open, rename, rm } from 'node:fs/promises'
+import { basename, dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { OF_SHELL, withHeldFolder } from './other-users.ts'
 
 /**
@@ -35,11 +36,15 @@ export async function openNew(path: string, mode?: number): Promise<FileHandle> 
   return await open(path, 'wx', mode)
 }
 
-/** Writes data as it comes to a file, which has its name only once it is whole. */
+/** Writes data as it comes to a file, which has its name only once it is whole, or into a named pipe of this user. */
 async function saveStream(path: string, data: AsyncIterable<Uint8Array>): Promise<void> {
+  const there = await lstat(path).catch(() => undefined)
+  if (there?.isFIFO() === true && there.uid === process.getuid?.()) return await fillPipe(path, data)
   const part = `${path}.part`
+  // a file that was closed to others stays so
+  const mode = there?.isFile() === true ? there.mode & 0o666 : undefined
   try {
-    await pipeline(data, (await openNew(part)).createWriteStream())
+    await pipeline(data, (await openNew(part, mode)).createWriteStream())
     await rename(part, path)
   } catch (error) {
     await rm(part, { force: true })
@@ -47,17 +52,39 @@ async function saveStream(path: string, data: AsyncIterable<Uint8Array>): Promis
   }
 }
 
+async function fillPipe(path: string, data: AsyncIterable<Uint8Array>): Promise<void> {
+  const pipe = await open(path, constants.O_WRONLY | constants.O_NOFOLLOW)
+  const info = await pipe.stat()
+  if (info.isFIFO() && info.uid === process.getuid?.()) return await pipeline(data, pipe.createWriteStream())
+  await pipe.close()
+  throw new NightshiftError('NS_E_PATH_UNSAFE', 'the named pipe was swapped for something else')
+}
+
+/** Only those of the system: one that is elsewhere may have come in the archive of a stranger. */
+const DEVICE = /^\/dev\/(pts\/)?[^/]+$/
+
 /**
- * The same for a file that a user named. It takes the place of a link, which may be another user's or a stranger's.
+ * As `saveStream`, for a file that a user named. It takes the place of a link, which may be another user's or a
+ * stranger's.
  * @param read called once the file is open: an answer that is not read would keep the command from ending
- * @throws NS_E_PATH_UNSAFE where another user has led the way to it elsewhere
+ * @throws NS_E_PATH_UNSAFE where another user has led the way to it elsewhere, or NS_E_OUTPUT_UNWRITABLE
  */
 export async function saveNamed(path: string, read: () => Promise<AsyncIterable<Uint8Array>>): Promise<void> {
   const data = (async function* () {
     yield* await read()
   })()
-  if (OF_SHELL.test(path) || path === '/dev/null') await pipeline(data, createWriteStream(path))
-  else await withHeldFolder(path, async held => await saveStream(held, data))
+  try {
+    if (OF_SHELL.test(path) || DEVICE.test(resolve(path))) await pipeline(data, createWriteStream(resolve(path)))
+    else await withHeldFolder(path, async held => await saveStream(held, data))
+  } catch (cause) {
+    const { path: file, syscall } = cause as NodeJS.ErrnoException
+    // the source of the data may have failed
+    if (file === undefined && syscall !== 'write') throw cause
+    throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `cannot write ${path}: ${errorMessage(cause)}`, {
+      remedy: 'name a file in a folder that is there, has room, and that you may write to',
+      cause
+    })
+  }
 }
 
 /** Gives a file or folder another name, which survives power loss when this resolves. Its content must be flushed. */
