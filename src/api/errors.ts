@@ -51,7 +51,13 @@ const CONNECTION_ERRORS: Readonly<Record<string, readonly [status: string, why: 
 
 /** Bytes that are no HTTP request never reach the framework, so the answer is written by hand. */
 export function answerBrokenRequest(error: Error & { readonly code?: string }, socket: Socket): void {
-  if (error.code === 'ECONNRESET' || socket.destroyed || !socket.writable) {
+  // without a handshake the answer would wait for good, and the connection with it
+  if (
+    error.code === 'ECONNRESET' ||
+    error.code === 'ERR_TLS_HANDSHAKE_TIMEOUT' ||
+    socket.destroyed ||
+    !socket.writable
+  ) {
     socket.destroy()
     return
   }

@@ -75,3 +75,12 @@ it.each([false, true])('a long body that was refused is read to its end, with TL
   client.write(`${head('/late', 3_000_000)}\r\n${'a'.repeat(3_000_000)}${head('/', 2)}Connection: close\r\n\r\nok`)
   expect(await text(client)).toMatch(/127.0.0.1 ok$/)
 })
+
+it('a connection ends that does not begin with TLS in time', async () => {
+  const pem = ownCertificate()
+  const hurried = { cert: pem, key: pem, handshakeTimeout: 1 }
+  const server = createServer('coordinator', createLogger('silent'), { tls: hurried })
+  onTestFinished(async () => await server.close())
+  const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
+  expect(await text(connect(Number(port), '127.0.0.1'))).toBe('')
+})
