@@ -149,28 +149,34 @@ function indented(text: string): string {
 }
 
 function TablePreview({ text, isTabs }: { text: string; isTabs: boolean }) {
-  const [head = [], ...rows] = cells(text, isTabs ? '\t' : ',', MOST_ROWS + 1)
+  const whole = cells(text, isTabs ? '\t' : ',', MOST_ROWS + 1)
+  const [head = [], ...rows] = whole.map(row => row.slice(0, MOST_COLUMNS))
   return (
-    <div className="log" style={{ padding: 0 }} tabIndex={0} role="region" aria-label="Beginning of the table">
-      <Table stickyHeader striped withColumnBorders fz="xs">
-        <Table.Thead>
-          <Table.Tr>
-            {head.map((cell, i) => (
-              <Table.Th key={i}>{cell}</Table.Th>
-            ))}
-          </Table.Tr>
-        </Table.Thead>
-        <Table.Tbody>
-          {rows.map((row, i) => (
-            <Table.Tr key={i}>
-              {row.map((cell, k) => (
-                <Table.Td key={k}>{cell}</Table.Td>
+    <>
+      <div className="log" style={{ padding: 0 }} tabIndex={0} role="region" aria-label="Beginning of the table">
+        <Table stickyHeader striped withColumnBorders fz="xs">
+          <Table.Thead>
+            <Table.Tr>
+              {head.map((cell, i) => (
+                <Table.Th key={i}>{cell}</Table.Th>
               ))}
             </Table.Tr>
-          ))}
-        </Table.Tbody>
-      </Table>
-    </div>
+          </Table.Thead>
+          <Table.Tbody>
+            {rows.map((row, i) => (
+              <Table.Tr key={i}>
+                {row.map((cell, k) => (
+                  <Table.Td key={k}>{cell}</Table.Td>
+                ))}
+              </Table.Tr>
+            ))}
+          </Table.Tbody>
+        </Table>
+      </div>
+      {whole.some(row => row.length > MOST_COLUMNS) && (
+        <Quiet mt="xs">Only the first {MOST_COLUMNS} columns are shown.</Quiet>
+      )}
+    </>
   )
 }
 
@@ -183,7 +189,7 @@ export function cells(text: string, comma: string, most: number): readonly (read
     if (whole === '' && row.length === 0) break
     row.push(quoted === undefined ? plain : quoted.replaceAll('""', '"'))
     if (end === comma) continue
-    rows.push(row.slice(0, MOST_COLUMNS))
+    rows.push(row)
     row = []
     if (rows.length >= most || end === '') break
   }
