@@ -33,9 +33,7 @@ const SIGNATURE = /^"signature":"([0-9a-f]{128})",$/
  */
 export function sealHead(kind: SealKind, statement: string, recipe: string, signer: Signer): string {
   const signature = signDocument(`${kind}-receipt`, statement, signer)
-  return (
-    `${sealStart(kind)}\n"statement":${statement},\n` + `"signature":"${signature}",\n"recipe":${recipe},\n"lines":[\n`
-  )
+  return `${sealStart(kind)}\n"statement":${statement},\n"signature":"${signature}",\n"recipe":${recipe},\n"lines":[\n`
 }
 
 /** The first line of a sealed file. */

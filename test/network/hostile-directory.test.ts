@@ -13,6 +13,7 @@ import { createNode, type NetworkNode } from '../../src/network/node.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { Traffic } from '../../src/network/traffic.ts'
 import { deadline } from '../../src/util/deadline.ts'
+import { bareNode } from './support/bare-node.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { field, LONG_ID, longPart } from './support/wire.ts'
@@ -47,15 +48,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
 
   /** With the limits for each host. */
   async function amongStrangers(): Promise<NetworkNode> {
-    const node = await createNode({
-      privateKey: await generateKeyPair('Ed25519'),
-      listen: ['/ip4/127.0.0.1/tcp/0'],
-      announce: [],
-      profile: 'open',
-      bans: { isBanned: () => false },
-      traffic: new Traffic(),
-      dht: true
-    })
+    const node = await bareNode({ dht: true })
     await node.start()
     onTestFinished(async () => await node.stop())
     return node

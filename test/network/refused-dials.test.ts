@@ -1,6 +1,5 @@
 import { connect } from 'node:net'
 import { yamux } from '@chainsafe/libp2p-yamux'
-import { generateKeyPair } from '@libp2p/crypto/keys'
 import type { MessageStream, Stream, Upgrader } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
@@ -8,27 +7,19 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { endpointOf } from '../../src/network/addresses.ts'
 import { BLOB_PROTOCOL, BlobServer } from '../../src/network/blob-server.ts'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
-import { createNode } from '../../src/network/node.ts'
 import { encryption } from '../../src/network/limits/openings.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
-import { Traffic } from '../../src/network/traffic.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { isKept } from '../support/memory.ts'
+import { bareNode } from './support/bare-node.ts'
 import { FRAME, frameHead } from './support/carrier.ts'
 import { memoryBlobs } from './support/memory-blobs.ts'
 import { until } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
 it('a host that dials too often is refused before libp2p spends time on it', async () => {
-  const node = await createNode({
-    privateKey: await generateKeyPair('Ed25519'),
-    listen: ['/ip4/127.0.0.1/tcp/0'],
-    announce: [],
-    profile: 'open',
-    bans: { isBanned: () => false },
-    traffic: new Traffic()
-  })
+  const node = await bareNode()
   await node.start()
   onTestFinished(async () => await node.stop())
   // no time passes for the rates

@@ -1,10 +1,8 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import { generateKeyPair } from '@libp2p/crypto/keys'
 import { multiaddr } from '@multiformats/multiaddr'
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
-import { createNode } from '../../src/network/node.ts'
-import { Traffic } from '../../src/network/traffic.ts'
+import { bareNode } from './support/bare-node.ts'
 import { startNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 
@@ -39,14 +37,7 @@ it.runIf(process.platform === 'linux')('some hosts whose connections say nothing
 })
 
 it.runIf(process.platform === 'linux')('nor do a hundred, with more connections than there are places', async () => {
-  const node = await createNode({
-    privateKey: await generateKeyPair('Ed25519'),
-    listen: ['/ip4/127.0.0.1/tcp/0'],
-    announce: [],
-    profile: 'open',
-    bans: { isBanned: () => false },
-    traffic: new Traffic()
-  })
+  const node = await bareNode()
   // as if the hosts opened a new one for each that the node gives up
   Object.assign((node as unknown as { components: { upgrader: object } }).components.upgrader, {
     inboundUpgradeTimeout: 600_000
