@@ -110,14 +110,16 @@ async function fetchBlob(ref: BlobRef): Promise<number> {
 }
 
 async function receiveMessages(count: number): Promise<number> {
-  received = 0
   const started = performance.now()
   await new Promise<void>(resolve => {
     onReceived = () => {
       if (received >= count) resolve()
     }
+    onReceived()
   })
   onReceived = () => undefined
+  // not at the start: the first messages may come before the question does
+  received -= count
   return performance.now() - started
 }
 
