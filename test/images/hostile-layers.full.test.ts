@@ -45,9 +45,10 @@ test('a layer cannot fill the memory with names that take much more room where t
   onTestFinished(() => {
     rmSync(dir, { recursive: true, force: true })
   })
-  const long = Array.from({ length: 15 }, () => '\u0001'.repeat(250)).join('/')
+  // longer ones are refused before they are read
+  const long = Array.from({ length: 3 }, () => '\u0001'.repeat(250)).join('/')
   const tar = pack()
-  for (let n = 0; n < 6000; n++) tar.entry({ name: `${long}/${n}/`, type: 'directory' })
+  for (let n = 0; n < 32_000; n++) tar.entry({ name: `${long}/${n}/`, type: 'directory' })
   tar.finalize()
   const packed = join(dir, 'layer.tar')
   writeFileSync(packed, await buffer(tar))
