@@ -1,7 +1,6 @@
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
-import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
 import { findCoordinator } from '../api/client/connect.ts'
 import type { Nightshift } from '../api/client/nightshift.ts'
@@ -12,12 +11,11 @@ import { OWN, type Recipe, readRecipe } from '../images/recipes/recipe.ts'
 import { formatReference, parseReference } from '../images/references.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
-import { saveNamed } from '../util/files/replace-file.ts'
 import { cacheFolder } from '../util/paths.ts'
 import { requireTrustInRecipe } from './consent.ts'
 import { Leaving } from './leaving.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
-import { type CommandOptions, EXIT, formatBytes, printResult, printRows, say } from './output.ts'
+import { type CommandOptions, EXIT, formatBytes, printResult, saveOrPrint, printRows, say } from './output.ts'
 import { Steps, withByteProgress } from './progress.ts'
 
 export function define(image: Command, run: Run): void {
@@ -117,7 +115,7 @@ async function build(dir: string, command: BuildCommand): Promise<number> {
   try {
     const { id, bytes, archive } = await makeImage(name, recipe, leaving.signal)
     if (command.out !== undefined) {
-      await saveArchive(async () => archive(name, leaving.signal), command.out)
+      await saveOrPrint(command.out, async () => archive(name, leaving.signal))
       if (command.out !== '-')
         printResult(command.output, { name, id, bytes, out: command.out }, `${name} is in ${command.out}`)
       return EXIT.done
@@ -146,9 +144,9 @@ async function sizeOf(file: string): Promise<number> {
 
 async function exportImage(name: string, command: CommandOptions & { readonly out: string }): Promise<void> {
   const client = await findCoordinator(command.data)
-  await saveArchive(
-    async () => await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`),
-    command.out
+  await saveOrPrint(
+    command.out,
+    async () => await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`)
   )
   if (command.out === '-') return
   const { size } = await stat(command.out)
@@ -158,11 +156,6 @@ async function exportImage(name: string, command: CommandOptions & { readonly ou
     `${name} is in ${command.out} (${formatBytes(size)}): ` +
       '"docker load", "podman load" and "nightshift image import" take it'
   )
-}
-
-async function saveArchive(read: () => Promise<AsyncIterable<Uint8Array>>, out: string): Promise<void> {
-  if (out === '-') await pipeline(await read(), process.stdout)
-  else await saveNamed(out, read)
 }
 
 async function remove(name: string, command: CommandOptions): Promise<void> {

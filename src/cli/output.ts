@@ -1,7 +1,9 @@
+import { pipeline } from 'node:stream/promises'
 import { isatty } from 'node:tty'
 import Table from 'cli-table3'
 import picocolors from 'picocolors'
 import { asNightshiftError, type ErrorCode } from '../model/errors.ts'
+import { saveNamed } from '../util/files/replace-file.ts'
 import { withoutControls } from '../util/terminal-text.ts'
 
 export type Format = 'table' | 'json'
@@ -196,4 +198,10 @@ function wantsColours(): boolean {
   if (NO_COLOR !== undefined && NO_COLOR !== '') return false
   if (FORCE_COLOR !== undefined && FORCE_COLOR !== '') return FORCE_COLOR !== '0'
   return isatty(1) && isatty(2)
+}
+
+/** As `saveNamed`, but "-" is standard output. */
+export async function saveOrPrint(out: string, read: () => Promise<AsyncIterable<Uint8Array>>): Promise<void> {
+  if (out === '-') await pipeline(await read(), process.stdout)
+  else await saveNamed(out, read)
 }

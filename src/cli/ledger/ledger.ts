@@ -1,7 +1,6 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
 import type { Checkpoint } from '../../ledger/checkpoint.ts'
 import { counted, shortPeer } from '../../model/words.ts'
@@ -13,7 +12,7 @@ import { saveNamed } from '../../util/files/replace-file.ts'
 import { confirmed } from '../consent.ts'
 import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
-import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
+import { type CommandOptions, EXIT, printResult, saveOrPrint, say } from '../output.ts'
 import { verifyFile, verifyFolder } from './ledger-verify.ts'
 
 export function define(ledger: Command, run: Run): void {
@@ -75,8 +74,7 @@ async function exportJournal(
   const { out } = command
   const since = command.sinceCheckpoint === true ? '?since=checkpoint' : ''
   const api = await findCoordinator(command.data)
-  const read = async () => await api.stream(`/v1/wallet/journal${since}`)
-  await (out === '-' ? pipeline(await read(), process.stdout) : saveNamed(out, read))
+  await saveOrPrint(out, async () => await api.stream(`/v1/wallet/journal${since}`))
   if (out !== '-')
     printResult(
       command.output,
