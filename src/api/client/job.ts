@@ -5,7 +5,7 @@ import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
-import { existingPart, placeBehindLink } from '../../util/files/folder-files.ts'
+import { existingPart, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
 import { checkOwner, makeFolders, withHeldFolder } from '../../util/files/other-users.ts'
 import { resultNames } from '../../util/files/result-names.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
@@ -100,10 +100,7 @@ export class ResultFile {
   async save(named: string, signal?: AbortSignal): Promise<void> {
     const path = resolve(named)
     const place = await placeBehindLink(existingPart(dirname(path)))
-    if (place !== undefined)
-      throw new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by a link`, {
-        remedy: 'name that place itself, if you mean it'
-      })
+    if (place !== undefined) throw ledByLink(named, place)
     await makeFolders(dirname(path))
     const file = await withHeldFolder(path, async held => await open(held, REPLACING)).catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error

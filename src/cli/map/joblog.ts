@@ -1,8 +1,7 @@
 import { type FileHandle, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { NightshiftError } from '../../model/errors.ts'
-import { existingPart, hidesByLink, placeBehindLink } from '../../util/files/folder-files.ts'
+import { existingPart, hidesByLink, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
 import { fileBytes, OF_SHELL, openChecked } from '../../util/files/other-users.ts'
 
 export const JOBLOG_HEAD = 'Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n'
@@ -17,9 +16,7 @@ export async function openJoblog(named: string): Promise<FileHandle> {
   const there = existingPart(path)
   const place = OF_SHELL.test(path) ? undefined : await placeBehindLink(there)
   if (place !== undefined && ((await hidesByLink(there, place)) || !(await isForLogs(place))))
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by a link`, {
-      remedy: 'name that place itself, if you mean it'
-    })
+    throw ledByLink(named, place)
   return await openChecked(path, 'a')
 }
 

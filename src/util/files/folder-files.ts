@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs'
 import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { dirname, join, relative, resolve, sep } from 'node:path'
+import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath, comparePaths, isHidden } from '../../model/paths.ts'
 import { checkWay, folderContains, type Rights } from './other-users.ts'
 
@@ -122,4 +123,11 @@ async function withRealStart(named: string): Promise<string> {
   const home = resolve(homedir())
   const start = folderContains(home, path) ? home : path.split(sep, 2).join(sep)
   return join(await realpath(start).catch(() => start), path.slice(start.length))
+}
+
+/** The refusal of a name whose link leads to a place that is not to be written to. */
+export function ledByLink(named: string, place: string): NightshiftError {
+  return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by a link`, {
+    remedy: 'name that place itself, if you mean it'
+  })
 }
