@@ -117,15 +117,21 @@ export function adoptReceipts(turn: Turn): void {
       'NS_E_USAGE',
       'there is nothing to adopt: the ledger knows every receipt that workers have shown'
     )
-  for (const job of state.adoptsUpTo === Infinity ? [] : state.jobs.values()) {
-    if (jobFinal(job.record.state)) continue
-    job.record.areLotsKnown = true
-    turn.saveJob(job)
-  }
+  const isFirstOfStart = state.adoptsUpTo !== Infinity
+  if (isFirstOfStart) noteLotsKnown(turn)
   state.adoptsUpTo = Infinity
   turn.write(HAS_ADOPTED.put(true))
   const connected = [...state.workers.values()].filter(worker => worker.connected).map(worker => worker.peer)
   adoptAll(turn, connected)
+}
+
+/** The jobs that go on here went on in the lost ledger too. */
+function noteLotsKnown(turn: Turn): void {
+  for (const job of turn.state.jobs.values()) {
+    if (jobFinal(job.record.state)) continue
+    job.record.areLotsKnown = true
+    turn.saveJob(job)
+  }
 }
 
 /** @param others workers that are told of this start again, beside those that showed the receipts */
