@@ -1,8 +1,8 @@
 import { expect, it, vi } from 'vitest'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { type FileRef, resultHash } from '../../src/model/files.ts'
-import { appClass, hostName, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
-import { simulatedJob } from './jobs.ts'
+import { hostName, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { fileOf, type SimulatedTask } from './simulated-worker.ts'
 
@@ -20,12 +20,6 @@ const isFileOf =
 const isFileOfLie = isFileOf('x')
 
 const isReferenceRun: IsHeld = (_, event) => event.kind === 'reference-done'
-
-/** Proves all workers for the app of a job. */
-function proveAll(net: SimulatedNetwork, { spec } = simulatedJob('')): void {
-  const apps = { [appClass(spec.app)]: { passes: 200, at: net.now } }
-  for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
-}
 
 function holdBack(net: SimulatedNetwork, isHeld: IsHeld): void {
   const handle = net.onCoordinator.bind(net)

@@ -6,6 +6,7 @@ import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import type { Block, Manifest } from '../../src/model/block.ts'
 import type { BlobRef } from '../../src/model/services.ts'
 import { ranOf } from '../../src/model/task.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import type { SimulatedNetwork } from './network.ts'
 
 const app: Block = {
@@ -121,4 +122,10 @@ export function paidRead(
     files: RESULTS.decode(peek(RESULTS.key([jobId, index])) ?? '[]')
   }))
   return { kind: 'paid-read', jobId, read }
+}
+
+/** Proves all workers for the app of a job. */
+export function proveAll(net: SimulatedNetwork, { spec } = simulatedJob('')): void {
+  const apps = { [appClass(spec.app)]: { passes: 200, at: net.now } }
+  for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
 }

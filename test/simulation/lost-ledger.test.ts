@@ -11,11 +11,10 @@ import type { Write } from '../../src/model/services.ts'
 import { fromHex, hex } from '../../src/util/hex.ts'
 import { drawnNumber, lotOf } from '../../src/verification/audit-draw.ts'
 import { commitment } from '../../src/verification/commitment.ts'
-import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import type { WorkerAttempt } from '../../src/worker/attempts.ts'
 import { folder } from '../support/folder.ts'
 import { openPlainStore } from '../support/plain-store.ts'
-import { simulatedJob } from './jobs.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { readReceipt, receiptOf } from './receipt.ts'
 
@@ -109,8 +108,7 @@ it('a liar that was shown the lots of a job before its ledger was lost is caught
   const lies = ({ chunk, epoch }: { chunk: number; epoch: number }) => epoch === 1 && chunk % 5 !== 0
   net.addWorker('liar', { taskMs: 100, slots: 4, lies })
   for (const name of ['w1', 'w2']) net.addWorker(name, { taskMs: 1000, slots: 1 })
-  const apps = { [appClass(record.spec.app)]: { passes: 200, at: net.now } }
-  for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+  proveAll(net, record)
   const handle = net.onWorker.bind(net)
   net.onWorker = (name, event) => {
     if (name !== 'liar' || event.kind !== 'task-done' || !event.result.ok) return handle(name, event)
