@@ -48,7 +48,7 @@ const inTurns = new WeakSet<Socket>()
 /**
  * Has a connection read in turns from now on. Node would read two megabytes of each before anything else runs. As
  * chunks of one byte, or as new keys for TLS, those take half a second: a stranger could stop the node for minutes.
- * It is not for all connections, as it doubles the work for their content.
+ * Without TLS it is not for all connections, as it adds to the work for their content.
  */
 export function readInTurns(socket: Socket): void {
   if (inTurns.has(socket) || socket.destroyed) return
@@ -70,16 +70,14 @@ export function readInTurns(socket: Socket): void {
 }
 
 /**
- * Has TLS read in turns what comes from addresses at which no user is known. It takes the bytes of a socket past all
- * JavaScript, but not those of any other stream.
+ * Has TLS read in turns, on all connections: it cannot be changed for one that has begun, and a stranger may have the
+ * address of a user. TLS takes the bytes of a socket past all JavaScript, but not those of any other stream.
  */
-export function encryptInTurns(server: Server, hasUser: (address: string) => boolean): void {
+export function encryptInTurns(server: Server): void {
   if (!(server instanceof TlsServer)) return
   const [encrypt] = server.listeners('connection') as [(this: TlsServer, stream: Duplex) => void]
   server.off('connection', encrypt)
-  server.on('connection', (tcp: Socket) => {
-    encrypt.call(server, hasUser(tcp.remoteAddress ?? '') ? tcp : new TcpStream(tcp))
-  })
+  server.on('connection', (tcp: Socket) => encrypt.call(server, new TcpStream(tcp)))
   server.prependListener('secureConnection', (socket: TLSSocket) => {
     // only here Node says which stream it encrypts
     const tcp = (socket as unknown as Encrypting)._handle._parentWrap.stream?.tcp

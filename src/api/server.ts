@@ -7,7 +7,6 @@ import addFormats from 'ajv-formats'
 import fastify from 'fastify'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../model/errors.ts'
-import { BoundedMap } from '../util/bounded-map.ts'
 import type { Logger } from '../util/logger.ts'
 import { describeErrors } from '../util/schema-errors.ts'
 import { ConnectionLimit } from './connection-limit.ts'
@@ -26,8 +25,6 @@ const LONG_BODY_BYTES = 32 * 1024 * 1024
 export const SHORT_BODY_BYTES = 16 * 1024
 /** Largest body of a request without a valid token, bytes. */
 const STRANGERS_BODY_BYTES = 16 * 1024
-/** So many addresses are remembered from which a valid token came. */
-const USERS_ADDRESSES = 4096
 const HEADERS_MS = 10_000
 const LIMITS = {
   headersTimeout: HEADERS_MS,
@@ -118,8 +115,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     clientErrorHandler: answerBrokenRequest
   }) as unknown as FastifyInstance
   server.setValidatorCompiler(validatorCompiler(role))
-  const usersAddresses = new BoundedMap<string, true>(USERS_ADDRESSES)
-  encryptInTurns(server.server, address => usersAddresses.get(address) === true)
+  encryptInTurns(server.server)
   const connections = new ConnectionLimit(server.server)
   server.addHook('preClose', async () => connections.endStrangers())
   server.addHook('onRequest', answerInOrder)
@@ -138,7 +134,6 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     if (needsNoToken(request)) return
     const { user } = request as { readonly user?: FastifyRequest['user'] }
     connections.know(request.raw.socket, user?.id ?? '')
-    usersAddresses.set(request.raw.socket.remoteAddress ?? '', true)
   })
   server.setErrorHandler(async (error, _request, reply) => {
     const known = fromHttp(error)

@@ -18,6 +18,7 @@ async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]
   onTestFinished(async () => await server.close())
   keepBodies(server)
   server.post('/', async ({ raw, ip }) => `${ip} ${await text(raw)}`)
+  server.post('/of-a-user', async () => 'done')
   // it refuses when so much waits that no more is read
   server.post('/late', async ({ raw }, reply) => {
     await vi.waitFor(() => expect(raw.socket.isPaused()).toBe(true), 30_000)
@@ -26,6 +27,11 @@ async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]
   const served: Socket[] = []
   server.server.on(isTls ? 'secureConnection' : 'connection', (socket: Socket) => served.push(socket))
   const to = { host: '127.0.0.1', port: Number(new URL(await server.listen({ host: '127.0.0.1', port: 0 })).port) }
+  // a stranger may have the address of a user
+  const user = isTls ? tls.connect({ ...to, ca: pem }) : connect(to)
+  user.write(`${head('/of-a-user', 0)}Connection: close\r\n\r\n`)
+  expect(await text(user)).toMatch(/^HTTP\/1.1 200/)
+  served.pop()
   const clients = Array.from({ length: CONNECTIONS }, () => (isTls ? tls.connect({ ...to, ca: pem }) : connect(to)))
   for (const client of clients) client.on('error', () => undefined)
   await vi.waitFor(() => expect(served).toHaveLength(CONNECTIONS), 30_000)
