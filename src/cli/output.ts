@@ -119,12 +119,15 @@ export function printable(text: string): string {
     .join('')
 }
 
-/** Shows control characters instead of letting a stranger's text move the cursor or change title and colours. */
+/**
+ * Shows control characters instead of letting a stranger's text move the cursor, change title and colours, or have
+ * the rest of its line written backwards.
+ */
 export function escapeControls(text: string): string {
-  return text.replace(
-    /[\u0000-\u0008\u000b-\u001f\u007f-\u009f]/g,
-    character => `\\x${character.charCodeAt(0).toString(16).padStart(2, '0')}`
-  )
+  return text.replace(/[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u202d\u202e]/g, character => {
+    const code = character.charCodeAt(0).toString(16).padStart(2, '0')
+    return `\\${code.length === 2 ? 'x' : 'u'}${code}`
+  })
 }
 
 export function formatDuration(ms: number): string {

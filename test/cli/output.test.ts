@@ -14,6 +14,10 @@ describe("what a stranger's app printed", () => {
     )
   })
 
+  it('cannot have the rest of its line written backwards', () => {
+    expect(escapeControls('\u202eexe.txt')).toBe('\\u202eexe.txt')
+  })
+
   it('is shown as it is otherwise, with its lines and tabs', () => {
     expect(escapeControls('a\tb\nGrüße ✓')).toBe('a\tb\nGrüße ✓')
   })
