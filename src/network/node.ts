@@ -94,8 +94,8 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     ...encryption(init.protector),
     streamMuxers: [boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local })],
     connectionManager: {
-      // strangers have a limit of their own, see connection-places.ts
-      maxConnections: local ? 3000 : 1000,
+      // more than all places of connection-places.ts together: beyond it libp2p refuses the owner's machines too
+      maxConnections: 3000,
       maxIncomingPendingConnections: HANDSHAKES.most,
       inboundConnectionThreshold: Infinity,
       inboundUpgradeTimeout: local ? 10_000 : 3000,

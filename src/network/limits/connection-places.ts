@@ -8,7 +8,7 @@ import { hostAt, HOSTS_PER_SITE, PER_KEY, STRANGERS_PER_HOST } from './host-rate
 const STRANGERS = 300
 /**
  * Peers that this node has dealings with, from one site and in all. Those beyond count as strangers: a host can have
- * dealings under any number of keys, and a node takes a thousand connections.
+ * dealings under any number of keys.
  */
 const KNOWN_PER_SITE = 128
 const KNOWN = 600
@@ -62,28 +62,26 @@ export class ConnectionPlaces {
   }
 
   #admit(connection: Connection): void {
-    const { node } = this.#init
-    const inbound = node
-      .getConnections()
-      .filter(({ direction, status }) => direction === 'inbound' && status === 'open')
-    const own = inbound.filter(other => other !== connection && other.remotePeer.equals(connection.remotePeer))
+    const all = this.#init.node.getConnections().filter(isOpen)
+    const own = all.filter(isInbound).filter(it => it !== connection && it.remotePeer.equals(connection.remotePeer))
     // the older ones are more likely to be dead: a peer dials again when its line was lost
     for (const old of own.slice(0, Math.max(0, own.length + 1 - PER_KEY))) this.#close(old, 'the peer has newer ones')
-    const strangers = this.#strangers(inbound)
+    let strangers = this.#strangers(all.filter(isOpen)).filter(isInbound)
     if (strangers.includes(connection)) {
       const host = hostAt(connection.remoteAddr)
       const most = mostFrom(connection)
       const hosts = strangers.map(({ remoteAddr }) => hostAt(remoteAddr))
-      if (strangers.length > STRANGERS) {
-        const one = ofLargestShare(strangers, connection)
-        this.#close(one, `${STRANGERS} strangers are connected`)
-        if (one === connection) return
-      }
       if (hosts.filter(other => other === host).length > most)
         return this.#close(connection, `${most} strangers from ${host} are connected`)
       const site = siteOf(host)
       if (hosts.filter(other => siteOf(other) === site).length > HOSTS_PER_SITE * STRANGERS_PER_HOST)
         return this.#close(connection, `${HOSTS_PER_SITE * STRANGERS_PER_HOST} strangers from ${site} are connected`)
+    }
+    // any number can be too many: a peer that comes with a lease is a stranger again once it gives that back
+    while (strangers.length > STRANGERS) {
+      const one = ofLargestShare(strangers, connection)
+      this.#close(one, `${STRANGERS} strangers are connected`)
+      strangers = strangers.filter(other => other !== one)
     }
     setTimeout(() => {
       if (connection.status === 'open' && !this.#greeted.has(connection))
@@ -93,7 +91,7 @@ export class ConnectionPlaces {
 
   #closeOldDials(): void {
     const { node, isWanted, isTold } = this.#init
-    const open = node.getConnections().filter(({ status }) => status === 'open')
+    const open = node.getConnections().filter(isOpen)
     const relays = new Set(open.map(({ remoteAddr }) => relayOf(remoteAddr)))
     const spare: Connection[] = []
     const wanted = new Map<string, number>()
@@ -143,6 +141,14 @@ export class ConnectionPlaces {
   }
 }
 
+function isOpen({ status }: Connection): boolean {
+  return status === 'open'
+}
+
+function isInbound({ direction }: Connection): boolean {
+  return direction === 'inbound'
+}
+
 function mostFrom({ remoteAddr }: Connection): number {
   return isRelayed(remoteAddr) ? STRANGERS_BY_RELAY : STRANGERS_PER_HOST
 }
@@ -166,7 +172,8 @@ function ofLargestShare(strangers: readonly Connection[], newest: Connection): C
     used.set(site, (used.get(site) ?? 0) + 1 / mostAtSite(connection))
   }
   const partOf = (connection: Connection): number => used.get(siteAt(connection)) ?? 0
-  return strangers.reduce((one, other) => (partOf(other) > partOf(one) ? other : one), newest)
+  const largest = strangers.reduce((one, other) => (partOf(other) > partOf(one) ? other : one))
+  return strangers.includes(newest) && partOf(newest) === partOf(largest) ? newest : largest
 }
 
 /** Connections that have come and not said yet whose they are. A host can have thirty that say nothing. */

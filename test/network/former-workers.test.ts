@@ -1,0 +1,53 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { expect, it } from 'vitest'
+import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
+import { createLogger } from '../../src/util/logger.ts'
+
+/** The places of a node that has dealings with the peers in `known`. */
+function places() {
+  const all: { status: string }[] = []
+  const known = new Set<string>()
+  const node = Object.assign(new EventTarget(), { getConnections: () => all })
+  new ConnectionPlaces({
+    node: node as never,
+    isNamed: () => false,
+    isKnown: peer => known.has(peer),
+    isWanted: () => false,
+    clock: { now: () => 0 },
+    log: createLogger('silent')
+  }).start()
+  const connect = (peer: string, host: number, direction = 'inbound'): { readonly status: string } => {
+    const connection = {
+      remotePeer: { toString: () => peer, equals: (other: unknown) => String(other) === peer },
+      remoteAddr: multiaddr(`/ip4/192.88.98.${host}/tcp/1`),
+      direction,
+      status: 'open',
+      abort: () => (connection.status = 'aborted')
+    }
+    all.push(connection)
+    node.dispatchEvent(new CustomEvent('connection:open', { detail: connection }))
+    return connection
+  }
+  return { known, connect, count: () => all.filter(({ status }) => status === 'open').length }
+}
+
+it('keys that come with a lease and then give it back keep no more connections than strangers may', () => {
+  const { known, connect, count } = places()
+  const other = connect('other', 3)
+  for (let key = 0; key < 400; key++) {
+    known.add(`key ${key}`)
+    connect(`key ${key}`, 1)
+    known.clear()
+  }
+  // the last one is a stranger only since it came
+  expect([count(), other.status]).toEqual([300 + 1, 'open'])
+})
+
+it('a site has its places for known peers once, also when the node has dialled them', () => {
+  const { known, connect, count } = places()
+  for (let key = 0; key < 300; key++) {
+    known.add(`key ${key}`)
+    connect(`key ${key}`, 1, key < 128 ? 'outbound' : 'inbound')
+  }
+  expect(count()).toBe(128 + 16)
+})
