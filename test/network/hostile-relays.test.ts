@@ -1,4 +1,4 @@
-import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
+import { RELAY_V2_HOP_CODEC, RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Connection, MessageStream, Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -70,6 +70,20 @@ describe('a stranger that serves as a relay', () => {
     })
     peer.node.dial(multiaddr(`${addressOf(relay)}/p2p-circuit/p2p/${far.peerId}`)).catch(() => undefined)
     expect(await heard.promise).toBeUndefined()
+  })
+
+  // they would count as connections through that one, which bounds how often one host may ask for such
+  it('brings no connections by way of another relay of the node', async () => {
+    const [peer, honest] = [await rawPeer(), await rawPeer({ serveRelay: true })]
+    const hostile = await falseRelay(stream => stream.send(framed(RESERVED)))
+    for (const relay of [honest, hostile]) await listenAt(peer, relay)
+    const through = multiaddr(`${addressOf(honest)}/p2p-circuit/p2p/${peer.peerId}`)
+    const connection = await hostile.node.dial(through, { force: true })
+    const stream = await connection.newStream(RELAY_V2_STOP_CODEC, { runOnLimitedConnection: true })
+    const answer = new StreamReader(stream).readMessage(100).catch(() => undefined)
+    const id = honest.node.peerId.toMultihash().bytes
+    if (stream.status === 'open') stream.send(framed(Buffer.of(8, 0, 18, id.length + 2, 10, id.length, ...id)))
+    expect(await answer).toBeUndefined()
   })
 
   it('has no question to another relay forgotten by a late answer', async () => {

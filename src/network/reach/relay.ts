@@ -195,9 +195,9 @@ export class RelayTransport {
     transport.reservationStore.hasReservation = peer => this.reservationEnd(peer.toString()) !== undefined
     const serve = transport.onStop
     transport.onStop = async (stream, connection) => {
-      // libp2p would take any peer that asks as its relay
-      if (transport.reservationStore.hasReservation(connection.remotePeer)) await serve(stream, connection)
-      else stream.abort(new Error('this node did not choose the peer as its relay'))
+      // libp2p would take any peer that asks as its relay. One that came through another would use up all of that
+      if (this.held().some(place => place.connection === connection)) await serve(stream, connection)
+      else stream.abort(new Error('this node has asked for no place on this connection'))
     }
     const dial = transport.dial.bind(transport)
     transport.dial = async (address, options) => {
