@@ -7,9 +7,11 @@ import { deadline, Watchdog } from '../util/deadline.ts'
 import { isRelayed } from './addresses.ts'
 import { BLOB_MESSAGE_BYTES, BLOB_PROTOCOL, BLOB_STREAMS_PER_PEER, STREAM_IDLE_MS, PROGRESS_MS } from './blob-server.ts'
 import { PeerFault } from './peer-faults.ts'
-import { framed, StreamReader, toError, write } from './stream-io.ts'
+import { framed, StreamReader, toError } from './stream-io.ts'
 
 const NOTHING = new Uint8Array(0)
+/** A piece goes to the store in parts: a peer that stops in one would keep megabytes here for each of its streams. */
+const PART_BYTES = 128 * 1024
 
 /**
  * Pulls content by hash in pieces of 1 MiB, four of them in flight. The store verifies the whole before it keeps it.
@@ -64,11 +66,10 @@ export class BlobClient {
   }
 
   async *#pull(peer: string, ref: BlobRef, watchdog: Watchdog): AsyncGenerator<Uint8Array> {
-    const { taken, first } = await this.#firstPiece(peer, ref, watchdog)
+    const { taken, length } = await this.#firstPiece(peer, ref, watchdog)
     let finished = false
     try {
-      yield first
-      yield* pieces(taken, peer, ref, watchdog)
+      yield* pieces(taken, peer, ref, length, watchdog)
       finished = true
     } finally {
       if (finished) this.#streams.giveBack(peer, taken)
@@ -77,15 +78,15 @@ export class BlobClient {
   }
 
   /**
-   * Asks for the first pieces and waits for one. An old stream may have been closed by its peer: then the next one is
-   * tried.
+   * Asks for the first pieces and waits until one begins. An old stream may have been closed by its peer: then the next
+   * one is tried.
    */
-  async #firstPiece(peer: string, ref: BlobRef, watchdog: Watchdog): Promise<{ taken: BlobStream; first: Uint8Array }> {
+  async #firstPiece(peer: string, ref: BlobRef, watchdog: Watchdog): Promise<{ taken: BlobStream; length: number }> {
     for (;;) {
       const taken = await this.#streams.take(peer, watchdog.signal)
       try {
-        for (let piece = 0; piece < LIMITS.blobPiecesInFlight; piece++) await ask(taken, ref, piece, watchdog.signal)
-        return { taken, first: await receive(taken, peer, ref, 0, watchdog) }
+        for (let piece = 0; piece < LIMITS.blobPiecesInFlight; piece++) ask(taken, ref, piece)
+        return { taken, length: await lengthOf(taken, peer, ref, 0, watchdog) }
       } catch (error) {
         const why = toError(error)
         this.#streams.discard(peer, taken, why)
@@ -96,43 +97,50 @@ export class BlobClient {
   }
 }
 
-async function* pieces(taken: BlobStream, peer: string, ref: BlobRef, watchdog: Watchdog): AsyncGenerator<Uint8Array> {
+/** @param firstLength of the first piece, whose reply has been read */
+async function* pieces(
+  taken: BlobStream,
+  peer: string,
+  ref: BlobRef,
+  firstLength: number,
+  watchdog: Watchdog
+): AsyncGenerator<Uint8Array> {
   const count = Math.ceil(ref.size / LIMITS.blobPieceBytes)
   try {
-    for (let piece = 1; piece < count; piece++) {
-      await ask(taken, ref, piece + LIMITS.blobPiecesInFlight - 1, watchdog.signal)
-      yield await receive(taken, peer, ref, piece, watchdog)
+    for (let piece = 0; piece < count; piece++) {
+      if (piece > 0) ask(taken, ref, piece + LIMITS.blobPiecesInFlight - 1)
+      const length = piece === 0 ? firstLength : await lengthOf(taken, peer, ref, piece, watchdog)
+      for (let left = length; left > 0; left -= PART_BYTES) {
+        const part = Buffer.allocUnsafeSlow(Math.min(left, PART_BYTES))
+        await taken.reader.readInto(part, part.length, watchdog.signal, watchdog.progress)
+        yield part
+      }
     }
   } catch (error) {
     throw fetchError(peer, toError(error))
   }
 }
 
-async function ask({ stream }: BlobStream, ref: BlobRef, piece: number, signal: AbortSignal): Promise<void> {
+/** Does not wait for room: a peer that reads nothing could have megabytes wait here meanwhile. */
+function ask({ stream }: BlobStream, ref: BlobRef, piece: number): void {
   const offset = piece * LIMITS.blobPieceBytes
   if (offset >= ref.size) return
   const length = Math.min(LIMITS.blobPieceBytes, ref.size - offset)
-  await write(
-    stream,
-    framed(BlobRequest.encode({ sha256: new Uint8Array(Buffer.from(ref.sha256, 'hex')), offset, length })),
-    signal
-  )
+  stream.send(framed(BlobRequest.encode({ sha256: new Uint8Array(Buffer.from(ref.sha256, 'hex')), offset, length })))
 }
 
-async function receive(
+/** Reads the reply that comes before a piece. */
+async function lengthOf(
   { reader }: BlobStream,
   peer: string,
   ref: BlobRef,
   piece: number,
   { signal, progress }: Watchdog
-): Promise<Uint8Array> {
+): Promise<number> {
   const head = await reader.readMessage(BLOB_MESSAGE_BYTES, signal)
   if (head === undefined) throw new Error('it closed the stream')
   progress()
-  const length = parseReply(head, peer, ref, piece)
-  const bytes = Buffer.allocUnsafeSlow(length)
-  await reader.readInto(bytes, length, signal, progress)
-  return bytes
+  return parseReply(head, peer, ref, piece)
 }
 
 /**

@@ -1,8 +1,8 @@
 import { createHash, randomBytes } from 'node:crypto'
 import type { Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import { describe, expect, it, onTestFinished } from 'vitest'
-import type { BlobRef } from '../../src/model/services.ts'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import type { BlobRef, BlobStore } from '../../src/model/services.ts'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobReply, BlobRequest, BlobStatus } from '../../src/protocol/blob.ts'
@@ -19,6 +19,19 @@ function refOf(bytes: Uint8Array): BlobRef {
 
 async function fetchFrom(a: TestNode, b: TestNode, ref: BlobRef, signal = never): Promise<void> {
   await b.transport.fetch(a.transport.self, ref, b.blobs, signal)
+}
+
+/** Has all streams for content seem full to those who ask on them. Returns what ends that. */
+function withFullLine(any: Stream): () => void {
+  const all = Object.getPrototypeOf(any) as Stream
+  const { send } = all as { readonly send: (this: Stream, data: unknown) => boolean }
+  const spy = vi.spyOn(all, 'send').mockImplementation(function (this: Stream, data) {
+    const hasRoom = send.call(this, data)
+    if (this.protocol !== BLOB_PROTOCOL || this.direction === 'inbound') return hasRoom
+    this.writableNeedsDrain = true
+    return false
+  })
+  return () => spy.mockRestore()
 }
 
 async function startStored(): Promise<Awaited<ReturnType<typeof openBlobStore>>> {
@@ -133,6 +146,26 @@ describe('blobs', () => {
     await expect(b.transport.fetch(peer.peerId, refOf(randomBytes(9)), b.blobs, never)).rejects.toMatchObject({
       code: 'NS_E_UNREACHABLE'
     })
+  })
+
+  it.each(['stops within a piece', 'reads nothing'])('keeps little in memory of a peer that %s', async how => {
+    const [peer, b] = [await rawPeer(), await startNode()]
+    const [size, length] = [2 ** 23, 2 ** 20]
+    await peer.node.handle(BLOB_PROTOCOL, stream => {
+      stream.send(framed(BlobReply.encode({ status: BlobStatus.FOUND, size, length }), Buffer.alloc(length)))
+      stream.send(framed(BlobReply.encode({ status: BlobStatus.FOUND, size, length }), Buffer.alloc(length - 1)))
+    })
+    const control = await greet(peer, b)
+    await until(() => b.ups.length === 1)
+    if (how === 'reads nothing') onTestFinished(withFullLine(control))
+    let stored = 0
+    const put: BlobStore['put'] = async data => {
+      for await (const part of data as AsyncIterable<Uint8Array>) stored += part.length
+      throw new Error('it was not whole')
+    }
+    const into = { has: () => Promise.resolve(false), put }
+    b.transport.fetch(peer.peerId, { sha256: '0'.repeat(64), size }, into, never).catch(() => undefined)
+    await until(() => stored >= 2 * length - 128 * 1024, 4000)
   })
 
   it('says NS_E_UNREACHABLE without a connection', async () => {
