@@ -116,6 +116,21 @@ describe('peers', () => {
     expect(found, 'and is not asked again at once').toHaveLength(1)
   })
 
+  it.each([
+    ['outbound', 1],
+    ['inbound', 0]
+  ])('name neighbours at a private address only when they were dialled there: %s', async (direction, count) => {
+    const [asker, teller, onFound] = [await rawPeer(), await rawPeer(), vi.fn()]
+    const records = [(await signedRecord(undefined, undefined, ['/ip4/172.17.0.9/tcp/22'])).toString('base64')]
+    const log = createLogger('silent')
+    await answerQuestions(teller.node, PEERS, log, async () => Promise.resolve({ records }))
+    const connection = await asker.node.dial(teller.node.getMultiaddrs())
+    Object.assign(connection, { direction, remoteAddr: multiaddr('/ip4/172.17.0.1/tcp/1') })
+    const about = { clock: { now: () => 0 }, log, policy: new DialPolicy(false), coordinators: () => [], onFound }
+    await new PeerExchange({ node: asker.node, ...about }).ask(connection)
+    expect(onFound).toHaveBeenCalledTimes(count)
+  })
+
   it('leaves no stream behind when the answer is too long', async () => {
     const [asker, liar] = [await rawPeer(), await rawPeer()]
     await liar.node.handle(PEERS.name, async stream => {

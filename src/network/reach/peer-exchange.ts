@@ -101,8 +101,7 @@ export class PeerExchange {
       const { records } = await askPeer(connection, PEERS, {}, this.#stop.signal)
       for (const { id, multiaddrs } of await readPeers(records)) {
         if (id.equals(this.#init.node.peerId)) continue
-        for (const address of multiaddrs)
-          if (onTheNetworkOf(connection.remoteAddr, address)) policy.allowAnnounced(address)
+        for (const address of multiaddrs) if (onTheNetworkOf(connection, address)) policy.allowAnnounced(address)
         const worth = policy.worthTrying(multiaddrs)
         if (worth.length > 0) onFound({ id, multiaddrs: worth })
       }
@@ -148,9 +147,9 @@ export async function readPeers(records: readonly string[]): Promise<PeerInfo[]>
 }
 
 /** Whether an address is on the private network of the peer that named it: among the same 256 addresses. */
-function onTheNetworkOf(teller: Multiaddr, address: Multiaddr): boolean {
-  // who comes through a relay in this network may be anywhere
-  if (isRelayed(teller)) return false
+function onTheNetworkOf({ remoteAddr: teller, direction }: Connection, address: Multiaddr): boolean {
+  // who comes through a relay in this network may be anywhere, and so may one who has dialled: through a proxy
+  if (isRelayed(teller) || direction === 'inbound') return false
   const [from, to] = [endpointOf(teller), endpointOf(address)]
   if (from === undefined || to === undefined || scopeOf(from.ip) !== 'private' || scopeOf(to.ip) !== 'private')
     return false
