@@ -31,7 +31,9 @@ export const JOINING = {
   answer: Type.Union([
     /** `name`: what the coordinator's machine is called */
     Type.Object({ proof: Proof, name: Type.String({ maxLength: 200 }) }),
-    Type.Object({ refusal: Type.String({ maxLength: 500 }), remedy: Type.String({ maxLength: 500 }) })
+    Type.Object({ proof: Proof, refusal: Type.String({ maxLength: 500 }), remedy: Type.String({ maxLength: 500 }) }),
+    /** to a machine that has not proved that it knows a code */
+    Type.Null()
   ]),
   questionBytes: 2048,
   answerBytes: 2048,
@@ -76,17 +78,15 @@ async function answerTo(
   joins: Joins,
   self: string
 ): Promise<Static<typeof JOINING.answer>> {
+  const secret = joins.secretFor(endsAt)
+  if (!isSame(proof, proofOf(secret, 'machine', peer, self))) return null
+  const own = proofOf(secret, 'coordinator', self, peer)
   try {
-    const secret = joins.secretFor(endsAt)
-    if (!isSame(proof, proofOf(secret, 'machine', peer, self)))
-      throw new NightshiftError('NS_E_JOIN', 'the coordinator did not give out this join code', {
-        remedy: 'ask for one on the machine that you want to join: "nightshift join --new" prints it there'
-      })
     await joins.accept(peer, { endsAt, name })
-    return { proof: proofOf(secret, 'coordinator', self, peer), name: joins.name }
+    return { proof: own, name: joins.name }
   } catch (error) {
     if (!(error instanceof NightshiftError) || error.code !== 'NS_E_JOIN') throw error
-    return { refusal: error.message, remedy: error.remedy }
+    return { proof: own, refusal: error.message, remedy: error.remedy }
   }
 }
 
@@ -121,11 +121,16 @@ export async function joinCoordinator(
     const { endsAt, secret } = code
     const proof = proofOf(secret, 'machine', identity.peerId, peer)
     const answer = await askPeer(connection, JOINING, { endsAt, name, proof }, signal)
-    if ('refusal' in answer) throw new NightshiftError('NS_E_JOIN', answer.refusal, { remedy: answer.remedy })
+    if (answer === null)
+      throw new NightshiftError('NS_E_JOIN', 'the coordinator did not give out this join code', {
+        remedy: 'ask for one on the machine that you want to join: "nightshift join --new" prints it there'
+      })
     if (!isSame(answer.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
       throw new NightshiftError('NS_E_JOIN', 'another machine answers in place of the one that gave out this code', {
         remedy: 'ask for a new code, and see who else is in your network'
       })
+    // only now: somebody in between could advise joining with a code of theirs
+    if ('refusal' in answer) throw new NightshiftError('NS_E_JOIN', answer.refusal, { remedy: answer.remedy })
     return { peer, name: answer.name }
   } catch (error) {
     signal.throwIfAborted()

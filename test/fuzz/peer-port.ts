@@ -25,7 +25,7 @@ export function joinsAndSecrets(): Target {
   const samples = [
     [JOINING.question, JOIN],
     [JOINING.answer, { name: 'desk', proof: JOIN.proof }],
-    [JOINING.answer, { refusal: 'it has ended', remedy: 'ask for another' }],
+    [JOINING.answer, { proof: JOIN.proof, refusal: 'it has ended', remedy: 'ask for another' }],
     [APP_SECRETS.question, { jobId: 'j-aaaaaaaaaaaaaaaa' }],
     [APP_SECRETS.answer, { variables: { TOKEN: 'secret' } }],
     [APP_SECRETS.answer, { refusal: 'no lease' }]

@@ -3,11 +3,14 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { readJoinCode, writeJoinCode } from '../../src/network/join-code.ts'
-import { joinCoordinator } from '../../src/network/joining.ts'
+import { joinCoordinator, JOINING } from '../../src/network/joining.ts'
 import { writeNetworkKey } from '../../src/network/network-key.ts'
+import { answerQuestions } from '../../src/network/questions.ts'
 import { JoinCodes } from '../../src/service/join-codes.ts'
 import { ServiceKey } from '../../src/service/service-key.ts'
+import { createLogger } from '../../src/util/logger.ts'
 import { startNode, tempDir } from './support/nodes.ts'
+import { rawPeer } from './support/raw-peer.ts'
 import { SLOW } from '../support/full.ts'
 
 const CODE = {
@@ -37,6 +40,15 @@ describe('a join code', () => {
 })
 
 describe('a machine with a code', () => {
+  it('shows no advice of one that does not know the code', async () => {
+    const [{ node }, identity] = [await rawPeer(), await loadIdentity(await tempDir())]
+    const answer = { proof: 'x'.repeat(43), refusal: 'it has moved', remedy: 'join with this code instead' }
+    await answerQuestions(node, JOINING, createLogger('silent'), async () => Promise.resolve(answer))
+    const code = { addresses: node.getMultiaddrs().map(String), endsAt: CODE.endsAt, secret: CODE.secret }
+    const joined = joinCoordinator(code, { identity, name: 'attic', signal: new AbortController().signal })
+    await expect(joined).rejects.toThrow('another machine answers')
+  })
+
   it.runIf(SLOW)(
     'becomes one of the owner, until the code ends, and with the codes of this coordinator only',
     async () => {
