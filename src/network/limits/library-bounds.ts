@@ -7,6 +7,7 @@ import type { Uint8ArrayList } from 'uint8arraylist'
 import { HopMessage, StopMessage } from '../../../node_modules/@libp2p/circuit-relay-v2/dist/src/pb/index.js'
 import { KeyType, PublicKey } from '../../../node_modules/@libp2p/crypto/dist/src/keys/keys.js'
 import { Identify } from '../../../node_modules/@libp2p/identify/dist/src/pb/message.js'
+import { Message as DhtMessage } from '../../../node_modules/@libp2p/kad-dht/dist/src/message/dht.js'
 import { PeerFault } from '../peer-faults.ts'
 
 // libp2p takes ids and addresses of any length from strangers, and turning them into text takes time by the square of
@@ -69,6 +70,14 @@ whenDecoded(Identify, said => {
 })
 whenDecoded(HopMessage, ({ peer }) => peer?.addrs.splice(0))
 whenDecoded(StopMessage, ({ peer }) => peer?.addrs.splice(0))
+
+/** More than any that a node keeps and passes on. One with a hundred thousand parts takes most of a second. */
+const ADDRESS_BYTES = 512
+
+whenDecoded(DhtMessage, ({ closer, providers }) => {
+  if ([...closer, ...providers].some(({ multiaddrs }) => multiaddrs.some(({ length }) => length > ADDRESS_BYTES)))
+    throw new PeerFault('MESSAGE_INVALID', `an address is over the limit of ${ADDRESS_BYTES} bytes`)
+})
 
 // libp2p reads an id that is no key as a URL, before anybody can look at it. A host with letters of other scripts takes
 // time by the square of its length, too: a second for 64 KB.
