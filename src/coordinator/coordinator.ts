@@ -15,6 +15,7 @@ import { findAttempt } from './scheduling/attempts.ts'
 import { onBid, onNoBid, runAuction } from './scheduling/auction.ts'
 import { leaseExtraRun } from './scheduling/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
+import { countHosts } from './scheduling/missing-hosts.ts'
 import { copyStragglers } from './scheduling/stragglers.ts'
 import {
   dismiss,
@@ -269,6 +270,7 @@ function handleTick(turn: Turn): void {
     if (endAtTimeout(turn, job)) continue
     if (stoodStill) extendWaits(job, heardNothingMs)
     expireAttempts(turn, job)
+    countHosts(turn, job)
     chaseReveals(turn, job)
     reviewWaitingChunks(turn, job)
     // also while one that asks nothing has room, and may not have the chunks that wait

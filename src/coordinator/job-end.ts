@@ -83,6 +83,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   for (const batch of job.batches.values()) tellDraw(turn, job, batch)
   job.batches.clear()
   delete job.round
+  delete job.missingSince
   delete job.isReadingDoubted
   if (state !== 'FAILED') job.paidChunks.clear()
   // a failed job keeps its pieces for a retry

@@ -171,6 +171,8 @@ export interface JobRecord {
   doubted?: readonly string[]
   /** it went on in a ledger that was lost, where workers may have been shown the lots of attempts that come again */
   areLotsKnown?: true
+  /** the most hosts of strangers that took part at a time, see scheduling/missing-hosts.ts */
+  mostHosts?: number
 
   // what came of it
   /** output files, listed under a key of their own */
@@ -252,6 +254,8 @@ export interface Job {
   appClass: string
   /** by chunk: the worker drawn to run it beside another one. Until then no other may take it. */
   readonly secondWorkers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
+  /** since when half of `record.mostHosts` are waited for */
+  missingSince?: number
   /** by worker: results that wait to become a batch, as epoch by chunk */
   readonly openBatches: Map<string, { readonly since: number; readonly members: Map<number, number> }>
   readonly batches: Map<string, Batch>

@@ -13,6 +13,7 @@ import { checkFunds } from './payment/funds.ts'
 import { settleJob } from './payment/settlement.ts'
 import { firstQuorum, restarted } from './scheduling/attempts.ts'
 import { attemptsWanted } from './scheduling/eligibility.ts'
+import { expectHosts } from './scheduling/missing-hosts.ts'
 import { learnFromEarlierJobs } from './scheduling/work-left.ts'
 import { isStored, type Job, type JobRecord, newChunk } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
@@ -98,6 +99,7 @@ export function startRunning(
   if (job.record.state !== 'PARTITIONING' || run !== job.partitions) return
   job.task = { ref: task }
   turn.write(TASK_SPECS.put(job.record.id, task))
+  expectHosts(turn, job)
   setState(turn, job, 'RUNNING')
 }
 

@@ -15,6 +15,7 @@ import { indexChunks, newJob, restartPartition } from './jobs.ts'
 import { loadChannels } from './payment/receipts.ts'
 import { addUnpaid, notePaid } from './payment/settlement.ts'
 import { endAttempt } from './scheduling/attempts.ts'
+import { countHosts } from './scheduling/missing-hosts.ts'
 import { type Chunk, chunksAt, idOf, isStored, type Job, retired } from './job-state.ts'
 import { type KnownMachine, type CoordinatorConfig, type CoordinatorState, RETURN_MS } from './state.ts'
 import {
@@ -280,6 +281,7 @@ export function continueJob(turn: Turn, job: Job): void {
     case 'RUNNING':
     case 'STALLED':
       learnFromEarlierJobs(turn.state, job)
+      countHosts(turn, job)
       restoreBatches(job)
       for (const chunk of chunksAt(job, job.active)) continueChunk(turn, job, chunk)
       break

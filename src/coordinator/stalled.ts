@@ -10,6 +10,7 @@ import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } 
 import { waitsForCredit } from './scheduling/credit.ts'
 import { awardedWorkers, canBeTaken, mayRun, obstacles, whyClosed } from './scheduling/eligibility.ts'
 import { decisiveClasses } from './scheduling/leases.ts'
+import { HOSTS_MISSING, hostsAreMissing } from './scheduling/missing-hosts.ts'
 import { canBeginFresh, mayCheck, waitsForMoney } from './scheduling/next-chunk.ts'
 import {
   canRunReference,
@@ -155,6 +156,7 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   const tooDear = awards.filter(award => !canAfford(turn, job, award))
   if (tooDear.length === awards.length) return noFundsReason(turn, job, cheapestOf(awards))
   const mayOpenFresh = canBeginFresh(turn, job)
+  if (!mayOpenFresh && hostsAreMissing(job)) return HOSTS_MISSING
   const mayLackMoney = !mayOpenFresh && tooDear.length > 0 && job.wanting.size > 0
   if (mayLackMoney && awardedWorkers(state, job).some(worker => waitsForMoney(turn, job, worker)))
     return noFundsReason(turn, job, cheapestOf(tooDear))

@@ -20,6 +20,7 @@ import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { obstacles } from './eligibility.ts'
 import { costTerms, estimatedMs, timesShown, valuePerMs, workMs } from './estimates.ts'
+import { countHosts } from './missing-hosts.ts'
 import { COALITION, independentAmong, plannedReplicas, worksForFree } from './trust.ts'
 
 /** Bids hold this long at most, whatever they say. */
@@ -181,7 +182,10 @@ function endRound(turn: Turn, job: Job): void {
     job.outcomes.set(worker, outcome)
     turn.send(worker, { roundResult: roundResultOf(job, outcome) })
   }
+  // later, those that never answer would be waited for again and again
+  const silent = job.roundNumber === 1 ? job.round.waiting : []
   delete job.round
+  countHosts(turn, job, silent)
   job.nextRoundAt = turn.now + (ranking.length > 0 && refusals.size === 0 ? 0 : REOPEN_MS)
 }
 

@@ -8,6 +8,7 @@ import { chunkNumericClass } from './comparability.ts'
 import { needsCreditForChecks, outOfCredit, workersThere } from './credit.ts'
 import { attemptsWanted, awardedWorkers, mayRun, obstacles } from './eligibility.ts'
 import { lease } from './leases.ts'
+import { hostsAreMissing } from './missing-hosts.ts'
 import { mayCheck, patienceFor } from './next-chunk.ts'
 import { canRunReference, drawByHost, isAdaptive } from './trust.ts'
 
@@ -24,7 +25,7 @@ interface Waiting {
  * @param jobs those that run or are stalled
  */
 export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
-  const waiting = jobs.filter(job => mayNeedThem(turn, job) && hasMoney(turn, job))
+  const waiting = jobs.filter(job => !hostsAreMissing(job) && mayNeedThem(turn, job) && hasMoney(turn, job))
   if (waiting.length === 0) return
   const moving = jobs.filter(job => job.record.state === 'RUNNING' || waiting.includes(job))
   const { job, chunk } = withExtraRuns(turn, moving) ?? oldestStuck(turn, waiting) ?? {}

@@ -21,6 +21,7 @@ import {
 } from './credit.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
+import { hostsAreMissing } from './missing-hosts.ts'
 import { COALITION, drawByHost, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
 import { isFreeWithin } from './work-left.ts'
 
@@ -91,10 +92,11 @@ function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
   return hasPlace && isFairDraw(chunks[freshFrom] as Chunk)
 }
 
-/** False while a stranger must not get a chunk that others have begun, see `fairDrawsOf`. */
+/** False while a stranger must not get a chunk that others have begun, see `fairDrawsOf` and missing-hosts.ts. */
 export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView): boolean {
   const { state, now } = turn
   if (isTrusted(state, worker.peer, now, job.record.user)) return true
+  if (hostsAreMissing(job) && openAttempts(chunk).length > 0) return false
   const isFair = !isAdaptive(job) || (hasRunsLeft(turn, job, worker) && factsOf(turn, job).isFairDraw(chunk))
   return isFair && (job.extraAwards.size === 0 || !factsOf(turn, job).isHandedAround(chunk))
 }

@@ -4,6 +4,7 @@ import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.t
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
 import { canBeTaken } from '../scheduling/eligibility.ts'
+import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, independentAmong, isProven, weighedVote } from '../scheduling/trust.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
@@ -64,7 +65,8 @@ export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value:
 export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
   const { heardSince } = state
   const wasBreak = now < heardSince + RETURN_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < heardSince)
-  return job.round !== undefined || wasBreak || canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk)
+  if (job.round !== undefined || wasBreak || hostsAreMissing(job)) return true
+  return canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk)
 }
 
 /** How many workers run a chunk that a worker on probation has, when there are only these. */

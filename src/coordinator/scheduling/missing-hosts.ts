@@ -1,0 +1,58 @@
+import { type Reason, reason } from '../../model/reasons.ts'
+import type { Job } from '../job-state.ts'
+import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
+import type { Turn } from '../turn.ts'
+import { workersThere } from './credit.ts'
+import { COALITION, independentAmong, isAdaptive, isNamed } from './trust.ts'
+
+// After a break of the coordinator those who cheat together are back first, and while it is slow they alone may keep
+// their awards. A second of checking each other is enough to make up all results of a job. So while half of the hosts
+// of a job are missing, strangers check nothing until the others have had time to come back.
+
+/**
+ * Compares the hosts of a job with the most that it had. Not while a round is open: those it asks may never bid.
+ * @param silent workers that count as missing although they had no award
+ */
+export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []): void {
+  const { state, now } = turn
+  const { record } = job
+  if (!isAdaptive(job) || job.round !== undefined) return
+  const there = workersThere(state, job)
+  const hosts = hostsOfStrangers(state, there)
+  const expected = hostsOfStrangers(state, [...there, ...[...silent].flatMap(peer => state.workers.get(peer) ?? [])])
+  // their time begins when the first of them gets through
+  const since = hosts === 0 ? now : Math.max(job.missingSince ?? now, state.heardSince)
+  const most = Math.abs(now - since) < RETURN_MS ? Math.max(expected, record.mostHosts ?? 0) : hosts
+  if (most !== (record.mostHosts ?? 0)) {
+    record.mostHosts = most
+    turn.saveJob(job)
+  }
+  // among few hosts, two are more than may cheat together
+  if (2 * hosts <= most && COALITION * most >= 2) job.missingSince = since
+  else delete job.missingSince
+}
+
+function hostsOfStrangers(state: CoordinatorState, workers: readonly WorkerView[]): number {
+  return independentAmong(workers.filter(({ peer }) => !isNamed(state, peer)))
+}
+
+/** A job that begins during a break, or soon after it, expects the hosts of its user's last job for that platform. */
+export function expectHosts({ state, now }: Turn, { record, needs }: Job): void {
+  const isLongHere = ({ peer, connected, connectedAt = now }: WorkerView): boolean =>
+    connected && !isNamed(state, peer) && now - Math.max(connectedAt, state.heardSince) >= RETURN_MS
+  if ([...state.workers.values()].some(isLongHere)) return
+  const [last] = [...state.jobs.values()]
+    .filter(other => other.needs.platform === needs.platform && other.record.user === record.user)
+    .flatMap(other => (other.record.mostHosts === undefined ? [] : other.record))
+    .sort((a, b) => b.startedAt - a.startedAt)
+  if (last?.mostHosts !== undefined) record.mostHosts = last.mostHosts
+}
+
+export function hostsAreMissing({ missingSince }: Job): boolean {
+  return missingSince !== undefined
+}
+
+export const HOSTS_MISSING: Reason = reason(
+  'TOO_FEW_WORKERS',
+  `half of its workers are missing, and the others may cheat together: they check no results for ${RETURN_MS / 1000} s`
+)

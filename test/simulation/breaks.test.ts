@@ -1,0 +1,80 @@
+import { expect, it } from 'vitest'
+import type { JobRecord } from '../../src/coordinator/job-state.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const LIARS = ['x0', 'x1']
+const HONEST = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
+
+/** Takes workers off the network, and returns what brings some of them back. */
+function cut(net: SimulatedNetwork, names: readonly string[]): (names: readonly string[]) => void {
+  const away = new Map(net.workers)
+  for (const peer of names) {
+    net.workers.delete(peer)
+    net.onCoordinator({ kind: 'peer-down', peer })
+  }
+  return back => {
+    for (const name of back) {
+      const worker = away.get(name)
+      if (worker !== undefined) net.takeWorker(name, worker.state, worker.behaviour)
+    }
+  }
+}
+
+/** Eight proven hosts, and a coordinator that cannot run the app. Two make their results up from a sign on. */
+function pool() {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const liars = { haveBegun: false }
+  const liar = { taskMs: () => (liars.haveBegun ? 10 : 2000), lies: () => liars.haveBegun, slots: 1, coalition: 'x' }
+  for (const name of LIARS) net.addWorker(name, { ...liar, network: name })
+  for (const name of HONEST) net.addWorker(name, { taskMs: 2000, slots: 1, network: name })
+  proveAll(net)
+  net.quiet(100)
+  const submit = (chunks: number, id = ID): JobRecord => {
+    const record = simulatedJob(id, { replicas: undefined, estimate: 2 }, 50_000_000_000n)
+    net.submit(record, chunks)
+    return record
+  }
+  return { net, liars, submit }
+}
+
+it.each(['runs already', 'comes meanwhile'])(
+  'liars that are back first after a break are not left to check each other, in a job that %s',
+  when => {
+    const { net, liars, submit } = pool()
+    const first = when === 'runs already' ? submit(40) : submit(1, 'j-bbbbbbbbbbbbbbbb')
+    net.quiet(first.id === ID ? 1000 : 6000)
+    const bringBack = cut(net, [...LIARS, ...HONEST])
+    const record = first.id === ID ? first : submit(40)
+    net.quiet(60_000)
+    liars.haveBegun = true
+    bringBack(LIARS)
+    net.quiet(25_000)
+    const waitedFor = record.reason?.code
+    bringBack(HONEST)
+    net.run(600_000)
+    expect([record.state, net.wrong(ID).length, waitedFor]).toEqual(['COMPLETED', 0, 'TOO_FEW_WORKERS'])
+  }
+)
+
+it('nor when the bids of all others are too late for a round', () => {
+  const { net, liars, submit } = pool()
+  const handle = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    if (event.kind !== 'message' || event.message.bid?.round !== 1 || LIARS.includes(event.peer)) handle(event)
+  }
+  liars.haveBegun = true
+  const record = submit(40)
+  net.run(600_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})
+
+it('a job goes on with the hosts that are left when the others do not come back', () => {
+  const { net, submit } = pool()
+  const record = submit(20)
+  net.quiet(1000)
+  cut(net, HONEST)
+  net.run(90_000)
+  expect(record.state).toEqual('COMPLETED')
+})
