@@ -84,6 +84,11 @@ export async function verifyFolder(folder: string, format: Format): Promise<numb
       remedy: 'start the node: it makes a new mirror from its database'
     })
   await checkDataFolder(folder)
+  // else a new one would be made, and all that the node has signed would look damaged
+  if (!existsSync(join(folder, 'identity.key')))
+    throw new NightshiftError('NS_E_CONFIG', `the data in ${folder} has no identity.key to check it with`, {
+      remedy: 'put that of the node back there'
+    })
   const { dir, mirrorDir } = storeFolders(folder)
   const database = await checkDatabase(dir)
   const { peerId } = await loadIdentity(folder)

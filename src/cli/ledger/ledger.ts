@@ -6,7 +6,8 @@ import type { Checkpoint } from '../../ledger/checkpoint.ts'
 import { counted, shortPeer } from '../../model/words.ts'
 import { checkDataFolder, storeFolders } from '../../node/data-folder.ts'
 import { archiveFolders, repairArchive } from '../../storage/journal-archive.ts'
-import { repairFromMirror } from '../../storage/repair.ts'
+import { checkMirror } from '../../storage/mirror-files.ts'
+import { checkDatabase, repairFromMirror } from '../../storage/repair.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { saveNamed } from '../../util/files/replace-file.ts'
 import { confirmed } from '../consent.ts'
@@ -116,16 +117,33 @@ async function repair(command: ConfirmedCommand): Promise<number> {
   if (!(await confirmed(command, question))) return EXIT.error
   await checkDataFolder(folder)
   const { dir, mirrorDir } = storeFolders(folder)
-  const { position, snapshot, batches, kept } = await repairFromMirror(dir, mirrorDir, say)
+  const { figures, lines } = await repairDatabase(dir, mirrorDir)
   const archiveFiles = await repairArchive(archiveFolders(folder), say)
   printResult(
     command.output,
-    { batch: position.n, snapshot, batches, kept, archiveFiles },
-    `repaired up to batch ${position.n}: snapshot ${snapshot} and ${batches} batches after it`,
-    `  the damaged database is kept in ${kept}`,
+    { ...figures, archiveFiles },
+    ...lines,
     archiveFiles > 0 &&
       `  ${counted(archiveFiles, 'damaged or missing file')} of the archive replaced by the other copy`
   )
   say('start the node again')
   return EXIT.done
+}
+
+async function repairDatabase(dir: string, mirrorDir: string): Promise<{ figures: object; lines: readonly string[] }> {
+  const database = await checkDatabase(dir)
+  // it may be the archive that needs the repair, and a mirror that has lost its end looks whole
+  if (database.state === 'whole' && database.batch > (await checkMirror(mirrorDir)).position.n)
+    return {
+      figures: { batch: database.batch },
+      lines: [`the database is whole up to batch ${database.batch}, and has more than the mirror: it stays as it is`]
+    }
+  const { position, snapshot, batches, kept } = await repairFromMirror(dir, mirrorDir, say)
+  return {
+    figures: { batch: position.n, snapshot, batches, kept },
+    lines: [
+      `repaired up to batch ${position.n}: snapshot ${snapshot} and ${batches} batches after it`,
+      `  the damaged database is kept in ${kept}`
+    ]
+  }
 }

@@ -1,0 +1,33 @@
+import { readdir, stat, truncate } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { storeFolders } from '../../src/node/data-folder.ts'
+import { openDurableStore } from '../../src/storage/durable-store.ts'
+import { checkDatabase } from '../../src/storage/repair.ts'
+import { nightshift } from '../support/command.ts'
+import { folder } from '../support/folder.ts'
+
+const BATCHES = 20
+
+async function dataFolder(): Promise<string> {
+  const dir = await folder()
+  const store = await openDurableStore({ ...storeFolders(dir), log: () => undefined })
+  for (let i = 0; i < BATCHES; i++) await store.batch([{ key: `k${i}`, value: 'v' }])
+  await store.close()
+  return dir
+}
+
+it('a repair does not put a mirror that has lost its end in the place of a whole database', async () => {
+  const data = await dataFolder()
+  const { dir, mirrorDir } = storeFolders(data)
+  const file = join(mirrorDir, 'batches-000000000000000.ndjson')
+  await truncate(file, Math.floor((await stat(file)).size / 2))
+  expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).code).toBe(0)
+  expect(await checkDatabase(dir)).toEqual({ state: 'whole', batch: BATCHES })
+})
+
+it('a check of a backup whose key is kept apart makes no new key', async () => {
+  const data = await dataFolder()
+  expect((await nightshift('ledger', 'verify', '--data', data)).stderr).toContain('no identity.key')
+  expect(await readdir(data)).not.toContain('identity.key')
+})
