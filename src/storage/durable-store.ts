@@ -1,3 +1,4 @@
+import { readdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import type { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -37,6 +38,7 @@ export async function openDurableStore(options: DurableStoreOptions): Promise<St
   const { dir, mirrorDir, log } = options
   try {
     await finishRepair(dir, log)
+    await throwIfHeadless(dir)
     const level = await openLevel(dir)
     let store: DurableStore | undefined
     try {
@@ -52,6 +54,13 @@ export async function openDurableStore(options: DurableStoreOptions): Promise<St
   } catch (error) {
     throw withRepairRemedy(error, dir)
   }
+}
+
+/** Without the file that names its tables, LevelDB would delete them all and begin an empty database. */
+async function throwIfHeadless(dir: string): Promise<void> {
+  const names = await readdir(dir).catch((): string[] => [])
+  if (!names.includes('CURRENT') && names.some(name => /\.(ldb|log)$/.test(name)))
+    throw corrupt(dir, 'its file CURRENT is missing')
 }
 
 /** A damaged mirror is replaced: the database was verified before. */

@@ -221,6 +221,15 @@ describe('a store with a mirror', () => {
     })
   })
 
+  it('does not take a database without its file CURRENT for a new one, which would delete all of it', async () => {
+    await fill(5)
+    await rm(join(dir, 'state', 'CURRENT'))
+    await rm(join(dir, 'mirror'), { recursive: true })
+    const files = await readdir(join(dir, 'state'))
+    await expect(openIt()).rejects.toMatchObject({ code: 'NS_E_DATA_CORRUPT' })
+    expect(await readdir(join(dir, 'state'))).toEqual(files)
+  })
+
   it.each(['write', 'datasync'] as const)(
     'promises nothing more after a %s of the mirror that failed, which is never tried again, and is whole at the next open',
     async method => {
