@@ -90,6 +90,14 @@ it('a worker cannot stop it then with a new receipt that it has had replaced by 
   expect([state.ahead.size, channelOf(state, 'w1').hash]).toEqual([0, replaced.hash])
 })
 
+it('a worker with a receipt of the lost ledger is not sent one that contradicts it before that is adopted', () => {
+  const [lost, { net }] = [history('j-aaaaaaaaaaaaaaaa', 4).receipt, history('j-bbbbbbbbbbbbbbbb', 4)]
+  net.onCoordinator(greeting(lost))
+  const turn = new Turn(net.coordinator, net.now + 60_000)
+  handleCoordinatorEvent(turn, { kind: 'message', peer: 'w1', message: { heartbeat: { live: [], sentAtMs: 0 } } })
+  expect(turn.sends.filter(({ message }) => message.receipt !== undefined)).toEqual([])
+})
+
 it('pay that a worker asks for in the turn in which its receipt is adopted is owed once', async () => {
   const { receipt } = history('j-aaaaaaaaaaaaaaaa', 4)
   const net = new SimulatedNetwork(1, { unchecked: true })

@@ -92,6 +92,8 @@ export function resendReceipts(turn: Turn, worker: string, has: number): void {
 
 /** Sends receipts once more that are not acknowledged for a while: they, or the answer, may have been lost. */
 export function chaseReceipts(turn: Turn, worker: WorkerView): void {
+  // they may contradict those of the lost ledger, and their worker would never work here again
+  if (turn.state.ahead.has(worker.peer)) return
   const { unacked, acked } = channelOf(turn.state, worker.peer)
   if (unacked.length > 0 && turn.now - (worker.receiptsSentAt ?? 0) >= SEND_AGAIN_MS)
     resendReceipts(turn, worker.peer, acked?.receipt.receipt.seq ?? 0)
