@@ -77,6 +77,7 @@ export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: s
 export function endAwards({ jobs }: CoordinatorState, peer: string): void {
   for (const job of jobs.values()) {
     job.awards.delete(peer)
+    job.extraAwards.delete(peer)
     job.nextRoundAt = 0
   }
 }

@@ -93,7 +93,8 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
   const rate = auditRate(passed, job.policy)
   const drawn = drawBatch(seed, jobId, results, rate)
   // a worker that knows its lots can choose what they draw: so as many are drawn again, by lots that are never shown
-  const secretSeed = `${seed}/secret`
+  // not made of the seed, which is in the receipt of a job that ended in the lost ledger
+  const secretSeed = areLotsKnown === true ? String(turn.state.chance()) : ''
   const secret = areLotsKnown === true ? drawBatch(secretSeed, jobId, results, rate) : undefined
   const id = `${turn.state.incarnation}.${++turn.state.batchId}`
   for (const [place, found] of committed.entries()) {
