@@ -39,6 +39,8 @@ export interface Chunk {
   disputed: boolean
   /** its single result is audited: by another proven worker, or by a reference run */
   audit?: 'any' | 'trusted'
+  /** a worker that was drawn to check it took too long, and another was */
+  isDrawnAgain?: true
   /** answers of the app's result checker, by the value it was shown, or the two in order */
   verdicts?: Readonly<Record<string, Verdict>>
 
@@ -254,6 +256,8 @@ export interface Job {
   appClass: string
   /** by chunk: the worker drawn to run it beside another one. Until then no other may take it. */
   readonly secondWorkers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
+  /** by worker: since when it has had leases, and given neither a result nor a refusal; milliseconds */
+  readonly owedSince: Map<string, number>
   /** since when half of `record.mostHosts` are waited for */
   missingSince?: number
   /** by worker: results that wait to become a batch, as epoch by chunk */

@@ -211,6 +211,7 @@ export function newJob(record: JobRecord): Job {
     askedAt: -Infinity,
     awards: new Awards(),
     secondWorkers: new Map(),
+    owedSince: new BoundedMap(MOST_EXPIRIES),
     expiries: new BoundedMap(MOST_EXPIRIES),
     earnedLeases: new BoundedMap(MOST_EXPIRIES),
     unearnedLeases: new BoundedMap(MOST_HOSTS),

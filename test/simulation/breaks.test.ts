@@ -22,13 +22,17 @@ function cut(net: SimulatedNetwork, names: readonly string[]): (names: readonly 
   }
 }
 
-/** Eight proven hosts, and a coordinator that cannot run the app. Two make their results up from a sign on. */
-function pool() {
+/**
+ * Eight proven hosts, and a coordinator that cannot run the app. Two make their results up from a sign on.
+ * @param busyMs how long tasks wait at the others from then on
+ */
+function pool(busyMs = 0) {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const liars = { haveBegun: false }
   const liar = { taskMs: () => (liars.haveBegun ? 10 : 2000), lies: () => liars.haveBegun, slots: 1, coalition: 'x' }
   for (const name of LIARS) net.addWorker(name, { ...liar, network: name })
-  for (const name of HONEST) net.addWorker(name, { taskMs: 2000, slots: 1, network: name })
+  const honest = { taskMs: () => (liars.haveBegun ? busyMs : 0) + 2000, claimsMs: 2000, slots: 1 }
+  for (const name of HONEST) net.addWorker(name, { ...honest, network: name })
   proveAll(net)
   net.quiet(100)
   const submit = (chunks: number, id = ID): JobRecord => {
@@ -66,6 +70,21 @@ it('nor when the bids of all others are too late for a round', () => {
   }
   liars.haveBegun = true
   const record = submit(40)
+  net.run(600_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})
+
+it('nor while the machines of all others are kept busy with tasks of another coordinator', () => {
+  const { net, liars, submit } = pool(80_000)
+  const record = submit(60)
+  net.quiet(1000)
+  // as in the middle of a job: all have shown how long a chunk takes
+  for (const host of net.workers.keys()) net.coordinator.jobs.get(ID)?.hostMs.set(host, 1000)
+  liars.haveBegun = true
+  net.quiet(75_000)
+  // a first lot falls on the accomplice as often as ever
+  expect(net.wrong(ID).length).toBeLessThan(4)
+  liars.haveBegun = false
   net.run(600_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })

@@ -240,6 +240,7 @@ function isTurnOf(
   )
   const drawn = drawByHost(able, turn.state.chance)
   if (drawn === undefined) return true
+  if (isCheck && before !== undefined) chunk.isDrawnAgain = true
   job.secondWorkers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
   return drawn.peer === worker.peer
 }

@@ -67,6 +67,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
     const copy = chunk.attempts.at(-1) as Attempt
     // it was drawn among the idle alone, and a coalition keeps itself idle
     if (checks.length === 0) delete copy.isCheck
+    else chunk.isDrawnAgain = true
     budget--
     turn.info('a copy of a late chunk goes to an idle worker', {
       ...idOf({ job, chunk, attempt: copy }),

@@ -41,7 +41,16 @@ import {
   resultCheckerIsBroken,
   verdictAbout
 } from './checker-verdicts.ts'
-import { areEnough, MOST_DIFFERING, mostRunsOf, NEWCOMERS, othersMayCome, outvotes, weighVotes } from './votes.ts'
+import {
+  areEnough,
+  MOST_DIFFERING,
+  mostRunsOf,
+  NEWCOMERS,
+  othersMayCome,
+  outvotes,
+  waitForSilent,
+  weighVotes
+} from './votes.ts'
 
 /** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
 export type Plan =
@@ -181,9 +190,9 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
   if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
   const best = mostCredible(weighVotes(state, job, voters, now))
   if (best === undefined) return { kind: 'wait', missing: chunk.quorum }
-  return areEnough(state, job, chunk, best.value, now) && best.credibility >= 1 - job.policy.epsilon
-    ? { kind: 'agreed', value: best.value }
-    : { kind: 'wait', missing: 1 }
+  if (!areEnough(state, job, chunk, best.value, now) || best.credibility < 1 - job.policy.epsilon)
+    return { kind: 'wait', missing: 1 }
+  return waitForSilent(state, job, chunk, best.value) ?? { kind: 'agreed', value: best.value }
 }
 
 /** True while the result of a trusted peer is to be compared with the reference run. */

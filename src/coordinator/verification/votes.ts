@@ -1,5 +1,5 @@
 import { attemptIsLive } from '../../model/states.ts'
-import type { WeighedVote } from '../../verification/credibility.ts'
+import type { Decision, WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
@@ -36,6 +36,31 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
   return !othersMayCome(state, job, chunk, now)
+}
+
+/**
+ * The workers that a value has to wait for: its check has gone from lot to lot, and no more hosts deliver than may
+ * cheat together. As a coordinator a liar can keep the others busy, until each lot falls on its accomplice.
+ */
+function silentWorkers(state: CoordinatorState, job: Job, chunk: Chunk, value: string): readonly WorkerView[] {
+  if (chunk.isDrawnAgain !== true && job.expiries.size === 0) return []
+  const voters = revealedAttempts(chunk).filter(voter => countedValue(voter) === value)
+  const checkedFrom = Math.min(...voters.flatMap(({ isCheck, leasedAt }) => (isCheck === true ? leasedAt : [])))
+  const silent = [...job.owedSince]
+    .flatMap(([peer, since]) => (since <= checkedFrom ? (state.workers.get(peer) ?? []) : []))
+    .filter(({ offer }) => offer !== undefined && offer.suspended === undefined)
+  // one whose leases have ended may not be drawn at all
+  if (chunk.isDrawnAgain !== true && !silent.some(({ peer }) => job.expiries.has(peer))) return []
+  const others = workersThere(state, job).filter(worker => !silent.includes(worker))
+  const delivering = new Set([...others, ...voters].map(hostOf))
+  return delivering.size <= COALITION * new Set([...delivering, ...silent.map(hostOf)]).size ? silent : []
+}
+
+export function waitForSilent(state: CoordinatorState, job: Job, chunk: Chunk, value: string): Decision | undefined {
+  const silent = silentWorkers(state, job, chunk, value)
+  if (silent.length === 0) return undefined
+  // without a lease they could never show that they are back
+  return { kind: 'wait', missing: silent.some(({ inFlight }) => inFlight.ofJob(job.record.id) > 0) ? 0 : 1 }
 }
 
 /**
