@@ -58,6 +58,8 @@ export class People {
   readonly #keyIds = new Map<string, string>()
   readonly #ended = new Map<string, number>()
   readonly #oneByOne = pLimit(1)
+  /** users whose last login is being written */
+  readonly #signingIn = new Set<string>()
 
   private constructor(context: PeopleContext) {
     this.#context = context
@@ -186,16 +188,24 @@ export class People {
     const key = this.#keyOf(apiKey.trim())
     if (key === undefined) throw unauthorized('this API key is not valid, or not any more')
     const now = this.#context.clock.now()
-    // who frees a full disk has to sign in first
-    const user = await this.changeUser(key.userId, { lastLogin: now }).catch(() => this.user(key.userId))
+    await this.#noteLogin(key.userId, now)
     const seconds = Math.floor(Math.min(TOKEN_SECONDS, ((key.expiresAt ?? Infinity) - now) / 1000))
     const token = await new SignJWT({ key: key.id })
       .setProtectedHeader({ alg: 'HS256' })
-      .setSubject(user.id)
+      .setSubject(key.userId)
       .setJti(randomUUID())
       .setExpirationTime(Math.floor(now / 1000) + seconds)
       .sign(this.#context.key.for('tokens'))
     return { token, expiresInSeconds: seconds }
+  }
+
+  /** One write of a user at a time: from many addresses she can sign in faster than the disk writes, and all wait. */
+  async #noteLogin(userId: string, lastLogin: number): Promise<void> {
+    if (this.#signingIn.has(userId)) return
+    this.#signingIn.add(userId)
+    // who frees a full disk has to sign in first
+    await this.changeUser(userId, { lastLogin }).catch(() => undefined)
+    this.#signingIn.delete(userId)
   }
 
   /**

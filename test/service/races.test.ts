@@ -43,6 +43,18 @@ it('somebody who is shut out cannot get in again by a change of their own at the
   expect(people.user('eve')).toMatchObject({ disabled: true, role: 'member', email: 'eve@example.org' })
 })
 
+it('many sign-ins of one user are one write, as all others and the order to shut her out would wait for each', async () => {
+  const { store } = await openParts()
+  const people = await People.open({ store, clock, random, key: new ServiceKey(randomBytes(32)) })
+  await people.addUser(member('eve'))
+  const { key } = await people.createKey('eve', 'a key')
+  const batch = vi.spyOn(store, 'batch')
+  await Promise.all(Array.from({ length: 20 }, async () => await people.signIn(key)))
+  expect(batch).toHaveBeenCalledOnce()
+  await people.signIn(key)
+  expect(batch).toHaveBeenCalledTimes(2)
+})
+
 it('a job has the block that was checked, also when its author gives the tag to another one meanwhile', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => {
