@@ -130,9 +130,10 @@ const headsOnly =
     return dispatch(options, {
       onRequestStart: (...args) => handler.onRequestStart?.(...args),
       onResponseStart: (controller, status, ...more) => {
+        // the answer is yet to come: `fetch` would pause the connection, which has no time limit then
+        if (status < 200) return
         handler.onResponseStart?.(controller, status, ...more)
-        // below 200 the answer is yet to come
-        if (status < 200 || isRead(status) || controller.aborted) return
+        if (isRead(status) || controller.aborted) return
         rest = {}
         handler.onResponseEnd?.(controller, {})
         // where all has come with the head, this does nothing and the connection is used again
@@ -150,7 +151,7 @@ const unpacked: Dispatcher.DispatcherComposeInterceptor = dispatch => (options, 
   return dispatch(options, {
     onRequestStart: (...args) => handler.onRequestStart?.(...args),
     onResponseStart: (controller, status, headers, text) => {
-      if (status >= 200 && /gzip/i.test(String(headers['content-encoding']))) rest = gunzipFor(handler, controller)
+      if (/gzip/i.test(String(headers['content-encoding']))) rest = gunzipFor(handler, controller)
       rest.onResponseStart?.(controller, status, headers, text)
     },
     onResponseData: (...args) => rest.onResponseData?.(...args),

@@ -103,6 +103,14 @@ describe.each([
     expect(await errorAt(await serveGzip(body.fill(0, body.length - 8)))).toMatch(/incorrect data check/)
   })
 
+  it('is unpacked behind early hints too, where it would wait past all time limits', async () => {
+    const body = gzipSync(TEXT)
+    const head = `HTTP/1.1 200 OK\r\ncontent-encoding: gzip\r\ncontent-length: ${body.length}\r\n\r\n`
+    const answer = Buffer.concat([Buffer.from(`HTTP/1.1 103 X\r\n\r\n${head}`), body])
+    const { host } = await listen(createServer(socket => socket.once('data', () => socket.write(answer))))
+    expect(await read(host)).toBe(TEXT)
+  })
+
   it.each([['gzip, X-GZIP'], [['gzip', 'gzip']]])('is not unpacked as %j, which could take years', async header => {
     expect(await errorAt(await servePacked(2, header))).toMatch(/compressed more than once/)
   })
