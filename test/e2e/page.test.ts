@@ -60,6 +60,14 @@ describe.skipIf(!hasBrowser)('the page', () => {
     await network.close()
   })
 
+  it('shows a join code that ends after an hour, as it cannot be taken back', async () => {
+    const page = await open(coordinator)
+    const answer = page.waitForResponse(/join-codes$/)
+    await page.getByRole('button', { name: 'Add a machine' }).first().click()
+    const { endsAt } = (await (await answer).json()) as { endsAt: number }
+    expect(endsAt).toBeLessThanOrEqual(Date.now() + 3_601_000)
+  })
+
   it('asks before a link signs in another user', async () => {
     const { page } = await openPage(browser)
     await signIn(page, coordinator)

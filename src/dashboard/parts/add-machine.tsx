@@ -27,8 +27,8 @@ export function AddMachineButton({ isMain = false }: { isMain?: boolean }) {
   )
 }
 
-/** Codes last as long as it takes to walk to the other machine, and somewhat longer. */
-const LIFE_MS = 86_400_000
+/** A code is shown for so long, milliseconds: the rest of its hour is for the walk to the other machine. */
+const FRESH_MS = 600_000
 
 function HowToJoin() {
   const { machines } = useSeen()
@@ -36,9 +36,10 @@ function HowToJoin() {
   const [before] = useState(() => new Set(here.map(({ peer }) => peer)))
   const code = useQuery({
     queryKey: ['join code'],
-    staleTime: LIFE_MS / 2,
+    staleTime: FRESH_MS,
+    refetchInterval: FRESH_MS,
     queryFn: async ({ signal }) =>
-      await ask<{ code: string; endsAt: number }>('POST', '/v1/computing/join-codes', { lifeMs: LIFE_MS }, signal)
+      await ask<{ code: string; endsAt: number }>('POST', '/v1/computing/join-codes', {}, signal)
   })
   const joined = here.filter(({ peer }) => !before.has(peer))
   return (
