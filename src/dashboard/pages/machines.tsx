@@ -43,7 +43,11 @@ const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
   { title: 'State', show: machine => <MachineState machine={machine} />, width: 110 },
   {
     title: 'Whose',
-    show: ({ own, operator }) => (own ? (isOwner ? 'yours' : 'the owner’s') : operator || 'somebody’s'),
+    show: ({ own, operator }) => {
+      if (own) return isOwner ? 'yours' : 'the owner’s'
+      // a stranger can call themselves "yours"
+      return operator === '' ? 'somebody’s' : `somebody’s: ${operator}`
+    },
     isExtra: true
   },
   { title: 'Cores', show: ({ cores }) => (cores === 0 ? '' : count(cores)), isNumber: true, isExtra: true },
