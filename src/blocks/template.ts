@@ -1,6 +1,7 @@
 import { join } from 'node:path'
 import { isRemote } from '../model/address.ts'
 import { type Template, TemplateSchema } from '../model/block.ts'
+import { withoutMoney } from '../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { describeErrors } from '../util/schema-errors.ts'
 import {
@@ -42,20 +43,6 @@ export async function readBlockTemplate(dir: string): Promise<Template | undefin
     ...(dataSource === undefined || isRemote(dataSource) ? {} : { dataSource }),
     ...(dataDestination === undefined || isRemote(dataDestination) ? {} : { dataDestination })
   }
-}
-
-/**
- * Settings that say nothing of prices. A list of the others would not do: the API takes each in many spellings, and
- * below a further `config` too.
- */
-const NOT_ABOUT_MONEY = new Set([
-  ...['taskTimeout', 'jobTimeout', 'retries', 'maxTaskRetries', 'isTestJob', 'trust', 'isolation'],
-  ...['allowWasm', 'allowPartial', 'priority', 'parallel']
-])
-
-/** The settings of somebody else's template that a job may take over. */
-export function withoutMoney(config: Template['config']): Template['config'] {
-  return Object.fromEntries(Object.entries(config).filter(([key]) => NOT_ABOUT_MONEY.has(key)))
 }
 
 /** Brings a template into its one spelling and checks it. Throws NS_E_TEMPLATE_INVALID. */

@@ -45,3 +45,17 @@ export function parseByc(text: string): bigint {
 export function unitsOf(byc: number): bigint {
   return parseByc(byc.toFixed(9))
 }
+
+/**
+ * Settings that say nothing of prices. A list of the others would not do: the API takes each in many spellings, and
+ * below a further `config` too.
+ */
+const NOT_ABOUT_MONEY = new Set([
+  ...['taskTimeout', 'jobTimeout', 'retries', 'maxTaskRetries', 'isTestJob', 'trust', 'isolation'],
+  ...['allowWasm', 'allowPartial', 'priority', 'parallel']
+])
+
+/** The settings of somebody else's template, or job, that a job may take over. */
+export function withoutMoney(config: Readonly<Record<string, unknown>>): Record<string, unknown> {
+  return Object.fromEntries(Object.entries(config).filter(([key]) => NOT_ABOUT_MONEY.has(key)))
+}

@@ -1,6 +1,7 @@
-import { normaliseTemplate, withoutMoney } from '../blocks/template.ts'
+import { normaliseTemplate } from '../blocks/template.ts'
 import type { JsonObject } from '../blocks/json-file.ts'
 import type { DataLocation, Template } from '../model/block.ts'
+import { withoutMoney } from '../model/bytechip.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Clock, Store } from '../model/services.ts'
 import { memoryOf } from '../util/json-memory.ts'

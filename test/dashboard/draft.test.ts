@@ -40,6 +40,12 @@ it("a job like another user's names no template: its id could mean one's own, an
   expect([templateOf('eve'), templateOf('local')]).toEqual(['', 'payroll'])
 })
 
+it("a job like another user's has none of their prices, which a worker of theirs could then ask", () => {
+  const config = { budget: '1000', maxPrice: '100', trust: 'private' }
+  const configOf = (owner: string): object => draftOf({ ...jobOf(owner), config }, 'local').config
+  expect([configOf('eve'), configOf('local')]).toEqual([{ trust: 'private' }, config])
+})
+
 it('a key stays with its web server: an address is tried while it is typed, also with half of a name', () => {
   const secretAt = (address: string, before: string): string =>
     movedTo(address, { address: before, secret: 'k' }).secret

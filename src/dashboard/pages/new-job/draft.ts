@@ -1,5 +1,6 @@
 import { addressOf, locationOf } from '../../../model/address.ts'
 import type { DataLocation } from '../../../model/block.ts'
+import { withoutMoney } from '../../../model/bytechip.ts'
 import type { SentFile } from '../../connection.ts'
 import type { ListedJob, JsonSchema } from '../../data.ts'
 import { quotedForPasting } from '../../parts/command.tsx'
@@ -39,7 +40,7 @@ export const EMPTY: Draft = {
   secret: ''
 }
 
-/** @param userId who fills it in: what another user named is given no key of theirs, nor the data of their template */
+/** @param userId who fills it in: what another user named gets no key of theirs, no data of a template, no price */
 export function draftOf(job: ListedJob, userId: string | undefined): Draft {
   const { name, appId, templateId: template, params, config, run, dataSource } = job
   const command = commandOfJob(job)
@@ -54,7 +55,7 @@ export function draftOf(job: ListedJob, userId: string | undefined): Draft {
     params: { partitioner: params.partitioner, app: params.app, assembler: params.assembler },
     config,
     ...whereIs(dataSource),
-    ...(job.templateInfo.owner === userId ? {} : { secret: '', template: '' })
+    ...(job.templateInfo.owner === userId ? {} : { secret: '', template: '', config: withoutMoney(config) })
   }
 }
 
