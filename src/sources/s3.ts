@@ -45,6 +45,8 @@ const SHORT_ANSWER_BYTES = 256 * 1024
 const ANSWER_PARTS = 200_000
 /** Longest text between two tags: the library takes seconds for one of many millions. A name has up to 6000. */
 const ANSWER_TEXT = 64 * 1024
+/** Longest name or token in a request, characters. A name has up to 1024, and a token may hold one. */
+const ASKED_CHARS = 8192
 
 /** S3, and all services that speak it. Only the job's own keys are used, never those of this machine. */
 export function openS3(place: S3Place, connections: Connections): RemoteStore {
@@ -73,11 +75,18 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
   const send = client.send.bind(client)
   return Object.assign(client, {
     send: async (command: Command, options: { readonly abortSignal: AbortSignal }) => {
+      requireShortTexts(command)
       sendInPieces(command)
       boundAnswer(command, options.abortSignal)
       return await send(command, options)
     }
   })
+}
+
+/** Tokens and ids go back to the service that chose them. To sign one of megabytes stops the process for seconds. */
+function requireShortTexts({ input }: Command): void {
+  if (Object.values(input).some(value => typeof value === 'string' && value.length > ASKED_CHARS))
+    throw strange('a very long name or token')
 }
 
 /** Node counts the time of one long write as silence: on a slow line, no part would ever arrive. */

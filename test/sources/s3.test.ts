@@ -153,6 +153,15 @@ it.each([
   await expect(store.list(deadline(20_000))).rejects.toThrow(why)
 })
 
+it('sends no long token back that a service gave in pieces, as to sign megabytes takes seconds', async () => {
+  const token = `<NextContinuationToken>${`${LONG}<!---->`.repeat(2)}</NextContinuationToken>`
+  const { connections, endpoint } = await startService((_, response) => {
+    response.end(`<ListBucketResult>${token}</ListBucketResult>`)
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  await expect(store.list(deadline(20_000))).rejects.toThrow(/very long name or token/)
+})
+
 it('the path of a file does not keep the name of its folder in memory, as its job keeps it for good', async () => {
   const path = `${'a'.repeat(8000)}/`
   const list: Bucket['list'] = async function* () {
