@@ -45,7 +45,7 @@ export async function pageLink({ data, isWorker = false }: { readonly data?: str
     '/v1/auth/page_link'
   )
   // a coordinator may be anybody's: its answer does not decide which page a browser opens
-  return { url: new URL(url.slice(url.indexOf('#')), client.pageUrl).href, expiresAt }
+  return { url: new URL(/#.*/.exec(url)?.[0] ?? '', client.pageUrl).href, expiresAt }
 }
 
 /** How a browser reaches the link where the user has come by ssh. */

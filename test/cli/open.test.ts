@@ -8,16 +8,19 @@ import { freePort } from '../support/data-servers.ts'
 import { folder } from '../support/folder.ts'
 import { localNetwork } from '../support/network.ts'
 
-it('opens the page of the coordinator that it asked, whatever that answers', async () => {
-  const answer = { url: 'https://elsewhere.example/</script>#link=abc', expiresAt: '2026-01-01T00:00:00Z' }
-  const server = createServer((_, response) => response.end(JSON.stringify(answer))).listen(0, '127.0.0.1')
-  onTestFinished(() => void server.close())
-  await once(server, 'listening')
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
-  const data = await folder()
-  await writeEndpoint(data, { url, token: 'a' })
-  expect(await pageLink({ data })).toEqual({ ...answer, url: `${url}/#link=abc` })
-})
+it.each([['https://elsewhere.example/</script>#link=abc'], [['javascript:alert(1)#link=abc']]])(
+  'opens the page of the coordinator that it asked, also where that answers %j',
+  async link => {
+    const answer = { url: link, expiresAt: '2026-01-01T00:00:00Z' }
+    const server = createServer((_, response) => response.end(JSON.stringify(answer))).listen(0, '127.0.0.1')
+    onTestFinished(() => void server.close())
+    await once(server, 'listening')
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+    const data = await folder()
+    await writeEndpoint(data, { url, token: 'a' })
+    expect(await pageLink({ data })).toEqual({ ...answer, url: `${url}/#link=abc` })
+  }
+)
 
 it('opens the page apart from the lasting port, where an open tab may have met another user', async () => {
   const network = await localNetwork(0, '1000', undefined, { apiPort: await freePort() })
