@@ -38,8 +38,8 @@ export function rateLimits(service: Service, localToken: string): RateLimitPlugi
     hook: 'preValidation',
     max: request => (userOf(request) === undefined ? STRANGERS_REQUESTS_A_MINUTE : REQUESTS_A_MINUTE),
     timeWindow: '1 minute',
-    // no id has a blank
-    keyGenerator: request => userOf(request)?.id ?? `${whoseIs(request)} at ${addressOf(request)}`,
+    // No id has a blank. A copy, as what was cut out of a header keeps all of it in memory.
+    keyGenerator: request => userOf(request)?.id ?? structuredClone(`${whoseIs(request)} at ${addressOf(request)}`),
     allowList: request => isOpenFile(request.url) || isSameToken(credentialOf(request), localToken)
   }
 }
