@@ -34,8 +34,11 @@ export async function sendError(error: NightshiftError, reply: FastifyReply): Pr
 
 /** Errors of the HTTP layer in our own words. */
 export function fromHttp(error: unknown): NightshiftError {
-  const { statusCode, code, message } = error as { statusCode?: number; code?: string; message?: string }
+  const { statusCode, code, message, cause } = error as Partial<Error> & { statusCode?: number; code?: string }
   if (error instanceof NightshiftError) return error
+  // a client that breaks its upload off is no defect of the node
+  if ((code === 'ABORT_ERR' && cause instanceof NightshiftError) || (code === 'ECONNRESET' && message === 'aborted'))
+    return new NightshiftError('NS_E_ABORTED', 'the request was cut off')
   if (code === 'FST_ERR_CTP_BODY_TOO_LARGE')
     return new NightshiftError('NS_E_TOO_LARGE', 'the request body is too large')
   if (statusCode === 429) return new NightshiftError('NS_E_TOO_OFTEN', 'there were too many requests within a minute')
