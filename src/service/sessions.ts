@@ -112,9 +112,10 @@ export class Sessions {
     const old = [...this.#sessions.values()].filter(({ endsAt }) => endsAt <= now).map(({ id }) => id)
     old.push(...beyond(MAX_SESSIONS - 1, this.#sessions, whose))
     const kept = isSecure ? [SESSIONS.put(session.id, session)] : []
-    await store?.batch([...kept, ...old.map(id => SESSIONS.delete(id))])
+    // first here: of hundreds that come together, each would remove all the old ones again
     for (const id of old) this.#sessions.delete(id)
     this.#sessions.set(session.id, session)
+    await store?.batch([...kept, ...old.map(id => SESSIONS.delete(id))])
     return { cookie, proof, endsAt: session.endsAt }
   }
 

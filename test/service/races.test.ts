@@ -16,6 +16,7 @@ import { Orders } from '../../src/service/orders.ts'
 import { People, type User } from '../../src/service/people.ts'
 import { openServiceParts } from '../../src/service/service.ts'
 import { ServiceKey } from '../../src/service/service-key.ts'
+import { Sessions } from '../../src/service/sessions.ts'
 import { DELIVERIES } from '../../src/service/tables.ts'
 import { Templates } from '../../src/service/templates.ts'
 import { Webhooks } from '../../src/service/webhooks.ts'
@@ -53,6 +54,15 @@ it('many sign-ins of one user are one write, as all others and the order to shut
   expect(batch).toHaveBeenCalledOnce()
   await people.signIn(key)
   expect(batch).toHaveBeenCalledTimes(2)
+})
+
+it('browsers of one user that sign in together end each old session once, and not all of them each', async () => {
+  const { store } = await openParts()
+  const sessions = await Sessions.open({ store, clock, random })
+  const batch = vi.spyOn(store, 'batch')
+  for (let round = 0; round < 2; round++)
+    await Promise.all(Array.from({ length: 150 }, async () => await sessions.begin({ userId: 'eve' }, true)))
+  expect(Math.max(...batch.mock.calls.map(([writes]) => writes.length))).toBe(2)
 })
 
 it('a job has the block that was checked, also when its author gives the tag to another one meanwhile', async () => {
