@@ -225,9 +225,14 @@ export class People {
     if (found === undefined) return
     const { store, clock } = this.#context
     const now = clock.now()
-    const old = [...this.#ended].filter(([, end]) => end < now).map(([id]) => id)
+    const old: string[] = []
+    // one user can have a few hundred thousand, and those behind the first that counts go within its hour
+    for (const [id, end] of this.#ended) {
+      if (end >= now) break
+      this.#ended.delete(id)
+      old.push(id)
+    }
     await store.batch([ENDED_TOKENS.put(found.id, found.endsAt), ...old.map(id => ENDED_TOKENS.delete(id))])
-    for (const id of old) this.#ended.delete(id)
     this.#ended.set(found.id, found.endsAt)
   }
 
