@@ -7,6 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { ApiClient } from '../api/client/api-client.ts'
 import type { Nightshift } from '../api/client/nightshift.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
+import { readBlockTemplate } from '../blocks/template.ts'
 import { choosePlatform } from '../execution/platform-choice.ts'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import type { Recipe } from '../images/recipes/recipe.ts'
@@ -153,19 +154,15 @@ export async function requireTrustInPackages(dir: string): Promise<void> {
 
 /**
  * Asks before a block is given what it could send to its maker.
- * @param isFetched it is in a file that came from elsewhere, so a yes to the folder around that says nothing
  * @throws NS_E_ISOLATION without a yes
  */
-export async function requireTrustInBlock(
-  { dir, block }: Pick<BlockFolder, 'dir' | 'block'>,
-  { isFetched = false } = {}
-): Promise<void> {
+export async function requireTrustInBlock({ dir, block }: Pick<BlockFolder, 'dir' | 'block'>): Promise<void> {
   const asksFor = [
     ...secretsOf(block).map(id => `your secret ${id}`),
     ...((block.manifest.platform_config.network ?? 'none') !== 'none' ? ['the internet'] : [])
   ]
   if (asksFor.length === 0) return
-  await askForTrust(dir, `asks for ${asksFor.join(' and ')}: it could send away all that it is given`, { isFetched })
+  await askForTrust(dir, `asks for ${asksFor.join(' and ')}: it could send away all that it is given`)
 }
 
 /**
@@ -227,6 +224,13 @@ export function showsName(path: string, name: string): boolean {
   return [resolve(path), resolve(process.env['PWD'] ?? '/', path)].every(place => basename(place) === name)
 }
 
+/** What a yes to a folder counts for. All else below it may be a stranger's, as an app unpacked in a project. */
+async function partsOf(trusted: string): Promise<readonly string[]> {
+  const template = await readBlockTemplate(trusted).catch(() => undefined)
+  const engines = [template?.partitioner ?? '', template?.assembler ?? ''].filter(name => name.startsWith('./'))
+  return ['.', 'template.json', ...engines].map(name => resolve(trusted, name))
+}
+
 /** Names folders and files that need no question, for scripts. They are separated as in PATH. */
 const TRUSTED = 'NIGHTSHIFT_TRUSTED_FOLDERS'
 
@@ -234,7 +238,7 @@ const TRUSTED = 'NIGHTSHIFT_TRUSTED_FOLDERS'
  * Asks once for each folder or file, which may be a stranger's. Without a terminal to ask at, the answer is no.
  * @param isForAll `what` says already that it can do everything
  */
-async function askForTrust(dir: string, what: string, { isForAll = false, isFetched = false } = {}): Promise<void> {
+async function askForTrust(dir: string, what: string, { isForAll = false } = {}): Promise<void> {
   const place = await realpath(dir)
   const named = (process.env[TRUSTED] ?? '').split(delimiter).filter(path => path !== '')
   // examples came with the program; elsewhere in the cache apps write, and a checkout may hold a stranger's folder
@@ -242,9 +246,8 @@ async function askForTrust(dir: string, what: string, { isForAll = false, isFetc
   const own = (await Promise.all([...examples, ...named].map(trustedPlace))).flat()
   // in a shared folder another user may have taken a name since it was trusted
   const remembered = await checkOwner(place).then(trustedFolders, () => [])
-  const around = isFetched ? own : [...own, ...remembered]
-  const isTrusted =
-    remembered.some(trusted => trusted === place) || around.some(trusted => folderContains(trusted, place))
+  const parts = await Promise.all(remembered.filter(trusted => folderContains(trusted, place)).map(partsOf))
+  const isTrusted = parts.flat().includes(place) || own.some(trusted => folderContains(trusted, place))
   // they can also swap their folder for a link to a trusted one, just for this moment, and a stranger's link by /proc
   // leads to a trusted one only for this process
   const isPlain = !(await isLedAway(dir, place))

@@ -1,6 +1,6 @@
-import { createReadStream } from 'node:fs'
+import { createReadStream, existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { dirname, resolve } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { findCoordinator } from '../api/client/connect.ts'
 import type { Nightshift } from '../api/client/nightshift.ts'
@@ -169,7 +169,10 @@ async function remove(name: string, command: CommandOptions): Promise<void> {
  */
 export async function recipeOf(dir: string, container: string | undefined): Promise<Recipe | undefined> {
   if (container?.startsWith(OWN) !== true) return undefined
-  const recipe = (await readRecipe(dir)) ?? (await readRecipe(dirname(resolve(dir))))
+  const above = dirname(resolve(dir))
+  // not that of a project in which a stranger's app was unpacked: its user would be asked to trust their own folder
+  const isInApp = existsSync(join(above, 'manifest.json'))
+  const recipe = (await readRecipe(dir)) ?? (isInApp ? await readRecipe(above) : undefined)
   if (recipe !== undefined) return recipe
   throw new NightshiftError('NS_E_IMAGE', `${dir} names the image ${container}, but nothing to make it from`, {
     remedy: `add a requirements.txt or an image.json there, or name an image that does not begin with ${OWN}`

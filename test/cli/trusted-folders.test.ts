@@ -8,10 +8,15 @@ import { PassThrough } from 'node:stream'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { scaffoldBlock } from '../../src/blocks/scaffold.ts'
 import { testBlock } from '../../src/cli/app/app-test.ts'
-import { requireTrustInPackages, requireTrustInRecipe, trustFolder } from '../../src/cli/consent.ts'
+import {
+  requireTrustInPackages,
+  requireTrustInRecipe,
+  requireTrustInTemplate,
+  trustFolder
+} from '../../src/cli/consent.ts'
 import { copyExample, findExample } from '../../src/cli/example/example-folder.ts'
 import { prepareJob } from '../../src/cli/job/job-request.ts'
-import { makeImage } from '../../src/cli/image.ts'
+import { makeImage, recipeOf } from '../../src/cli/image.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { ChunkSample, rerunChunks } from '../../src/cli/receipt/receipt-rerun.ts'
 import { ImageBuilder } from '../../src/images/recipes/image-builder.ts'
@@ -344,3 +349,33 @@ it.runIf(process.getuid?.() === 0)(
     await expect(ask('theirs/app')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   }
 )
+
+it("a yes to a folder counts for its template and its engines, and for nothing of a stranger's that lies there", async () => {
+  const dataDestination = { dataSourceDescriptor: 'url', params: { url: 'https://example.org/' } }
+  const mine = await folder({
+    'template.json': { id: 'mine', app: 'mine', partitioner: './cut', assembler: 'concat' },
+    'cut/requirements.txt': '',
+    'theirs/requirements.txt': '',
+    'cut/theirs/requirements.txt': '',
+    'theirs.json': {}
+  })
+  type('y\n')
+  await requireTrustInPackages(mine)
+  await requireTrustInPackages(join(mine, 'cut'))
+  await requireTrustInTemplate(join(mine, 'template.json'), { dataDestination })
+  for (const ask of [
+    async () => await requireTrustInPackages(join(mine, 'theirs')),
+    async () => await requireTrustInPackages(join(mine, 'cut/theirs')),
+    async () => await requireTrustInTemplate(join(mine, 'theirs.json'), { dataDestination })
+  ]) {
+    type('n\n')
+    await expect(ask()).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  }
+})
+
+it("a stranger's app has no image made of the project around it, though an engine has that of its app", async () => {
+  const project = await folder({ 'requirements.txt': 'private', 'block/manifest.json': {} })
+  await expect(recipeOf(join(project, 'block'), 'localhost/x:1')).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+  await writeFile(join(project, 'manifest.json'), '{}')
+  expect(await recipeOf(join(project, 'block'), 'localhost/x:1')).toMatchObject({ python: 'requirements.txt' })
+})

@@ -98,7 +98,7 @@ export async function rerunChunks(
   }))
   for (const { recipe: of } of apps) {
     checkComparable(of)
-    await requireTrustInBlock({ dir: file, block: of.app }, { isFetched: true })
+    await requireTrustInBlock({ dir: file, block: of.app })
   }
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-rerun-'))
   try {
