@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { chmod, chown, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -97,3 +97,16 @@ it('"job get" replaces an earlier receipt, but no other file of that name', asyn
   expect((await run(`job get ${JOB}`, '.')).told).toContain('it is receipt.json.old now')
   expect(await readFile('receipt.json.old', 'utf8')).toBe('mine')
 })
+
+it.each(['python3/dist-packages', 'Library/LaunchAgents', 'conda/etc/conda/activate.d'])(
+  'a link leads no result to %s, whose files run by themselves, even where it is empty',
+  async name => {
+    const place = join(await folder(), name)
+    await mkdir(place, { recursive: true })
+    await symlink(place, 'result')
+    for (const out of ['result', 'result/new'])
+      expect((await run('engine test lines --input data', out)).told).toContain('run by themselves')
+    expect(await readdir(place)).toEqual([])
+    expect((await run('engine test lines --input data', place)).exitCode).toBe(0)
+  }
+)

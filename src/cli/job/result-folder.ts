@@ -120,6 +120,12 @@ async function replaceResult(
   return files
 }
 
+/** Systems, shells and Python run what they find in such folders, and many are empty. */
+const SELF_STARTING = [
+  /^\/(usr\/(local\/)?(s?bin|lib\w*|share)|var\/spool|run\/udev)\//,
+  /\/(etc|systemd|Launch(Agents|Daemons)|(site|dist)-packages|node_modules)\//
+]
+
 /**
  * A link may have come with the folder of a stranger, and lead to one whose files start by themselves. An empty one
  * that is to get a new folder is marked as one for results.
@@ -131,6 +137,8 @@ export async function checkResultFolder(dir: string): Promise<void> {
     new NightshiftError('NS_E_USAGE', `${dir} leads to ${what}`, { remedy: 'name that folder itself, if you mean it' })
   if (await hidesByLink(dir, place)) throw refusal(`the hidden folder ${place}`)
   const isAway = await leavesByLink(dir)
+  if (isAway && SELF_STARTING.some(name => name.test(`${place}/`)))
+    throw refusal(`${place}, where files run by themselves`)
   if (isAway && (await isForOtherThings(place))) throw refusal(`${place}, among other files`)
   const there = existingPart(resolve(dir))
   if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
