@@ -157,8 +157,10 @@ export class OutputFiles {
       await withHeldFolder(target, async held => {
         const beside = unfinishedName(held, file)
         try {
+          // a file that was closed to others stays so
+          const shared = there?.isFile() === true ? there.mode & 0o066 : 0o066
           // rights that are given later would go to a file that another user links to by then
-          const mode = isProgram ? 0o777 : 0o666
+          const mode = (isProgram ? 0o711 : 0o600) | shared
           await pipeline(await client.download(file, 0, signal), (await openNew(beside, mode)).createWriteStream())
           if ((await fileSha256(beside)) !== file.sha256)
             throw new NightshiftError('NS_E_BLOB_CORRUPT', `${path} arrived with other content than its hash says`)
