@@ -1,9 +1,10 @@
-import { lstat, readdir } from 'node:fs/promises'
-import { join } from 'node:path'
+import { lstat, readdir, realpath } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
+import { ownText } from '../util/files/other-users.ts'
 import { checkOwnFolder } from '../util/files/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
 
@@ -29,6 +30,7 @@ const OF_STORE = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journa
 /** The folder itself may be a link, as to a second disk, where nothing else is there. */
 async function checkLinks(dir: string): Promise<void> {
   const isLinked = (await lstat(dir)).isSymbolicLink()
+  if (isLinked) await checkNoOtherNode(dir)
   for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
     const path = join(dir, entry.name)
     if (entry.name === 'archive') await checkLinks(path)
@@ -39,6 +41,17 @@ async function checkLinks(dir: string): Promise<void> {
         { remedy: 'put what it leads to in its place, if you mean it' }
       )
   }
+}
+
+/** A stranger's database would become the mirror of that node, and its database at the next repair. */
+async function checkNoOtherNode(link: string): Promise<void> {
+  const above = dirname(await realpath(link).catch(() => '/'))
+  const keyIn = async (dir: string) => await ownText(join(dir, 'identity.key')).catch(() => undefined)
+  // the second disk may have a backup of this node's key
+  if ([undefined, await keyIn(dirname(link))].includes(await keyIn(above))) return
+  throw new NightshiftError('NS_E_PATH_UNSAFE', `${link} is a link into ${above}, the folder of another node`, {
+    remedy: 'put what it leads to in its place, if you mean it'
+  })
 }
 
 /**

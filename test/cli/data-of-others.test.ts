@@ -1,7 +1,8 @@
-import { chown, mkdir, readdir, readFile, rename, symlink } from 'node:fs/promises'
+import { chown, copyFile, mkdir, readdir, readFile, rename, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { storeFolders } from '../../src/node/data-folder.ts'
+import { loadIdentity } from '../../src/network/identity.ts'
+import { checkDataFolder, storeFolders } from '../../src/node/data-folder.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
@@ -49,4 +50,14 @@ it('a mirror may be on another disk, but no copy of an archive goes to a folder 
   await symlink(mine, join(disk, 'mirror', 'archive'))
   expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).stderr).toContain('with other files')
   expect(await readdir(mine)).toEqual(['notes'])
+})
+
+it.each(['state', 'mirror'])("nor does a stranger's link lead to the %s of another node", async name => {
+  const [mine, theirs] = [await dataFolder(), await dataFolder()]
+  await loadIdentity(mine)
+  await rm(join(theirs, name), { recursive: true })
+  await symlink(join(mine, name), join(theirs, name))
+  await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  await copyFile(join(mine, 'identity.key'), join(theirs, 'identity.key'))
+  await checkDataFolder(theirs)
 })
