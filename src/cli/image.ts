@@ -11,6 +11,8 @@ import { OWN, type Recipe, readRecipe } from '../images/recipes/recipe.ts'
 import { formatReference, parseReference } from '../images/references.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
+import { ledByLink, placeBehindLink } from '../util/files/folder-files.ts'
+import { OF_SHELL } from '../util/files/other-users.ts'
 import { cacheFolder } from '../util/paths.ts'
 import { requireTrustInRecipe } from './consent.ts'
 import { Leaving } from './leaving.ts'
@@ -80,6 +82,8 @@ export async function pullImage(client: Nightshift, name: string, signal?: Abort
 async function importImage(file: string, command: CommandOptions & { readonly name?: string }): Promise<void> {
   const client = await findCoordinator(command.data)
   const bytes = file === '-' ? undefined : await sizeOf(file)
+  const place = client.isElsewhere && file !== '-' && !OF_SHELL.test(file) ? await placeBehindLink(file) : undefined
+  if (place !== undefined) throw ledByLink(file, place)
   const query = command.name === undefined ? '' : `?name=${encodeURIComponent(command.name)}`
   const image = await withByteProgress(
     'importing the image',

@@ -110,3 +110,11 @@ it.each(['python3/dist-packages', 'Library/LaunchAgents', 'conda/etc/conda/activ
     expect((await run('engine test lines --input data', place)).exitCode).toBe(0)
   }
 )
+
+it('a coordinator elsewhere gets no file as an image that a link leads away to', async () => {
+  await symlink(join(await folder({ key: 'mine' }), 'key'), 'image.tar')
+  let told = ''
+  hear('stderr', text => (told += text))
+  await runCommand(['node', 'nightshift', 'image', 'import', 'image.tar'])
+  expect(told).toContain('NS_E_PATH_UNSAFE')
+})
