@@ -206,6 +206,8 @@ export async function bringImage(client: Nightshift, name: string, recipe: Recip
   const full = formatReference(parseReference(name))
   const { images } = await client.get<{ images: readonly { name: string; id: string }[] }>('/v1/dev/images')
   if (images.some(there => there.name === full && there.id === `sha256:${image.id}`)) return
+  // nothing was asked where the cache had all layers, but these may be private, and the name that of another image
+  await requireTrustInRecipe(recipe)
   await withByteProgress(`giving the image ${name} to the coordinator`, image.bytes, async counter => {
     await client.putStream(
       `/v1/dev/images?name=${encodeURIComponent(full)}`,

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { scaffoldBlock } from '../../src/blocks/scaffold.ts'
 import { testBlock } from '../../src/cli/app/app-test.ts'
 import {
@@ -16,7 +17,7 @@ import {
 } from '../../src/cli/consent.ts'
 import { copyExample, findExample } from '../../src/cli/example/example-folder.ts'
 import { prepareJob } from '../../src/cli/job/job-request.ts'
-import { makeImage, recipeOf } from '../../src/cli/image.ts'
+import { bringImage, makeImage, recipeOf } from '../../src/cli/image.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { ChunkSample, rerunChunks } from '../../src/cli/receipt/receipt-rerun.ts'
 import { ImageBuilder } from '../../src/images/recipes/image-builder.ts'
@@ -378,4 +379,12 @@ it("a stranger's app has no image made of the project around it, though an engin
   await expect(recipeOf(join(project, 'block'), 'localhost/x:1')).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   await writeFile(join(project, 'manifest.json'), '{}')
   expect(await recipeOf(join(project, 'block'), 'localhost/x:1')).toMatchObject({ python: 'requirements.txt' })
+})
+
+it("a stranger's recipe gives a coordinator no image of the user's cached layers, under any name", async () => {
+  vi.spyOn(ImageBuilder.prototype, 'build').mockResolvedValue({ id: 'a', bytes: 0, archive: () => new PassThrough() })
+  const client = { get: async () => ({ images: [] }), putStream: async () => ({}) } as unknown as Nightshift
+  type('n\n')
+  const bringing = bringImage(client, 'localhost/mine:1', await completeRecipe(dir, {}), new AbortController().signal)
+  await expect(bringing).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
