@@ -1,6 +1,7 @@
 import type { Dirent, Stats } from 'node:fs'
 import { readdir, realpath, stat } from 'node:fs/promises'
-import { basename, dirname, isAbsolute, join, normalize, relative, resolve } from 'node:path'
+import { homedir } from 'node:os'
+import { basename, dirname, isAbsolute, join, normalize, relative, resolve, sep } from 'node:path'
 import picomatch from 'picomatch'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
@@ -154,6 +155,8 @@ function fixedFolder(name: string): string {
  */
 export async function checkForOthers(files: readonly NamedFile[], cwd: string, mayLeave = false): Promise<void> {
   const here = await realpath(cwd)
+  // links may lead anywhere in a project, but the home is none
+  const isAtHome = isWithin(here, await realpath(homedir()).catch(() => sep))
   const leaving = new Map<string, boolean>()
   for (const { hostPath, path, root } of new Map(files.map(file => [file.hostPath, file])).values()) {
     const named = isWithin(cwd, hostPath) ? here : (root ?? dirname(hostPath))
@@ -162,7 +165,8 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string, m
     const place = await realpath(hostPath)
     const isSecret = isHidden(path) || isHidden(relative(folder, place)) || (await hidesByLink(hostPath, place))
     const isLedOut = root !== undefined && ![cwd, root].some(inside => isWithin(inside, hostPath))
-    if (!isSecret && !isLedOut && (mayLeave || (isWithin(folder, place) && leaving.get(named) === false))) continue
+    const stays = isWithin(folder, place) && leaving.get(named) === false
+    if (!isSecret && !isLedOut && (mayLeave || (stays && !(isAtHome && (await leavesByLink(hostPath)))))) continue
     const away = isLedOut ? `outside of the folder ${root}` : 'a link that leaves its folder'
     throw new NightshiftError(
       'NS_E_USAGE',

@@ -82,3 +82,18 @@ it('nor by a value in the name of a file that goes along', async () => {
   await check('../films/{.}.srt', 'b/b.mp4')
   await check('../.ssh/id', 'named by its user')
 })
+
+it('nor by a link to another folder of the home, where the command is called in that', async () => {
+  const home = await folder({ 'theirs/a.jpg': 'a', 'letters/diary': 'mine' })
+  vi.stubEnv('HOME', home)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  await symlink('../letters/diary', join(home, 'theirs/b.jpg'))
+  await symlink('a.jpg', join(home, 'theirs/c.jpg'))
+  const check = async (name: string): Promise<void> =>
+    await checkForOthers(
+      (await new FileFinder(home).named([name])).flatMap(({ file }) => file ?? []),
+      home
+    )
+  await expect(check('theirs/*')).rejects.toThrow('a link that leaves its folder')
+  for (const name of ['theirs/[ac].jpg', 'letters/*']) await check(name)
+})
