@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { ContainerExecutor } from '../../src/execution/containers/container-executor.ts'
 import { connectEngine, containerdFolder } from '../../src/execution/containers/engine.ts'
-import { seccompProfile } from '../../src/execution/sandbox/seccomp.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { scratch } from './support/tasks.ts'
 
@@ -86,12 +85,4 @@ it('Docker tells that containerd has its images, and whether that copies layers'
     copiesLayers: true
   })
   expect((await infoOf({ Driver: 'overlay2', DriverStatus: null })).containerdDir).toBeUndefined()
-})
-
-it('clone3 is refused without an error of the filter, which gVisor would tell as one at which threads fail', () => {
-  const { syscalls } = JSON.parse(seccompProfile()) as { syscalls: readonly { names: readonly string[] }[] }
-  const ruleOf = (name: string) => syscalls.filter(({ names }) => names.includes(name))
-  expect(ruleOf('clone3')).toEqual([{ names: ['clone3'], action: 'SCMP_ACT_TRACE' }])
-  // a tracer could let it pass
-  expect(ruleOf('ptrace')).toMatchObject([{ action: 'SCMP_ACT_ERRNO', args: [] }])
 })

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
-import { seccompProfile } from '../../src/execution/sandbox/seccomp.ts'
+import { seccompProfile } from '../../src/execution/sandbox/seccomp-profile.ts'
 import type { Executor } from '../../src/model/task.ts'
 import { hostTask, run } from './support/tasks.ts'
 

@@ -91,6 +91,8 @@ const FORBIDDEN: readonly SystemCall[] = [
 /** Only x64 has these; there they lead to ports of devices. */
 const FORBIDDEN_X64 = { ioperm: 173, iopl: 172 } as const
 
+export const FORBIDDEN_NAMES: readonly string[] = [...FORBIDDEN.map(([name]) => name), ...Object.keys(FORBIDDEN_X64)]
+
 /**
  * It takes all room of a disk in an instant, whatever size a file may have, so no watch could end the app in time.
  * Programs write instead where a file system has no such call.
@@ -162,7 +164,8 @@ const MISSING_OPTIONS = { upperLayer: [6, 31], noCopy: [1, 60] } as const
  * of those of TIPC waits.
  */
 const FAMILIES = { local: 1, ip4: 2, ip6: 10, netlink: 16 } as const
-const LAST_PROTOCOL = 58
+/** That of ICMP is 58. Up to this one there is no other, and one rule of an engine can name them all. */
+const LAST_PROTOCOL = 63
 /** Kinds of sockets by which these protocols are had without their number. */
 const OTHER_KINDS = { sctp: 5, dccp: 6 } as const
 const SOCKET_KIND = 0xf
@@ -214,17 +217,17 @@ const ALLOW = 0x7fff0000
 const KILL = 0x80000000
 const ERROR = 0x00050000
 const NO_ERROR = 0
-const EPERM = 1
+export const EPERM = 1
 const EINVAL = 22
 const ENOSYS = 38
 const ENOPROTOOPT = 92
 const EOPNOTSUPP = 95
 
-/** Calls that are newer than these lists count as missing for programs. */
+/** Calls that are newer than these lists count as missing for programs; see `seccompProfile` for engines. */
 const NEWEST = 463
 
 /** Of an argument, by its place: these of its bits have a value, or it is above one. */
-type Condition = { readonly at: number } & (
+export type Condition = { readonly at: number } & (
   | { readonly bits: number; readonly are: number }
   | { readonly above: number }
 )
@@ -255,7 +258,7 @@ function refuseSockets(call: SystemCall): Refusal[] {
 }
 
 /** For all sandboxes, whatever starts them. */
-const REFUSALS: readonly Refusal[] = [
+export const REFUSALS: readonly Refusal[] = [
   [FALLOCATE, EOPNOTSUPP],
   ...LOCKING.map((call): Refusal => [call, EINVAL]),
   ...[...HOLDING, ...STEPPING_BACK].map((call): Refusal => [call, NO_ERROR]),
@@ -315,34 +318,6 @@ function instructionsOf([call, errno, ...when]: Refusal, { place }: Architecture
     rest = [[LOAD, 0, 0, FIRST_ARGUMENT + condition.at * ARGUMENT_BYTES], ...test, ...rest]
   }
   return [[LOAD, 0, 0, NUMBER], [IF_EQUAL, 0, rest.length, call[place]], ...rest]
-}
-
-/**
- * The filter for programs as engines read it. Their own ones let apps take the whole disk at once, and Podman's also
- * make user namespaces, and with them reach parts of the kernel that are closed to them otherwise.
- */
-export function seccompProfile(): string {
-  const refuse = (names: readonly string[], errno: number, args: readonly object[] = []): object => ({
-    names,
-    action: 'SCMP_ACT_ERRNO',
-    errnoRet: errno,
-    args
-  })
-  return JSON.stringify({
-    defaultAction: 'SCMP_ACT_ALLOW',
-    syscalls: [
-      // with no tracer it counts as missing, also in gVisor: that makes EPERM of each error, and no thread could start
-      { names: ['clone3'], action: 'SCMP_ACT_TRACE' },
-      refuse([...FORBIDDEN.map(([name]) => name), ...Object.keys(FORBIDDEN_X64)], EPERM),
-      ...REFUSALS.map(([[name], errno, ...when]) => refuse([name], errno, when.map(comparisonOf)))
-    ]
-  })
-}
-
-function comparisonOf(condition: Condition): object {
-  return 'above' in condition
-    ? { index: condition.at, value: condition.above, op: 'SCMP_CMP_GT' }
-    : { index: condition.at, value: condition.bits, valueTwo: condition.are, op: 'SCMP_CMP_MASKED_EQ' }
 }
 
 /** `ifTrue` and `ifFalse` say how many of the next instructions are left out. */

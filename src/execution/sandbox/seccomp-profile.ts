@@ -1,0 +1,126 @@
+import { type Condition, EPERM, FORBIDDEN_NAMES, REFUSALS } from './seccomp.ts'
+
+/** The calls of Linux 6.12 that are neither forbidden nor refused, without `clone3`. Engines skip unknown names. */
+const ALLOWED = `
+  accept accept4 access alarm arch_prctl bind brk cachestat capget capset chdir chmod chown clock_getres clock_gettime
+  clock_nanosleep close close_range connect copy_file_range creat dup dup2 dup3 epoll_create epoll_create1 epoll_ctl
+  epoll_pwait epoll_pwait2 epoll_wait eventfd eventfd2 execve execveat exit exit_group faccessat faccessat2 fadvise64
+  fanotify_mark fchdir fchmod fchmodat fchmodat2 fchown fchownat fdatasync fgetxattr flistxattr flock fork
+  fremovexattr fsetxattr fstat fstatfs fsync ftruncate futex futex_requeue futex_wait futex_waitv futex_wake futimesat
+  get_mempolicy get_robust_list get_thread_area getcpu getcwd getdents getdents64 getegid geteuid getgid getgroups
+  getitimer getpeername getpgid getpgrp getpid getppid getpriority getrandom getresgid getresuid getrlimit getrusage
+  getsid getsockname getsockopt gettid gettimeofday getuid getxattr inotify_add_watch inotify_init inotify_init1
+  inotify_rm_watch io_cancel io_destroy io_getevents io_pgetevents io_setup io_submit ioprio_get kill
+  landlock_add_rule landlock_create_ruleset landlock_restrict_self lchown lgetxattr link linkat listen listmount
+  listxattr llistxattr lremovexattr lseek lsetxattr lsm_get_self_attr lsm_list_modules lsm_set_self_attr lstat madvise
+  map_shadow_stack mbind membarrier memfd_create memfd_secret migrate_pages mincore mkdir mkdirat mknod mknodat
+  modify_ldt move_pages mprotect mq_getsetattr mq_notify mq_open mq_timedreceive mq_timedsend mq_unlink mremap mseal
+  msgctl msgget msgrcv msgsnd msync munlock munlockall munmap nanosleep newfstatat open openat openat2 pause
+  pidfd_open pidfd_send_signal pipe pipe2 pkey_alloc pkey_free pkey_mprotect poll ppoll prctl pread64 preadv preadv2
+  prlimit64 process_madvise process_mrelease process_vm_readv process_vm_writev pselect6 pwrite64 pwritev pwritev2
+  read readahead readlink readlinkat readv recvfrom recvmmsg recvmsg remap_file_pages removexattr rename renameat
+  renameat2 restart_syscall rmdir rseq rt_sigaction rt_sigpending rt_sigprocmask rt_sigqueueinfo rt_sigreturn
+  rt_sigsuspend rt_sigtimedwait rt_tgsigqueueinfo sched_get_priority_max sched_get_priority_min sched_getaffinity
+  sched_getattr sched_getparam sched_getscheduler sched_rr_get_interval sched_setaffinity sched_setparam sched_yield
+  seccomp select semctl semget semop semtimedop sendmmsg sendmsg sendto set_mempolicy set_mempolicy_home_node
+  set_robust_list set_thread_area set_tid_address setfsgid setfsuid setgid setgroups setitimer setpgid setregid
+  setresgid setresuid setreuid setrlimit setsid setuid setxattr shmat shmctl shmdt shmget shutdown sigaltstack
+  signalfd signalfd4 stat statfs statmount statx symlink symlinkat sync sync_file_range syncfs sysfs sysinfo tee
+  tgkill time timer_create timer_delete timer_getoverrun timer_gettime timer_settime timerfd_create timerfd_gettime
+  timerfd_settime times tkill truncate umask uname unlink unlinkat ustat utime utimensat utimes vfork wait4 waitid
+  write writev
+`
+  .trim()
+  .split(/\s+/)
+
+/** What older versions of gVisor call two of them. */
+const GVISOR_NAMES = ['fstatat', 'pselect']
+
+/**
+ * The filter for programs as engines read it. Their own ones let apps take the whole disk at once, and Podman's also
+ * make user namespaces, and with them reach parts of the kernel that are closed to them otherwise.
+ *
+ * It names all that is allowed, as an engine cannot refuse a call that is newer than itself. Such calls are new ways to
+ * what is refused: with `file_setattr` an app has XFS take gigabytes for each byte that it writes.
+ */
+export function seccompProfile(): string {
+  const rule = (names: readonly string[], when: readonly Condition[], errno?: number): object => ({
+    names,
+    ...(errno === undefined ? { action: 'SCMP_ACT_ALLOW' } : { action: 'SCMP_ACT_ERRNO', errnoRet: errno }),
+    args: when.map(comparisonOf)
+  })
+  const partly = [...new Set(REFUSALS.map(([[name]]) => name))]
+  return JSON.stringify({
+    // with no tracer a call counts as missing, also in gVisor: that makes EPERM of each error, at which glibc gives up
+    defaultAction: 'SCMP_ACT_TRACE',
+    syscalls: [
+      rule(FORBIDDEN_NAMES, [], EPERM),
+      ...REFUSALS.map(([[name], errno, ...when]) => rule([name], when, errno)),
+      rule([...ALLOWED, ...GVISOR_NAMES], []),
+      ...partly.flatMap(name => unrefused(name).map(when => rule([name], when)))
+    ]
+  })
+}
+
+function comparisonOf(condition: Condition): object {
+  return 'above' in condition
+    ? { index: condition.at, value: condition.above, op: 'SCMP_CMP_GT' }
+    : { index: condition.at, value: condition.bits, valueTwo: condition.are, op: 'SCMP_CMP_MASKED_EQ' }
+}
+
+/** Of the arguments of a call, written one after the other: these bits have a value. */
+interface Pattern {
+  readonly bits: bigint
+  readonly are: bigint
+}
+
+const ANY: Pattern = { bits: 0n, are: 0n }
+const ARGUMENTS = [0, 1, 2, 3, 4, 5]
+const ARGUMENT_BITS = 32
+const ALL_BITS = 2 ** ARGUMENT_BITS - 1
+/** No request or option has a higher number. Rules for those too would be more than gVisor can take. */
+const LAST_NUMBER = 2047
+
+/** All cases of a call that no refusal has. Rules have no order and no "else", so no two may have a case in common. */
+function unrefused(name: string): readonly (readonly Condition[])[] {
+  const refused = REFUSALS.flatMap(([[call], , ...when]) => (call === name ? [when] : []))
+  const numbers = refused.flat().filter(condition => 'bits' in condition && condition.bits === ALL_BITS)
+  const left = [...numbers.map(({ at }) => [{ at, above: LAST_NUMBER }]), ...refused]
+    .flatMap(patternsOf)
+    .reduce((left, hole) => left.flatMap(pattern => without(pattern, hole)), [ANY])
+  const part = (all: bigint, at: number): number => Number(BigInt.asUintN(ARGUMENT_BITS, all >> shiftOf(at)))
+  return left.map(({ bits, are }) =>
+    ARGUMENTS.map(at => ({ at, bits: part(bits, at), are: part(are, at) })).filter(({ bits }) => bits !== 0)
+  )
+}
+
+function shiftOf(at: number): bigint {
+  return BigInt((ARGUMENTS.length - 1 - at) * ARGUMENT_BITS)
+}
+
+/** One of them fits where all conditions hold. */
+function patternsOf([first, ...rest]: readonly Condition[]): readonly Pattern[] {
+  if (first === undefined) return [ANY]
+  const own =
+    'above' in first
+      ? without(ANY, { bits: BigInt(ALL_BITS), are: BigInt(first.above) }).filter(({ are }) => are > first.above)
+      : [{ bits: BigInt(first.bits), are: BigInt(first.are) }]
+  const shift = shiftOf(first.at)
+  return patternsOf(rest).flatMap(({ bits, are }) =>
+    own.map(one => ({ bits: bits | (one.bits << shift), are: are | (one.are << shift) }))
+  )
+}
+
+/** What is left of a pattern: a piece for each bit that can be the first in which arguments differ from the hole. */
+function without(pattern: Pattern, hole: Pattern): Pattern[] {
+  if (((pattern.are ^ hole.are) & pattern.bits & hole.bits) !== 0n) return [pattern]
+  const pieces: Pattern[] = []
+  let { bits, are } = pattern
+  for (let bit = 1n << BigInt(ARGUMENTS.length * ARGUMENT_BITS); bit > 0n; bit >>= 1n) {
+    if ((hole.bits & ~bits & bit) === 0n) continue
+    bits |= bit
+    pieces.push({ bits, are: are | (~hole.are & bit) })
+    are |= hole.are & bit
+  }
+  return pieces
+}
