@@ -78,6 +78,20 @@ print(*[line.split()[1] for line in open('/proc/self/status') if 'VmLck' in line
     expect(seccompProfile()).toMatch(/"mlock".*"mlock2".*"mlockall".*"mmap"/)
   })
 
+  test('takes nothing that the machine has once for all programs, such as its table for asynchronous reads', async () => {
+    const script = `
+import ctypes, mmap, os, platform
+libc = ctypes.CDLL(None, use_errno=True)
+io_setup = {'x86_64': 206, 'aarch64': 0}[platform.machine()]
+print(libc.syscall(io_setup, 1, ctypes.byref(ctypes.c_long())), ctypes.get_errno(), libc.syscall(447, 0))
+for ask in lambda: mmap.mmap(-1, 2 ** 21, mmap.MAP_PRIVATE | 0x40000), lambda: os.memfd_create('huge', os.MFD_HUGETLB):
+    try: ask()
+    except OSError as error: print(error.errno)
+print(os.memfd_create('usual') > 0)`
+    const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
+    expect(outcome.logs.stdout).toBe('-1 38 -1\n1\n22\nTrue\n')
+  })
+
   test('cannot have a thread step back behind its others, for which all who write to the disk would wait', async () => {
     const script = `
 import os

@@ -43,7 +43,8 @@ describe('the filter of system calls that an engine gets', () => {
     expect(answerTo('socket', 2, 1, 132)).toBe(REFUSED)
     expect(answerTo('clone', 0x10000011)).toBe(REFUSED)
     expect(answerTo('clone', 0x3d0f00)).toBe(ALLOWED)
-    expect(answerTo('fallocate')).toBe(REFUSED)
+    expect(notAllowed(8, flags => answerTo('memfd_create', 0, flags))).toEqual([4, 5, 6, 7])
+    for (const name of ['fallocate', 'io_setup']) expect(answerTo(name)).toBe(REFUSED)
   })
 
   it('asks once for each argument in a rule, as engines would take either answer', () => {

@@ -8,6 +8,7 @@ const WRITE_MEMORY: SystemCall = ['process_vm_writev', 311, 271]
 const FIRST_PROCESS = 1
 
 const SOCKET: SystemCall = ['socket', 41, 198]
+const MEMORY_FILE: SystemCall = ['memfd_create', 319, 279]
 const CLONE: SystemCall = ['clone', 56, 220]
 
 /**
@@ -21,7 +22,7 @@ const PROGRAMS_ONLY: readonly SystemCall[] = [
   ['bind', 49, 200],
   ['connect', 42, 203],
   ['listen', 50, 201],
-  ['memfd_create', 319, 279],
+  MEMORY_FILE,
   ['msgget', 68, 186],
   ['process_vm_readv', 310, 270],
   WRITE_MEMORY,
@@ -120,6 +121,17 @@ const HOLDING: readonly SystemCall[] = [
   ['mlockall', 151, 230]
 ]
 const MAP_LOCKED = 0x2000
+
+/**
+ * They take what the machine has once for all programs, and no control group counts: the table for asynchronous reads,
+ * without which some databases do not start, and secret memory, with which it cannot hibernate. They count as missing.
+ */
+const OF_THE_MACHINE: readonly SystemCall[] = [
+  ['io_setup', 206, 0],
+  ['memfd_secret', 447, 447]
+]
+/** Huge pages are set aside for virtual machines and databases. Programs do without where there are none. */
+const [MAP_HUGETLB, MFD_HUGETLB] = [0x40000, 4]
 
 /**
  * A thread that steps back behind the others of its app may not run for minutes, while it has the journal of a disk
@@ -262,7 +274,9 @@ export const REFUSALS: readonly Refusal[] = [
   [FALLOCATE, EOPNOTSUPP],
   ...LOCKING.map((call): Refusal => [call, EINVAL]),
   ...[...HOLDING, ...STEPPING_BACK].map((call): Refusal => [call, NO_ERROR]),
-  [['mmap', 9, 222], EPERM, is(3, MAP_LOCKED, MAP_LOCKED)],
+  ...OF_THE_MACHINE.map((call): Refusal => [call, ENOSYS]),
+  ...[MAP_LOCKED, MAP_HUGETLB].map((flag): Refusal => [['mmap', 9, 222], EPERM, is(3, flag, flag)]),
+  [MEMORY_FILE, EINVAL, is(1, MFD_HUGETLB, MFD_HUGETLB)],
   ...Object.values(LEASES).map((request): Refusal => [['fcntl', 72, 25], EPERM, is(1, request)]),
   ...Object.values(FILE_SYSTEM_REQUESTS).map((kind): Refusal => [
     ['ioctl', 16, 29],
