@@ -205,7 +205,7 @@ export class TaskRunner {
     }
   }
 
-  async #runApp(ready: ReadyTask, signal: AbortSignal, { gate, cores }: Pass): Promise<TaskResult> {
+  async #runApp(ready: ReadyTask, signal: AbortSignal, { gate, cores, onCpu }: Pass): Promise<TaskResult> {
     const { executors, random, hook, admission, bounds, isOwn } = this.#services
     const { key, task, spec, files: bundle, ran, input, secrets } = ready
     const { jobId, chunk } = task.id
@@ -248,6 +248,7 @@ export class TaskRunner {
         signal,
         gate,
         cores,
+        onCpu,
         imagePart: async (part, until) => await this.#openImagePart(task.coordinator, part, until),
         onLog: (stream, text) => log.add(stream, text),
         collect: async file => {

@@ -86,6 +86,16 @@ print("end")`
     expect(outcome.usage.wallMs).toBeLessThan(4000)
   })
 
+  it('tells all processor time of its runner, as threads there can take more cores than are lent', async () => {
+    const told: number[] = []
+    const outcome = await executor.run(pythonTask('for _ in range(5 * 10**6): pass'), {
+      signal: new AbortController().signal,
+      onCpu: ms => void told.push(ms),
+      collect: async () => undefined
+    })
+    expect(told.reduce((sum, ms) => sum + ms, 0)).toBeGreaterThan(outcome.usage.cpuMs / 2)
+  })
+
   it('ends when it is cancelled while it is paused', async () => {
     const gate = new Gate()
     const abort = new AbortController()

@@ -37,6 +37,7 @@ export class RunnerProcess {
   readonly #diesWithParent: boolean
   readonly #niceness: number
   #pid: number | undefined
+  #toldCpuMs: number | undefined
   #stderr = ''
   #killed = false
   #frozen = false
@@ -179,6 +180,13 @@ export class RunnerProcess {
     return stat === undefined ? undefined : cpuMsOf(stat)
   }
 
+  /** Processor time since this was last asked, or since the runner was ready. */
+  newCpuMs(): number {
+    const before = this.#toldCpuMs ?? 0
+    this.#toldCpuMs = this.cpuMs() ?? before
+    return Math.max(0, this.#toldCpuMs - before)
+  }
+
   #signal(signal: NodeJS.Signals): boolean {
     return this.#pid !== undefined && signalProcess(this.#pid, signal)
   }
@@ -198,6 +206,7 @@ export class RunnerProcess {
       if (this.#killed) return
       try {
         decoder.push(chunk, (kind, payload) => {
+          this.#toldCpuMs ??= this.cpuMs() ?? 0
           if (!this.#killed) this.events.onFrame(kind, payload)
         })
       } catch (error) {

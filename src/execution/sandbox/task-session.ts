@@ -22,7 +22,7 @@ import { ResultStream } from './result-stream.ts'
 import { FrameError, parseDone, parseFile, type TaskMessage } from './runner-frames.ts'
 import type { RunnerExit, RunnerProcess } from './runner-process.ts'
 
-/** How often a runner's memory is measured, milliseconds. */
+/** How often a runner's memory and processor time are measured, milliseconds. */
 const WATCH_MS = 100
 
 /**
@@ -111,7 +111,11 @@ export class TaskSession {
 
   /** From now on all memory of the runner counts as this task's. `start` does this at the latest. */
   watchMemory(): void {
-    if (!this.#ended) this.#watch ??= setInterval(() => this.#checkMemory(), WATCH_MS)
+    if (this.#ended) return
+    this.#watch ??= setInterval(() => {
+      this.#tellCpu()
+      this.#checkMemory()
+    }, WATCH_MS)
   }
 
   /** Returns true for the last frame of the task. */
@@ -148,6 +152,7 @@ export class TaskSession {
     this.#failure = failure
     this.#killedCpuMs = this.#runner.cpuMs() ?? 0
     this.#stopClocks()
+    this.#tellCpu()
     this.#results.fail(new Error(failure.message))
     this.#runner.kill()
   }
@@ -196,6 +201,7 @@ export class TaskSession {
 
   #done(report: DoneReport): void {
     this.#stopClocks()
+    this.#tellCpu()
     // now and not later, when its next task may have stopped it
     this.#runner.thaw()
     this.#report = report
@@ -252,6 +258,10 @@ export class TaskSession {
       this.#clock.resume()
     } else if (this.#runner.freeze() || isOpen) this.#clock.pause()
     else this.fail(cancelledFailure())
+  }
+
+  #tellCpu(): void {
+    this.#io.onCpu?.(this.#runner.newCpuMs())
   }
 
   #checkMemory(): void {

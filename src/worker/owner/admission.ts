@@ -1,6 +1,7 @@
 import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
+import { CoreTime } from './core-time.ts'
 import { bothGates, PartTime } from './part-time.ts'
 
 /** How many tasks may run, and how much memory they may take together. */
@@ -28,6 +29,9 @@ const MOST_SUSPENDED_MS = 60_000
 const CONTENT_COMES: readonly (string | undefined)[] = ['MACHINE_IN_USE', 'OTHER_LOAD']
 /** The parts of all tasks need not add up to the last bit, cores. */
 const ROUNDING = 1e-6
+
+/** Platforms whose tasks no control group holds to their cores. */
+const RUNNERS: readonly string[] = ['python-wasm', 'wasm']
 
 /** What a task takes of the machine. */
 interface Needs {
@@ -65,6 +69,8 @@ export interface Pass {
   readonly gate: RunGate
   /** most cores that it may use at the moment */
   readonly cores: () => number
+  /** see `TaskIo` */
+  readonly onCpu: (ms: number) => void
   readonly givesUp: AbortSignal
   /** why it has to end; undefined while it may go on */
   readonly why: () => Reason | undefined
@@ -82,6 +88,7 @@ export class Admission {
   readonly #mostSuspendedMs: number
   readonly #entries = new Set<Entry>()
   readonly #partTime = new PartTime()
+  readonly #coreTime = new CoreTime(() => this.#runnerCores * this.runShare)
   #admitted: Admitted
   #inSlots: readonly Entry[] = []
   #countedAtMs = 0
@@ -106,9 +113,11 @@ export class Admission {
     const entry = this.#add(needs)
     const cameAtMs = performance.now()
     this.#decide()
+    const gate = bothGates(entry, this.#partTime)
     return {
-      gate: bothGates(entry, this.#partTime),
+      gate: RUNNERS.includes(needs.platform) ? bothGates(gate, this.#coreTime) : gate,
       cores: () => this.#coresOf(needs),
+      onCpu: ms => this.#coreTime.take(ms),
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
       held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - cameAtMs - entry.slotMs }),
@@ -232,6 +241,15 @@ export class Admission {
   /** Where less than one is lent, tasks have it for a part of the time. */
   get #lentCores(): number {
     return Math.max(1, this.#admitted.cores ?? Infinity)
+  }
+
+  /** Those that tasks of other platforms leave. */
+  get #runnerCores(): number {
+    let cores = this.#lentCores
+    if (cores === Infinity) return cores
+    for (const { needs, isOpen } of this.#entries)
+      if (isOpen && needs !== undefined && !RUNNERS.includes(needs.platform)) cores -= this.#coresOf(needs)
+    return Math.max(1, cores)
   }
 
   #coresOf({ cores }: Needs): number {

@@ -144,6 +144,43 @@ describe('what an owner admits', () => {
       expect(vi.getTimerCount()).toBe(0)
     })
 
+    /** What a task gets on average that keeps so many threads busy whenever it may run. */
+    function coresTaken(admission: Admission, threads: number): number {
+      let takenMs = 0
+      // none of its short tasks takes much
+      for (let ms = 0; ms < 200_000; ms += 100) {
+        const { gate, onCpu, leave } = admission.enter(wasm(1))
+        const cpuMs = gate.isOpen ? threads * 100 : 0
+        vi.advanceTimersByTime(100)
+        onCpu(cpuMs)
+        takenMs += cpuMs
+        leave()
+      }
+      return takenMs / 200_000
+    }
+
+    it('lets runners rest that take far more cores than are lent, and no others', () => {
+      const lending = (cores: number): Admission => new Admission(4, { ...ALL, tasks: 2, cores })
+      expect(coresTaken(lending(2), 5)).toBeCloseTo(2.5, 1)
+      expect(coresTaken(lending(2), 2.4)).toBe(2.4)
+      expect(coresTaken(new Admission(4, ALL), 5)).toBe(5)
+      const shared = lending(4)
+      const container = shared.enter({ platform: 'docker', memoryMiB: 1, cores: 2 })
+      expect(coresTaken(shared, 5)).toBeCloseTo(2.5, 1)
+      container.onCpu(100_000)
+      expect(container.gate.isOpen).toBe(true)
+    })
+
+    it('tells a runner when it has to rest, and when it may go on', () => {
+      const { gate, onCpu } = new Admission(1, { ...ALL, cores: 1 }).enter(wasm(1))
+      const told: boolean[] = []
+      gate.onChange(() => void told.push(gate.isOpen))
+      onCpu(5000)
+      onCpu(5000)
+      vi.runAllTimers()
+      expect(told).toEqual([false, true])
+    })
+
     it('lets what has not begun wait its turn for as long as others run', () => {
       const admission = new Admission(2, { ...ALL, tasks: 1 }, 60_000)
       const [first, second] = [admission.enter(wasm(1)), admission.enter(wasm(1))]
