@@ -123,6 +123,11 @@ describe('what a container is made of', () => {
     expect(containerSpec(PLAN, ENGINE).Env).toContain('NVIDIA_VISIBLE_DEVICES=void')
   })
 
+  it('gives no devices of a network to one with a GPU, which that runtime adds for a variable', () => {
+    const { Env } = containerSpec({ ...PLAN, devices: ['0'], env: { NVIDIA_MOFED: 'enabled' } }, ENGINE)
+    expect(Env?.filter(text => text.startsWith('NVIDIA_MOFED='))).toEqual(['NVIDIA_MOFED=disabled'])
+  })
+
   it('joins the fenced network only for egress', () => {
     const asked = { ...PLAN, container: { ...PLAN.container, network: 'egress' as const } }
     expect(containerSpec({ ...asked, egressNetwork: 'fence' }, ENGINE).HostConfig?.NetworkMode).toBe('fence')

@@ -30,6 +30,13 @@ const EMPTY_FOLDER = 'ro,nosuid,nodev,size=1m,mode=755'
 
 /** Where an engine's usual runtime is that of NVIDIA, an image could take all GPUs by this variable. */
 const NO_GPUS = { NVIDIA_VISIBLE_DEVICES: 'void' }
+/** By these it could take further devices beside its GPU: the first are those of InfiniBand, which is a network. */
+const ONLY_GPUS = {
+  NVIDIA_MOFED: 'disabled',
+  NVIDIA_GDS: 'disabled',
+  NVIDIA_GDRCOPY: 'disabled',
+  NVIDIA_NVSWITCH: 'disabled'
+}
 
 export interface ContainerPlan {
   readonly task: Task
@@ -72,7 +79,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
     Image: plan.imageId,
     Entrypoint: [program],
     Cmd: args,
-    Env: Object.entries({ ...withShortPath(plan.env), ...(plan.devices.length === 0 ? NO_GPUS : {}) }).map(
+    Env: Object.entries({ ...withShortPath(plan.env), ...(plan.devices.length === 0 ? NO_GPUS : ONLY_GPUS) }).map(
       ([name, value]) => `${name}=${value}`
     ),
     WorkingDir: APP_DIR,
