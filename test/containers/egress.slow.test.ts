@@ -27,6 +27,7 @@ if (NO_NET !== undefined) console.warn(`egress tests are skipped: ${NO_NET}`)
 const PUBLIC = { name: 'nstest-public', subnet: '198.51.100' }
 const HOSTS = [PUBLIC, { name: 'nstest-home', subnet: '10.213.77' }]
 const INTERNET = '192.88.99.2'
+const NEIGHBOURS = '/proc/sys/net/ipv4/neigh/default/gc_thresh3'
 
 function removeHosts(): void {
   for (const { name } of HOSTS) {
@@ -291,6 +292,12 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(remembered(other)).toBe(10)
   })
 
+  it.runIf(existsSync(NEIGHBOURS))("cannot fill this machine's table of neighbours by calling its own", async () => {
+    const limit = await asTask('', () => Number(readFileSync(NEIGHBOURS, 'utf8')))
+    // all addresses of their network, for each of a thousand tasks
+    expect(limit).toBeGreaterThan(1000 * 2 ** 16)
+  })
+
   it("gets few connections to the engine's server of names, as each takes memory of the engine", async () => {
     const flood =
       `let count = 0; const next = () => require('net').connect(53, '127.0.0.11').on('error', end).setTimeout(900, end)` +
@@ -330,6 +337,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(networks).toEqual([])
     expect(mangleRules()).not.toMatch(/nightshift/i)
     if (other !== undefined) expect(remembered(other)).toBe(0)
+    if (existsSync(NEIGHBOURS)) expect(Number(readFileSync(NEIGHBOURS, 'utf8'))).toBeLessThan(1000 * 2 ** 16)
   })
 
   it('leaves no network behind where the fence cannot be built, and names the packages for it', async () => {

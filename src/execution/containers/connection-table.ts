@@ -1,5 +1,6 @@
 import { execFile } from 'node:child_process'
-import { readFile } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { readFile, writeFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { errorMessage } from '../../model/errors.ts'
 import { countsOf } from '../../util/counts.ts'
@@ -66,6 +67,23 @@ export async function forgetConnections(from: string): Promise<void> {
       if (left === 1) throw error
     }
   }
+}
+
+/** Only the first network namespace has it. */
+const NEIGHBOUR_LIMIT = '/proc/sys/net/ipv4/neigh/default/gc_thresh3'
+/** It is added to the machine's own limit, so that any node can tell that one later. */
+const MORE_NEIGHBOURS = 1_000_000_000
+
+/**
+ * The kernel has one table of neighbours for the machine and all containers, usually for 1,024. An app fills it by
+ * calling addresses of its own network, which no firewall sees, and the machine then finds not even its router. Without
+ * that limit the size of the network bounds them, and the `KernelWatch` their memory.
+ */
+export async function liftNeighbourLimit(isLifted: boolean): Promise<void> {
+  if (!existsSync(NEIGHBOUR_LIMIT)) return
+  const limit = Number(await readFile(NEIGHBOUR_LIMIT, 'utf8'))
+  if (isLifted && limit < MORE_NEIGHBOURS) await writeFile(NEIGHBOUR_LIMIT, String(limit + MORE_NEIGHBOURS))
+  else if (!isLifted && limit > MORE_NEIGHBOURS) await writeFile(NEIGHBOUR_LIMIT, String(limit - MORE_NEIGHBOURS))
 }
 
 async function setting(name: 'count' | 'max'): Promise<number> {

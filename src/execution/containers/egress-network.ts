@@ -8,7 +8,7 @@ import { promisify } from 'node:util'
 import pLimit from 'p-limit'
 import { errorMessage } from '../../model/errors.ts'
 import { publicNetworks } from '../../sources/network-guard.ts'
-import { ConnectionTable, forgetConnections } from './connection-table.ts'
+import { ConnectionTable, forgetConnections, liftNeighbourLimit } from './connection-table.ts'
 import { EgressWatch } from './egress-watch.ts'
 import { type ContainerEngine, statusOf } from './engine.ts'
 
@@ -111,8 +111,8 @@ export async function openEgress(
     }
   } catch (error) {
     const needs =
-      (error as NodeJS.ErrnoException).path === NO_IP6
-        ? 'to write in /proc/sys, or a machine without IPv6'
+      (error as NodeJS.ErrnoException).path?.startsWith('/proc/sys/') === true
+        ? 'to write in /proc/sys'
         : 'the packages "iptables", "conntrack" and "util-linux"'
     log(`Tasks get no network: the fence around it could not be built: ${errorMessage(error)}. It needs ${needs}.`)
     if (hasBegun) await closeEgress(engine, log)
@@ -140,6 +140,7 @@ async function raiseFence(): Promise<void> {
   const lines = HOOKS.flatMap(hook => rulesOf(hook).map(rule => `-A ${chainOf(hook)} ${rule}`))
   for (const hook of HOOKS) if (!(await hasJump(hook))) lines.push(`-I ${jumpOf(hook)}`)
   await replaceChains(lines)
+  await liftNeighbourLimit(true)
 }
 
 /**
@@ -192,6 +193,7 @@ async function removeFence(): Promise<void> {
   // nodes that began at the same time have each made one
   for (const hook of HOOKS) while (await hasJump(hook)) await iptables(`-D ${jumpOf(hook)}`)
   await replaceChains(HOOKS.map(hook => `-X ${chainOf(hook)}`))
+  await liftNeighbourLimit(false)
 }
 
 async function subnetOf(engine: ContainerEngine): Promise<string> {
