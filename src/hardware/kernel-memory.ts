@@ -26,6 +26,18 @@ export function kernelBytes(read: (path: string) => string = textOf): number {
   )
 }
 
+/**
+ * Whether TCP or UDP is half way from where the kernel begins to save to where it gives them no more memory. That limit
+ * is one for all containers and the machine, whose connections stand still there. For TCP it is a tenth of the memory.
+ */
+export function areSocketsShort(read: (path: string) => string = textOf): boolean {
+  const used = read('/proc/net/sockstat')
+  return ['tcp', 'udp'].some(protocol => {
+    const [, saves = Infinity, most = Infinity] = read(`/proc/sys/net/ipv4/${protocol}_mem`).split(/\s+/).map(Number)
+    return sum(used, new RegExp(`^${protocol}:.* mem (\\d+)`, 'gim')) > (saves + most) / 2
+  })
+}
+
 function sum(text: string, numbers: RegExp): number {
   return [...text.matchAll(numbers)].reduce((all, [, number]) => all + Number(number), 0)
 }

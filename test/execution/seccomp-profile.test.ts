@@ -36,7 +36,7 @@ describe('the filter of system calls that an engine gets', () => {
   it('allows just the cases of a call that it does not refuse', () => {
     expect(notAllowed(2048, request => answerTo('fcntl', 0, request))).toEqual([1024, 1040])
     expect(notAllowed(256, kind => answerTo('ioctl', 0, 0xc0080001 + kind * 256))).toEqual([0x58, 0x66, 0x94])
-    expect(notAllowed(300, name => answerTo('setsockopt', 0, 1, name))).toEqual([13, 47, 60])
+    expect(notAllowed(300, name => answerTo('setsockopt', 0, 1, name))).toEqual([13, 47, 60, 73])
     expect(notAllowed(300, level => answerTo('setsockopt', 0, level, 18))).toEqual([6])
     expect(notAllowed(16, kind => answerTo('socket', 10, kind + 0x80000, 58))).toEqual([5, 6])
     expect(answerTo('socket', 40, 1, 0)).toBe(REFUSED)

@@ -166,9 +166,9 @@ const LEASES = { lease: 1024, delegation: 1040 } as const
 const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47], linger: [1, 13] } as const
 /**
  * Programs would rely on these, so they count as missing. The closing of a socket with the kernel's TLS can wait, and
- * what is sent without a copy stays in memory as if it were locked.
+ * what is sent without a copy stays in memory as if it were locked. What is reserved the TCP of the machine lacks.
  */
-const MISSING_OPTIONS = { upperLayer: [6, 31], noCopy: [1, 60] } as const
+const MISSING_OPTIONS = { upperLayer: [6, 31], noCopy: [1, 60], reserve: [1, 73] } as const
 
 /**
  * Apps have these families of sockets, and of the internet TCP, UDP and ICMP. No network namespace holds some of the
