@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs'
 
 const KIB = 1024
+const MOST_FILES_SHARE = 3 / 4
 
 /** Parts of `/proc/meminfo` that are free, belong to programs and files, or were set aside for other purposes. */
 const OTHERS = /^(?:MemFree|Active|Inactive|Unevictable|SReclaimable|PageTables|Hugetlb|Balloon):\s+(\d+)/gm
@@ -27,10 +28,12 @@ export function kernelBytes(read: (path: string) => string = textOf): number {
 }
 
 /**
- * Whether TCP or UDP is half way from where the kernel begins to save to where it gives them no more memory. That limit
- * is one for all containers and the machine, whose connections stand still there. For TCP it is a tenth of the memory.
+ * Whether the kernel is near a limit that is one for all containers and the machine, and far below its memory: that for
+ * open files, or half way from where it begins to save on TCP or UDP to where their connections stand still.
  */
-export function areSocketsShort(read: (path: string) => string = textOf): boolean {
+export function isKernelNearLimit(read: (path: string) => string = textOf): boolean {
+  const [files = 0, , mostFiles = Infinity] = read('/proc/sys/fs/file-nr').split(/\s+/).map(Number)
+  if (files > mostFiles * MOST_FILES_SHARE) return true
   const used = read('/proc/net/sockstat')
   return ['tcp', 'udp'].some(protocol => {
     const [, saves = Infinity, most = Infinity] = read(`/proc/sys/net/ipv4/${protocol}_mem`).split(/\s+/).map(Number)

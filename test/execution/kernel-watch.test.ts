@@ -89,13 +89,13 @@ it('lets the driver of a GPU take the memory of its container, but not the last 
 })
 
 it('lets no container take the memory that the machine has for all its connections, however much is lent', async () => {
-  const { areSocketsShort } = memory
+  const { isKernelNearLimit } = memory
   let pages = 100
   const files = (): Record<string, string> => ({
     '/proc/net/sockstat': `TCP: inuse 1 orphan 0 tw 2 alloc 3 mem ${pages}\nUDP: inuse 0 mem 900\nUDPLITE: inuse 0\n`,
     '/proc/sys/net/ipv4/tcp_mem': '300\t400\t600\n'
   })
-  vi.spyOn(memory, 'areSocketsShort').mockImplementation(() => areSocketsShort(path => files()[path] ?? ''))
+  vi.spyOn(memory, 'isKernelNearLimit').mockImplementation(() => isKernelNearLimit(path => files()[path] ?? ''))
   const container = start((8 * SPARE) / MIB)
   pages = 450
   await grow(0)
@@ -103,6 +103,11 @@ it('lets no container take the memory that the machine has for all its connectio
   pages = 550
   await grow(0)
   expect(container.state).toBe('ended')
+})
+
+it('lets no container take the last files that the machine may have open', () => {
+  const isNear = (text: string): boolean => memory.isKernelNearLimit(path => (path.endsWith('file-nr') ? text : ''))
+  expect(['', '3000\t0\t65536\n', '60000\t0\t65536\n'].map(isNear)).toEqual([false, false, true])
 })
 
 it('lets no container go on because younger ones end in its place', async () => {

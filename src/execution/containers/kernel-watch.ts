@@ -1,6 +1,6 @@
 import os from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
-import { areSocketsShort, kernelBytes } from '../../hardware/kernel-memory.ts'
+import { isKernelNearLimit, kernelBytes } from '../../hardware/kernel-memory.ts'
 import { cancelledFailure, TaskFailure } from '../failures.ts'
 
 const MIB = 1024 * 1024
@@ -83,8 +83,8 @@ export class KernelWatch {
     const isShort = os.freemem() < this.#spareBytes / 2
     const shareBytes = isShort ? 0 : running.reduce((sum, { bytes }) => sum + bytes, 0)
     const overBytes = bytes - this.#leastBytes - shareBytes - this.#spareBytes
-    const starvesSockets = areSocketsShort()
-    if (overBytes <= 0 && !starvesSockets) {
+    const isNearLimit = isKernelNearLimit()
+    if (overBytes <= 0 && !isNearLimit) {
       this.#markBytes = bytes
       this.#overSinceMs = undefined
       return false
@@ -92,7 +92,7 @@ export class KernelWatch {
     if (this.#overSinceMs === undefined) this.#log(`No container starts for now: ${TOO_MUCH}`)
     this.#overSinceMs ??= now
     const left = running.filter(({ stop }) => !stop.signal.aborted)
-    if (isShort || starvesSockets || now - this.#overSinceMs > LINGER_MS) end(left)
+    if (isShort || isNearLimit || now - this.#overSinceMs > LINGER_MS) end(left)
     else if (bytes > this.#markBytes + this.#spareBytes / 4) {
       this.#markBytes = bytes
       // else each young one that only waits would buy an older one more
