@@ -159,6 +159,18 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log.match(/^\d+/gm)).toEqual(['100000', '50000'])
   })
 
+  it.runIf(HAS_ENGINE)('is held to fewer cores than it was made with, and keeps its other limits then', async () => {
+    let asked = 0
+    const { log } = await rig.run(
+      image,
+      'cd /sys/fs/cgroup; until cat cpu/cpu.cfs_quota_us cpu.max 2>/dev/null | grep -q ^50000; do sleep 0.05; done; ' +
+        'cat memory/memory.limit_in_bytes memory.max pids/pids.max pids.max 2>/dev/null',
+      // its owner comes back while it waits for a slot
+      { cores: () => (asked++ === 0 ? 1 : 0.5) }
+    )
+    expect(log).toBe(`${64 * 1024 * 1024}\n256\n`)
+  })
+
   it('sees no network, no other process, no engine, no metadata service', async () => {
     const { log } = await rig.run(
       image,

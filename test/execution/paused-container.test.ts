@@ -82,6 +82,7 @@ function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineIn
     signal: ending.signal,
     gate,
     cores,
+    madeCores: cores(),
     engine: { name: 'docker', rootless: false, limitsMemory: true, ...engine }
   })
   const turn = (isOpen: boolean): void => {

@@ -36,6 +36,8 @@ interface RunBounds {
   readonly spentMs?: number
   /** most that it may use at the moment */
   readonly cores: () => number
+  /** those with which it was made, perhaps long before it has got a slot */
+  readonly madeCores: number
 }
 
 /** The image does not have the program, or cannot run it. Another one may be tried. */
@@ -69,7 +71,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     })
     watch = new RunWatch(bounds, running)
     // a short one has ended before the watch looks
-    void running.check()
+    void running.measure()
     const fenced = running.fence()
     const end = await Promise.race([container.wait() as Promise<{ StatusCode: number }>, watch.lost])
     if (end === undefined) throw new TaskFailure(engineGone())
@@ -178,15 +180,18 @@ class RunningContainer implements Watched {
   constructor(container: Docker.Container, bounds: RunBounds) {
     this.#container = container
     this.#bounds = bounds
-    this.#askedCores = this.#heldCores = bounds.cores()
+    this.#askedCores = this.#heldCores = bounds.madeCores
     this.folder = bounds.area.path
     this.#deleted = new DeletedFiles(this.folder, bounds.limits.outputBytes)
   }
 
   async check(): Promise<Failure | undefined> {
-    const { usage, used, limits } = this.#bounds
     // the machine's owner comes first
-    if (!(await this.#limitCores())) return cancelledFailure()
+    return (await this.#limitCores()) ? await this.measure() : cancelledFailure()
+  }
+
+  async measure(): Promise<Failure | undefined> {
+    const { usage, used, limits } = this.#bounds
     const [sample, full] = await Promise.all([usage.read(this.#container.id), this.#fullness().catch(() => undefined)])
     used.cpuMs += Math.max(0, (sample?.cpuMs ?? 0) - this.peak.cpuMs)
     if (sample !== undefined)

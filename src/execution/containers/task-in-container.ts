@@ -121,7 +121,9 @@ class ContainerRun {
     let spentMs = 0
     try {
       for (const command of entryCommands(task.entrypoint)) {
-        const next = await workspace.store.whileCopied(image, io.signal, async () => await this.#create(command))
+        const madeCores = this.#cores()
+        const create = async (): Promise<Docker.Container> => await this.#create(command, madeCores)
+        const next = await workspace.store.whileCopied(image, io.signal, create)
         created.push(next)
         hasSlot ||= await slots.acquire(io.signal)
         if (!hasSlot) return cancelledFailure()
@@ -145,7 +147,8 @@ class ContainerRun {
                 signal,
                 gate: io.gate,
                 spentMs,
-                cores: () => this.#cores()
+                cores: () => this.#cores(),
+                madeCores
               })
           )
         } catch (error) {
@@ -161,7 +164,7 @@ class ContainerRun {
     }
   }
 
-  async #create(command: readonly string[]): Promise<Docker.Container> {
+  async #create(command: readonly string[], cores: number): Promise<Docker.Container> {
     const { host, task, image, container, folders, devices } = this.#input
     const { workspace, labels, init } = host
     if (isFenced(container)) await workspace.egress?.prepare()
@@ -183,7 +186,7 @@ class ContainerRun {
             env: folders.env,
             mounts,
             user: workspace.user,
-            cores: this.#cores(),
+            cores,
             labels: { ...labels, [LABEL.task]: task.id },
             egressNetwork: workspace.egress?.network,
             systemCalls: workspace.systemCalls,
