@@ -197,6 +197,10 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log).not.toMatch(/[0-9a-f]{8} I--/)
   })
 
+  it.runIf(existsSync('/proc/keys'))('does not see which keys its user has in the kernel', async () => {
+    expect((await rig.run(image, 'test -c /proc/keys && echo covered')).log).toBe('covered\n')
+  })
+
   it('does not choose the runtime that holds it', async () => {
     const { outcome } = await rig.run(image, 'true', { container: { runtime: 'runc' } })
     expect(outcome).toMatchObject({ ok: false, code: 'SANDBOX_UNAVAILABLE' })
