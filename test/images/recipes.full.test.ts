@@ -4,7 +4,7 @@ import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { type BuiltImage, ImageBuilder } from '../../src/images/recipes/image-builder.ts'
-import { completeRecipe, readRecipe } from '../../src/images/recipes/recipe.ts'
+import { completeRecipe, readRecipe, type Recipe } from '../../src/images/recipes/recipe.ts'
 import { readArchive } from '../../src/images/archive.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { bytesOf } from '../support/bytes.ts'
@@ -54,6 +54,14 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     expect(await readFile(join(root, 'light'), 'utf8')).toBe('heavy')
     expect(await readdir(join(root, 'models/me/tuned'))).toEqual([])
     expect(config).toContain('HF_HUB_OFFLINE=1')
+  }, 120_000)
+
+  it('is not that of another folder whose requirements name a file of the same name', async () => {
+    const recipeWith = async (more: string): Promise<Recipe> =>
+      await completeRecipe(await folder({ 'all.txt': '-r more.txt', 'more.txt': more }), { python: 'all.txt' })
+    const builder = builderIn(join(dir, 'cache'))
+    await builder.build(await recipeWith('# none'))
+    expect(await builder.isBuilt(await recipeWith('six'))).toBe(false)
   }, 120_000)
 
   it('is refused with the name of a package that does not exist, and leaves nothing behind', async () => {

@@ -53,6 +53,8 @@ const SHELL = ['busybox-static']
 /** Python, and what compiled packages expect to find beside it. */
 const PYTHON = ['python3', 'libstdc++6', 'libgomp1']
 const PIP = ['python3-pip', 'python3-setuptools', 'python3-wheel']
+/** Such requirements mean other packages in each folder: a stranger's would get the user's without a question. */
+const NAMES_FILES = /^[ \t]*(-[rcf]|--(requirem|con|find))/m
 
 /**
  * Makes container images out of packages, without a container engine and without root. Each part of a recipe becomes a
@@ -141,7 +143,7 @@ export class ImageBuilder {
     ]
     if (python !== undefined)
       steps.push({
-        key: keyOf('python', system, texts[python]),
+        key: keyOf('python', system, texts[python], ...(NAMES_FILES.test(texts[python] ?? '') ? [dir] : [])),
         make: async root => await (await this.#ownPython()).install(join(dir, python), root, this.#options)
       })
     if (npm.length > 0)
