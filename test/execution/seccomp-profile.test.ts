@@ -33,6 +33,11 @@ describe('the filter of system calls that an engine gets', () => {
     expect(answerTo('ptrace')).toBe(REFUSED)
   })
 
+  it('gives an app no listener to a filter of its own, whose answer would come before that of a tracer', () => {
+    expect(notAllowed(16, flags => answerTo('seccomp', 1, flags))).toEqual([8, 9, 10, 11, 12, 13, 14, 15])
+    expect(answerTo('seccomp', 1, 8)).toBe(REFUSED)
+  })
+
   it('allows just the cases of a call that it does not refuse', () => {
     expect(notAllowed(2048, request => answerTo('fcntl', 0, request))).toEqual([1024, 1040])
     expect(notAllowed(256, kind => answerTo('ioctl', 0, 0xc0080001 + kind * 256))).toEqual([0x58, 0x66, 0x94])

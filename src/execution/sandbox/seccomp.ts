@@ -133,6 +133,9 @@ const OF_THE_MACHINE: readonly SystemCall[] = [
 /** Huge pages are set aside for virtual machines and databases. Programs do without where there are none. */
 const [MAP_HUGETLB, MFD_HUGETLB] = [0x40000, 4]
 
+/** By a listener to a filter of its own an app could let all calls pass that count as missing in `seccompProfile`. */
+const NEW_LISTENER = 8
+
 /**
  * A thread that steps back behind the others of its app may not run for minutes, while it has the journal of a disk
  * open: all who write there wait for it. They are said to be done too.
@@ -283,6 +286,7 @@ export const REFUSALS: readonly Refusal[] = [
     EOPNOTSUPP,
     is(1, kind, REQUEST_KIND)
   ]),
+  [['seccomp', 317, 277], EINVAL, is(1, NEW_LISTENER, NEW_LISTENER)],
   [CLONE, EPERM, is(0, CLONE_NEWUSER, CLONE_NEWUSER)],
   ...refuseSockets(SOCKET),
   ...refuseSockets(['socketpair', 53, 199]),
