@@ -96,6 +96,8 @@ it('lets no container take the memory that the machine has for all its connectio
     '/proc/sys/net/ipv4/tcp_mem': '300\t400\t600\n'
   })
   vi.spyOn(memory, 'isKernelNearLimit').mockImplementation(() => isKernelNearLimit(path => files()[path] ?? ''))
+  const log = vi.fn()
+  watch = new KernelWatch(log)
   const container = start((8 * SPARE) / MIB)
   pages = 450
   await grow(0)
@@ -103,6 +105,7 @@ it('lets no container take the memory that the machine has for all its connectio
   pages = 550
   await grow(0)
   expect(container.state).toBe('ended')
+  expect(log.mock.calls).toEqual([[expect.stringContaining('tcp_mem')]])
 })
 
 it('lets no container take the last files that the machine may have open', () => {

@@ -8,6 +8,7 @@ const LOOK_MS = 100
 /** Closed sockets keep what they could not send for a few minutes. */
 const LINGER_MS = 5 * 60_000
 const TOO_MUCH = 'the kernel of this machine has taken far more memory than its containers may use'
+const NEAR_LIMIT = 'this machine is near its limit for open files (fs.file-max), or for TCP or UDP (tcp_mem, udp_mem)'
 
 /**
  * What the kernel may grow by for a container, as a part of its memory. More would come on top of a full control group.
@@ -89,21 +90,22 @@ export class KernelWatch {
       this.#overSinceMs = undefined
       return false
     }
-    if (this.#overSinceMs === undefined) this.#log(`No container starts for now: ${TOO_MUCH}`)
+    const why = isNearLimit ? NEAR_LIMIT : TOO_MUCH
+    if (this.#overSinceMs === undefined) this.#log(`No container starts for now: ${why}`)
     this.#overSinceMs ??= now
     const left = running.filter(({ stop }) => !stop.signal.aborted)
-    if (isShort || isNearLimit || now - this.#overSinceMs > LINGER_MS) end(left)
+    if (isShort || isNearLimit || now - this.#overSinceMs > LINGER_MS) end(left, why)
     else if (bytes > this.#markBytes + this.#spareBytes / 4) {
       this.#markBytes = bytes
       // else each young one that only waits would buy an older one more
-      end(overBytes > this.#spareBytes / 2 ? left : left.slice(-1))
+      end(overBytes > this.#spareBytes / 2 ? left : left.slice(-1), why)
     }
     return true
   }
 }
 
 /** It may not be their doing, so it counts against neither app nor worker. */
-function end(containers: readonly Running[]): void {
+function end(containers: readonly Running[], message: string): void {
   for (const { stop } of containers)
-    stop.abort(new TaskFailure({ failureClass: 'transport', code: 'SANDBOX_UNAVAILABLE', message: TOO_MUCH }))
+    stop.abort(new TaskFailure({ failureClass: 'transport', code: 'SANDBOX_UNAVAILABLE', message }))
 }
