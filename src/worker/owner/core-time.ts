@@ -38,7 +38,7 @@ export class CoreTime implements RunGate {
   #decide(): void {
     const wasOpen = this.isOpen
     const restMs = this.#evenAtMs - AHEAD_MS - performance.now()
-    this.#rest = restMs > 0 ? setTimeout(() => this.#decide(), Math.ceil(restMs)) : undefined
+    this.#rest = restMs > 0 ? setTimeout(() => this.#decide(), Math.ceil(restMs)).unref() : undefined
     if (this.isOpen !== wasOpen) for (const listener of [...this.#listeners]) listener()
   }
 }
