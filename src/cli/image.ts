@@ -1,6 +1,6 @@
-import { createReadStream, existsSync } from 'node:fs'
+import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { dirname, join, resolve } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { findCoordinator } from '../api/client/connect.ts'
 import type { Nightshift } from '../api/client/nightshift.ts'
@@ -169,18 +169,21 @@ async function remove(name: string, command: CommandOptions): Promise<void> {
 
 /**
  * The recipe of the image that a block's folder names; undefined when the image comes from elsewhere. An engine in the
- * folder of an app may use the app's.
+ * folder of an app may name the app's.
  */
 export async function recipeOf(dir: string, container: string | undefined): Promise<Recipe | undefined> {
   if (container?.startsWith(OWN) !== true) return undefined
-  const above = dirname(resolve(dir))
-  // not that of a project in which a stranger's app was unpacked: its user would be asked to trust their own folder
-  const isInApp = existsSync(join(above, 'manifest.json'))
-  const recipe = (await readRecipe(dir)) ?? (isInApp ? await readRecipe(above) : undefined)
+  const recipe = (await readRecipe(dir)) ?? (await recipeOfApp(dirname(resolve(dir)), container))
   if (recipe !== undefined) return recipe
   throw new NightshiftError('NS_E_IMAGE', `${dir} names the image ${container}, but nothing to make it from`, {
     remedy: `add a requirements.txt or an image.json there, or name an image that does not begin with ${OWN}`
   })
+}
+
+/** Only under the app's own name for it: a stranger's block, unpacked there, could take the name of any other image. */
+async function recipeOfApp(dir: string, container: string): Promise<Recipe | undefined> {
+  const app = await readBlock(dir).catch(() => undefined)
+  return app?.block.manifest.platform_config.container === container ? await readRecipe(dir) : undefined
 }
 
 /**

@@ -377,8 +377,9 @@ it("a yes to a folder counts for its template and its engines, and for nothing o
 it("a stranger's app has no image made of the project around it, though an engine has that of its app", async () => {
   const project = await folder({ 'requirements.txt': 'private', 'block/manifest.json': {} })
   await expect(recipeOf(join(project, 'block'), 'localhost/x:1')).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
-  await writeFile(join(project, 'manifest.json'), '{}')
-  expect(await recipeOf(join(project, 'block'), 'localhost/x:1')).toMatchObject({ python: 'requirements.txt' })
+  const engine = join((await findExample('training')).dir, 'average')
+  expect(await recipeOf(engine, 'localhost/training:1')).toMatchObject({ python: 'requirements.txt' })
+  await expect(recipeOf(engine, 'localhost/other:1')).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
 })
 
 it("a stranger's recipe gives a coordinator no image of the user's cached layers, under any name", async () => {
