@@ -158,9 +158,9 @@ export class OutputFiles {
         const beside = unfinishedName(held, file)
         try {
           // a file that was closed to others stays so
-          const shared = there?.isFile() === true ? there.mode & 0o066 : 0o066
+          const plain = there?.isFile() === true ? (there.mode & 0o066) | 0o600 : 0o666
           // rights that are given later would go to a file that another user links to by then
-          const mode = (isProgram ? 0o711 : 0o600) | shared
+          const mode = isProgram ? plain | ((plain & 0o444) >> 2) : plain
           await pipeline(await client.download(file, 0, signal), (await openNew(beside, mode)).createWriteStream())
           if ((await fileSha256(beside)) !== file.sha256)
             throw new NightshiftError('NS_E_BLOB_CORRUPT', `${path} arrived with other content than its hash says`)

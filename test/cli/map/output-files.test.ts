@@ -189,5 +189,5 @@ it('no file of the user or of an own machine goes with a wrong result that named
 it('a file that was closed to other users stays so when a command has changed it', async () => {
   await writeFile(join(dir, 'keys.txt'), 'before', { mode: 0o600 })
   await leave(['keys.txt'], 'after', false)
-  expect((await stat(join(dir, 'keys.txt'))).mode & 0o066).toBe(0)
+  expect((await stat(join(dir, 'keys.txt'))).mode & 0o077).toBe(0)
 })
