@@ -51,3 +51,15 @@ it('a site has its places for known peers once, also when the node has dialled t
   }
   expect(count()).toBe(128 + 16)
 })
+
+it('when hundreds give their leases back together, strangers of other hosts keep their places', () => {
+  const { known, connect, count } = places()
+  const other = connect('other', 9)
+  for (let key = 0; key < 500; key++) {
+    known.add(`key ${key}`)
+    connect(`key ${key}`, key % 4)
+  }
+  known.clear()
+  const newest = connect('newest', 8)
+  expect([count(), other.status, newest.status]).toEqual([300, 'open', 'open'])
+})

@@ -66,7 +66,7 @@ export class ConnectionPlaces {
     const own = all.filter(isInbound).filter(it => it !== connection && it.remotePeer.equals(connection.remotePeer))
     // the older ones are more likely to be dead: a peer dials again when its line was lost
     for (const old of own.slice(0, Math.max(0, own.length + 1 - PER_KEY))) this.#close(old, 'the peer has newer ones')
-    let strangers = this.#strangers(all.filter(isOpen)).filter(isInbound)
+    const strangers = this.#strangers(all.filter(isOpen)).filter(isInbound)
     if (strangers.includes(connection)) {
       const host = hostAt(connection.remoteAddr)
       const most = mostFrom(connection)
@@ -78,11 +78,7 @@ export class ConnectionPlaces {
         return this.#close(connection, `${HOSTS_PER_SITE * STRANGERS_PER_HOST} strangers from ${site} are connected`)
     }
     // any number can be too many: a peer that comes with a lease is a stranger again once it gives that back
-    while (strangers.length > STRANGERS) {
-      const one = ofLargestShare(strangers, connection)
-      this.#close(one, `${STRANGERS} strangers are connected`)
-      strangers = strangers.filter(other => other !== one)
-    }
+    for (const one of tooMany(strangers, connection)) this.#close(one, `${STRANGERS} strangers are connected`)
     setTimeout(() => {
       if (connection.status === 'open' && !this.#greeted.has(connection))
         this.#close(connection, `it has not said Hello within ${HELLO_MS / 1000} s`)
@@ -162,18 +158,22 @@ function mostAtSite(connection: Connection): number {
 }
 
 /**
- * A connection of the site that uses most of what it may have, or the new one where its own uses as much. Else twenty
- * hosts could keep all others out.
+ * The connections beyond those that strangers may have: each is of the site that then uses most of what it may have,
+ * or the new one where its own uses as much. Else twenty hosts could keep all others out.
  */
-function ofLargestShare(strangers: readonly Connection[], newest: Connection): Connection {
-  const used = new Map<string, number>()
-  for (const connection of strangers) {
-    const site = siteAt(connection)
-    used.set(site, (used.get(site) ?? 0) + 1 / mostAtSite(connection))
+function* tooMany(strangers: readonly Connection[], newest: Connection): Generator<Connection> {
+  if (strangers.length <= STRANGERS) return
+  // once: hundreds can be too many, and to read all addresses for each would take a second
+  let rest = strangers.map(connection => ({ connection, site: siteAt(connection), part: 1 / mostAtSite(connection) }))
+  while (rest.length > STRANGERS) {
+    const used = new Map<string, number>()
+    for (const { site, part } of rest) used.set(site, (used.get(site) ?? 0) + part)
+    const most = Math.max(...used.values())
+    const largest = rest.filter(({ site }) => used.get(site) === most)
+    const { connection: last } = largest.reduce((one, other) => (other.connection === newest ? other : one))
+    rest = rest.filter(({ connection }) => connection !== last)
+    yield last
   }
-  const partOf = (connection: Connection): number => used.get(siteAt(connection)) ?? 0
-  const largest = strangers.reduce((one, other) => (partOf(other) > partOf(one) ? other : one))
-  return strangers.includes(newest) && partOf(newest) === partOf(largest) ? newest : largest
 }
 
 /** Connections that have come and not said yet whose they are. A host can have thirty that say nothing. */
