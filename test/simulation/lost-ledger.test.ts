@@ -154,3 +154,25 @@ it('an honest worker takes the pay for attempts that it has had before the ledge
   runJob(after)
   expect(channelOf(after.coordinator, 'w1')).toMatchObject({ cumulative: 2n * before.earned('w1'), unacked: [] })
 })
+
+it('the secret lots of such a job do not follow from its seed, which a receipt of the lost ledger shows', () => {
+  const auditedWith = (chance: number): readonly number[] => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    net.addWorker('w1', { taskMs: 100, slots: 4 })
+    proveAll(net)
+    // with one worker chance has nothing else to choose
+    Object.assign(net.coordinator, { chance: () => chance })
+    net.quiet(100)
+    net.submit({ ...simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: undefined }), areLotsKnown: true }, 60)
+    const audited = new Set<number>()
+    net.run(600_000, ({ chunks, record }) => {
+      for (const { index, attempts } of chunks)
+        if (attempts.some(({ commitment }) => commitment?.auditBy !== undefined)) audited.add(index)
+      return record.state === 'COMPLETED'
+    })
+    return [...audited]
+  }
+  const audited = auditedWith(0.25)
+  expect(auditedWith(0.25)).toEqual(audited)
+  expect(auditedWith(0.75)).not.toEqual(audited)
+})

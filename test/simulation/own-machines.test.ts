@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { available, userAccount } from '../../src/ledger/accounts.ts'
+import { reason } from '../../src/model/reasons.ts'
 import { newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -109,5 +110,22 @@ describe('machines of the owner', () => {
     net.submit(simulatedJob('j-bbbbbbbbbbbbbbbb', { trust: 'private' }), 1)
     net.run(10_000)
     expect(net.coordinator.jobs.get('j-bbbbbbbbbbbbbbbb')?.record.state).toBe('STALLED')
+  })
+
+  it('lose the price that they asked for an extra run when they are taken out, as it had no limit', () => {
+    const net = network(['laptop'])
+    const handle = net.onCoordinator.bind(net)
+    const refusal = { reason: reason('CREDIT_LIMIT', 'it waits for its pay'), extraPrice: 500_000_000n }
+    net.onCoordinator = event => {
+      if (event.kind !== 'message' || event.message.bid === undefined) return handle(event)
+      const { jobId, round } = event.message.bid
+      handle({ ...event, message: { noBid: { jobId, round, ...refusal } } })
+    }
+    net.submit(simulatedJob(ID, ADAPTIVE), 5)
+    net.quiet(100)
+    const lenders = () => [...(net.coordinator.jobs.get(ID)?.extraAwards.keys() ?? [])]
+    expect(lenders()).toEqual(['laptop'])
+    net.onCoordinator({ kind: 'own-machine', peer: 'laptop', isOwn: false })
+    expect(lenders()).toEqual([])
   })
 })
