@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
+import { newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -96,4 +97,20 @@ it('a job goes on with the hosts that are left when the others do not come back'
   cut(net, HONEST)
   net.run(90_000)
   expect(record.state).toEqual('COMPLETED')
+})
+
+it('machines of the owner that are left alone do not wait for the strangers that have gone', () => {
+  const { net, submit } = pool()
+  const own = ['laptop', 'desktop', 'server', 'spare']
+  for (const peer of own) {
+    net.addWorker(peer, { taskMs: 2000, slots: 1 })
+    net.onCoordinator({ kind: 'own-machine', peer, isOwn: true })
+    // after a wrong result they check each other
+    net.coordinator.reputations.set(peer, { ...newWorkerReputation(peer), strikes: [net.now] })
+  }
+  const record = submit(20)
+  net.quiet(1000)
+  cut(net, [...LIARS, ...HONEST])
+  net.run(300_000)
+  expect([record.state, record.reason?.text]).toEqual(['COMPLETED', undefined])
 })

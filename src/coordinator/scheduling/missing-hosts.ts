@@ -27,8 +27,10 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
     record.mostHosts = most
     turn.saveJob(job)
   }
+  // the time would never begin for machines of the owner that are left alone
+  const areOwnAlone = hosts === 0 && there.length > 0
   // among few hosts, two are more than may cheat together
-  if (2 * hosts <= most && COALITION * most >= 2) job.missingSince = since
+  if (2 * hosts <= most && COALITION * most >= 2 && !areOwnAlone) job.missingSince = since
   else delete job.missingSince
 }
 
