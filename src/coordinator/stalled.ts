@@ -155,7 +155,10 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   const awards = [...job.awards.values()]
   const tooDear = awards.filter(award => !canAfford(turn, job, award))
   if (tooDear.length === awards.length) return noFundsReason(turn, job, cheapestOf(awards))
-  const mayOpenFresh = canBeginFresh(turn, job)
+  const afforded = awards.flatMap(award => (tooDear.includes(award) ? [] : (state.workers.get(award.worker) ?? [])))
+  const mayOpenFresh = canBeginFresh(turn, job, afforded)
+  if (!mayOpenFresh && canBeginFresh(turn, job, awardedWorkers(state, job)))
+    return noFundsReason(turn, job, cheapestOf(tooDear))
   if (!mayOpenFresh && hostsAreMissing(job)) return HOSTS_MISSING
   const mayLackMoney = !mayOpenFresh && tooDear.length > 0 && job.wanting.size > 0
   if (mayLackMoney && awardedWorkers(state, job).some(worker => waitsForMoney(turn, job, worker)))

@@ -3,7 +3,7 @@ import { fundsOf } from '../../src/coordinator/payment/funds.ts'
 import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
-import { simulatedJob } from './jobs.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { WorkerBehaviour } from './simulated-worker.ts'
 
@@ -115,4 +115,16 @@ it('a chunk that has a result does not fail because three say that it ends their
   net.submit(record, 1)
   net.run(60_000)
   expect([record.state, record.executions]).toEqual(['COMPLETED', 7])
+})
+
+it('a job says that money is missing when it lasts only for a stranger that may begin no more chunks', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (const name of ['w0', 'w1', 'w2']) net.addWorker(name, { taskMs: 1000, slots: 1, network: name })
+  proveAll(net)
+  net.addWorker('cheap', { taskMs: 1000, slots: 1, network: 'cheap', priceLevel: 1 })
+  net.quiet(100)
+  const record = simulatedJob(ID, { replicas: undefined }, 30_000_000n)
+  net.submit(record, 100)
+  net.run(60_000, () => record.state === 'STALLED')
+  expect([record.state, record.reason?.code]).toEqual(['STALLED', 'BUDGET_EXHAUSTED'])
 })

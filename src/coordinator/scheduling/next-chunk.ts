@@ -123,13 +123,15 @@ export function countRun(turn: Turn, job: Job, worker: WorkerView): void {
   left?.set(hostOf(worker), (left.get(hostOf(worker)) ?? 1) - 1)
 }
 
-/** True when there are chunks that no worker has begun, and one that may begin one. */
-export function canBeginFresh(turn: Turn, job: Job): boolean {
+/** True when there are chunks that no worker has begun, and one of these may begin one. */
+export function canBeginFresh(turn: Turn, job: Job, workers: readonly WorkerView[]): boolean {
+  if (isFull(job)) return false
+  const isForStrangers = !strangersHaveTheirShare(turn, job, provenAwards(turn, job))
   const mayBegin = (worker: WorkerView): boolean =>
-    !isAdaptive(job) || isProven(turn.state, job, worker.peer, turn.now) || mayBeginAnother(turn, job, worker)
-  return awardedWorkers(turn.state, job).some(
-    worker => hasFresh(turn, job, worker) && mayBegin(worker) && hasRunsLeft(turn, job, worker)
-  )
+    !isAdaptive(job) ||
+    isProven(turn.state, job, worker.peer, turn.now) ||
+    (isForStrangers && mayBeginAnother(turn, job, worker))
+  return workers.some(worker => hasFresh(turn, job, worker) && mayBegin(worker) && hasRunsLeft(turn, job, worker))
 }
 
 /** What a turn finds out once of a job. */
