@@ -28,6 +28,7 @@ import type { Turn } from './turn.ts'
 import { whyBatchesWait } from './verification/audits.ts'
 import { whyFilesAreHeld } from './verification/awaited-files.ts'
 import { startReferenceRun } from './verification/reference-runs.ts'
+import { whyChecksWait } from './verification/votes.ts'
 
 /** A running job that makes no progress for this long is stalled. */
 const GRACE_MS = 1500
@@ -90,10 +91,10 @@ export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   }
   const notChecked = whyNotChecked(state, job)
   if (notChecked !== undefined) return notChecked
-  if (pendingChunks(job) === 0) return whyBatchesWait(turn, job)
+  if (pendingChunks(job) === 0) return whyBatchesWait(turn, job) ?? whyChecksWait(state, job)
   const closed = whyClosed(state)
   if (closed !== undefined) return closed
-  if (!runsHere(state, job)) return whyNoWorkerRuns(turn, job)
+  if (!runsHere(state, job)) return whyNoWorkerRuns(turn, job) ?? whyChecksWait(state, job)
   if (canRunReference(state, job)) return undefined
   return reason(
     'PLATFORM_NOT_OFFERED',

@@ -114,3 +114,33 @@ it('machines of the owner that are left alone do not wait for the strangers that
   net.run(300_000)
   expect([record.state, record.reason?.text]).toEqual(['COMPLETED', undefined])
 })
+
+/** A job of which 18 hosts take a lease each and let it end, and stay connected. Seven others deliver. */
+function withSilentHosts(bidAgain: boolean) {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const silent = { taskMs: 3_600_000, slots: 1, isSilent: () => true }
+  for (let i = 0; i < 18; i++) net.addWorker(`s${i}`, { ...silent, network: `s${i}` })
+  const handle = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    const isLaterBid = event.kind === 'message' && event.peer.startsWith('s') && (event.message.bid?.round ?? 0) > 1
+    if (bidAgain || !isLaterBid) handle(event)
+  }
+  net.quiet(100)
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 2 }, 50_000_000_000n)
+  net.submit(record, 18)
+  net.quiet(5000)
+  for (let i = 0; i < 7; i++) net.addWorker(`w${i}`, { taskMs: 2000, slots: 1, network: `w${i}` })
+  return { net, record }
+}
+
+it('hosts that came to no result and bid no more are not waited for', () => {
+  const { net, record } = withSilentHosts(false)
+  net.run(300_000)
+  expect(record.state).toEqual('COMPLETED')
+})
+
+it('a job says so while it waits for those that bid again, and no chunk fails on which all others agree', () => {
+  const { net, record } = withSilentHosts(true)
+  net.run(300_000, () => record.failed > 0 || record.reason?.code === 'LEASES_EXPIRED')
+  expect([record.failed, record.reason?.code]).toEqual([0, 'LEASES_EXPIRED'])
+})

@@ -1,12 +1,13 @@
+import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import type { Decision, WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
-import { canBeTaken } from '../scheduling/eligibility.ts'
+import { canBeTaken, mayRun } from '../scheduling/eligibility.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, independentAmong, isProven, weighedVote } from '../scheduling/trust.ts'
-import type { Chunk, Job } from '../job-state.ts'
+import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
 
 // How many strangers have to agree on a result, where nothing but their word can decide.
@@ -48,7 +49,7 @@ function silentWorkers(state: CoordinatorState, job: Job, chunk: Chunk, value: s
   const checkedFrom = Math.min(...voters.flatMap(({ isCheck, leasedAt }) => (isCheck === true ? leasedAt : [])))
   const silent = [...job.owedSince]
     .flatMap(([peer, since]) => (since <= checkedFrom ? (state.workers.get(peer) ?? []) : []))
-    .filter(({ offer }) => offer !== undefined && offer.suspended === undefined)
+    .filter(worker => mayDeliver(job, worker))
   // one whose leases have ended may not be drawn at all
   if (chunk.isDrawnAgain !== true && !silent.some(({ peer }) => job.expiries.has(peer))) return []
   const others = workersThere(state, job).filter(worker => !silent.includes(worker))
@@ -56,11 +57,36 @@ function silentWorkers(state: CoordinatorState, job: Job, chunk: Chunk, value: s
   return delivering.size <= COALITION * new Set([...delivering, ...silent.map(hostOf)]).size ? silent : []
 }
 
+/** False for one that has left, or will get no lease: it does not bid, asks too much, or is taken back soon. */
+function mayDeliver(job: Job, { peer, offer, inFlight }: WorkerView): boolean {
+  if (offer === undefined || offer.suspended !== undefined) return false
+  const whyNot = job.explanations.get(peer) ?? []
+  return inFlight.ofJob(job.record.id) > 0 || whyNot.every(({ code }) => code === 'LEASES_EXPIRED')
+}
+
 export function waitForSilent(state: CoordinatorState, job: Job, chunk: Chunk, value: string): Decision | undefined {
   const silent = silentWorkers(state, job, chunk, value)
   if (silent.length === 0) return undefined
-  // without a lease they could never show that they are back
-  return { kind: 'wait', missing: silent.some(({ inFlight }) => inFlight.ofJob(job.record.id) > 0) ? 0 : 1 }
+  const awarded = silent.filter(({ peer }) => job.awards.has(peer))
+  if (awarded.length === 0 || silent.some(({ inFlight }) => inFlight.ofJob(job.record.id) > 0))
+    return { kind: 'wait', missing: 0 }
+  // without a lease they could never show that they are back, but a run too many would fail the chunk
+  const mayRunIt = chunk.quorum < mostRunsOf(chunk) && awarded.some(worker => mayRun(job, chunk, worker, Infinity))
+  return mayRunIt ? { kind: 'wait', missing: 1 } : undefined
+}
+
+const MOST_ARE_SILENT = reason(
+  'LEASES_EXPIRED',
+  'most of its workers took leases and came to no result, and the others may cheat together: start more, ' +
+    'trust one with "coordinator --trust <peer>", or send those away with "nightshift node dismiss PEER"'
+)
+
+export function whyChecksWait(state: CoordinatorState, job: Job): Reason | undefined {
+  const waits = (chunk: Chunk): boolean =>
+    revealedAttempts(chunk).some(
+      voter => voter.isCheck === true && waitForSilent(state, job, chunk, countedValue(voter)) !== undefined
+    )
+  return chunksAt(job, job.active).some(waits) ? MOST_ARE_SILENT : undefined
 }
 
 /**
