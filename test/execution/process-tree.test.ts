@@ -1,10 +1,12 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { statSync } from 'node:fs'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { expect, test, vi } from 'vitest'
+import { join } from 'node:path'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { LogCapture } from '../../src/execution/log-capture.ts'
-import { ProcessTree } from '../../src/execution/programs/process-tree.ts'
+import { DeletedFiles, ProcessTree } from '../../src/execution/programs/process-tree.ts'
 import { runProgram } from '../../src/execution/programs/program-run.ts'
 
 /** A thread holds 100 MB and starts another process, and the first thread ends. */
@@ -79,3 +81,17 @@ test.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
     }
   }
 )
+
+const DELETES = 'exec 3> own; head -c 2000000 /dev/zero >&3; rm own other; exec cat'
+
+test.runIf(process.platform === 'linux')('deleted files count although others have made more room', async () => {
+  const cwd = await mkdtemp(join(tmpdir(), 'deleted-'))
+  onTestFinished(async () => await rm(cwd, { recursive: true }))
+  await writeFile(join(cwd, 'other'), Buffer.alloc(30_000_000), { flush: true })
+  const deleted = new DeletedFiles(cwd, 1_000_000)
+  expect(await deleted.areTooMany(() => Promise.resolve(0))).toBe(false)
+  const app = spawn('/bin/sh', ['-c', DELETES], { cwd })
+  onTestFinished(() => void app.kill('SIGKILL'))
+  const root = (): Promise<number> => Promise.resolve(app.pid ?? 0)
+  await vi.waitFor(async () => expect(await deleted.areTooMany(root)).toBe(true), 15_000)
+})

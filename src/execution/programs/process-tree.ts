@@ -97,11 +97,15 @@ export class ProcessTree {
   }
 }
 
+/** Room that others make on the disk hides what a task takes: its open files are looked at so often in any case. */
+const LOOK_MS = 2000
+
 /** Notices when files that were deleted while they are open take more than a task may write. */
 export class DeletedFiles {
   readonly #folder: string
   readonly #mostBytes: number
   readonly #freeAtStart: Promise<number>
+  #lookedAtMs = performance.now()
 
   /**
    * To be made before the task writes.
@@ -117,9 +121,13 @@ export class DeletedFiles {
   /** @param root tells the first process of the task */
   async areTooMany(root: () => Promise<number>): Promise<boolean> {
     // looking at all open files takes long, and others use the disk as well
-    if ((await this.#freeAtStart) - (await freeBytes(this.#folder)) <= this.#mostBytes) return false
+    const isFuller = (await this.#freeAtStart) - (await freeBytes(this.#folder)) > this.#mostBytes
+    if (!isFuller && performance.now() - this.#lookedAtMs < LOOK_MS) return false
     const { dev } = await stat(this.#folder)
-    return (await new ProcessTree(await root()).deletedBytes(dev)) > this.#mostBytes
+    const bytes = await new ProcessTree(await root()).deletedBytes(dev)
+    this.#lookedAtMs = performance.now()
+    // files that cannot be seen count against a task only where the disk is fuller
+    return bytes > this.#mostBytes && (isFuller || bytes < Infinity)
   }
 }
 
