@@ -39,10 +39,11 @@ describe('the filter of system calls that an engine gets', () => {
   })
 
   it('allows just the cases of a call that it does not refuse', () => {
-    expect(notAllowed(2048, request => answerTo('fcntl', 0, request))).toEqual([1024, 1040])
+    expect(notAllowed(1056, request => answerTo('fcntl', 0, request))).toEqual([1024, 1040])
     expect(notAllowed(256, kind => answerTo('ioctl', 0, 0xc0080001 + kind * 256))).toEqual([0x58, 0x66, 0x94])
-    expect(notAllowed(300, name => answerTo('setsockopt', 0, 1, name))).toEqual([13, 47, 60, 73])
-    expect(notAllowed(300, level => answerTo('setsockopt', 0, level, 18))).toEqual([6])
+    expect(notAllowed(128, name => answerTo('setsockopt', 0, 1, name))).toEqual([13, 47, 60, 73])
+    for (const level of [0, 1, 17, 41, 58, 255, 270]) expect(answerTo('setsockopt', 0, level, 18)).toBe(ALLOWED)
+    expect(notAllowed(128, name => answerTo('setsockopt', 0, 6, name))).toEqual([18, 31])
     expect(notAllowed(16, kind => answerTo('socket', 10, kind + 0x80000, 58))).toEqual([5, 6])
     expect(answerTo('socket', 40, 1, 0)).toBe(REFUSED)
     expect(answerTo('socket', 2, 1, 132)).toBe(REFUSED)
@@ -56,7 +57,7 @@ describe('the filter of system calls that an engine gets', () => {
     for (const { args } of syscalls) expect(new Set(args.map(({ index }) => index)).size).toBe(args.length)
   })
 
-  it('is short enough for gVisor, which starts no container with 600 comparisons', () => {
-    expect(syscalls.flatMap(({ args }) => args).length).toBeLessThan(300)
+  it('is short, as an engine translates it for each container, and gVisor starts none with 600 comparisons', () => {
+    expect(syscalls.flatMap(({ args }) => args).length).toBeLessThan(130)
   })
 })

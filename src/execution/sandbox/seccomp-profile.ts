@@ -1,4 +1,4 @@
-import { type Condition, EPERM, FORBIDDEN_NAMES, REFUSALS } from './seccomp.ts'
+import { type Condition, EPERM, FORBIDDEN_NAMES, is, REFUSALS } from './seccomp.ts'
 
 /** The calls of Linux 6.12 that are neither forbidden nor refused, without `clone3`. Engines skip unknown names. */
 const ALLOWED = `
@@ -77,20 +77,56 @@ const ANY: Pattern = { bits: 0n, are: 0n }
 const ARGUMENTS = [0, 1, 2, 3, 4, 5]
 const ARGUMENT_BITS = 32
 const ALL_BITS = 2 ** ARGUMENT_BITS - 1
-/** No request or option has a higher number. Rules for those too would be more than gVisor can take. */
-const LAST_NUMBER = 2047
+/** Of options of sockets: those of IP, the socket, TCP, UDP, IPv6, ICMPv6, raw sockets and netlink. */
+const LEVELS = [0, 1, 6, 17, 41, 58, 255, 270]
+/** Linux gives no other cases of these calls a meaning for the sockets and files of an app, so none needs a rule. */
+const IN_USE: Readonly<Record<string, readonly (readonly Condition[])[]>> = {
+  fcntl: [[is(1, 0, ALL_BITS - 63)], [is(1, 1024, ALL_BITS - 31)]],
+  setsockopt: LEVELS.map(level => [is(1, level), is(2, 0, ALL_BITS - 127)])
+}
 
-/** All cases of a call that no refusal has. Rules have no order and no "else", so no two may have a case in common. */
+/**
+ * The cases of a call that no refusal has: rules have no order and no "else". They are few, as an engine translates
+ * them again for each container, and 160 made its start a fifth longer.
+ */
 function unrefused(name: string): readonly (readonly Condition[])[] {
-  const refused = REFUSALS.flatMap(([[call], , ...when]) => (call === name ? [when] : []))
-  const numbers = refused.flat().filter(condition => 'bits' in condition && condition.bits === ALL_BITS)
-  const left = [...numbers.map(({ at }) => [{ at, above: LAST_NUMBER }]), ...refused]
-    .flatMap(patternsOf)
-    .reduce((left, hole) => left.flatMap(pattern => without(pattern, hole)), [ANY])
-  const part = (all: bigint, at: number): number => Number(BigInt.asUintN(ARGUMENT_BITS, all >> shiftOf(at)))
-  return left.map(({ bits, are }) =>
-    ARGUMENTS.map(at => ({ at, bits: part(bits, at), are: part(are, at) })).filter(({ bits }) => bits !== 0)
+  const holes = REFUSALS.flatMap(([[call], , ...when]) => (call === name ? patternsOf(when) : []))
+  const wanted = (IN_USE[name] ?? [[]]).flatMap(patternsOf).flatMap(whole => rest(whole, holes))
+  const rules = new Set(wanted.map(piece => widened(piece, holes)))
+  for (const rule of [...rules].reverse()) {
+    rules.delete(rule)
+    if (wanted.some(piece => overlap(piece, rule) && rest(piece, [...rules]).length > 0)) rules.add(rule)
+  }
+  return [...rules].map(({ bits, are }) =>
+    ARGUMENTS.map(at => is(at, partOf(are, at), partOf(bits, at))).filter(({ at }) => partOf(bits, at) !== 0)
   )
+}
+
+/**
+ * It asks as little of its last argument as the holes allow. Engines make a tree of the rules, so two that go on to
+ * another argument must be the same or have no case in common.
+ */
+function widened({ bits, are }: Pattern, holes: readonly Pattern[]): Pattern {
+  for (const at of ARGUMENTS.toReversed()) {
+    for (let place = ARGUMENT_BITS - 1; place >= 0; place--) {
+      const fewer = bits & ~(1n << (shiftOf(at) + BigInt(place)))
+      if (fewer !== bits && !holes.some(hole => overlap({ bits: fewer, are }, hole))) bits = fewer
+    }
+    if (partOf(bits, at) !== 0) break
+  }
+  return { bits, are: are & bits }
+}
+
+function partOf(all: bigint, at: number): number {
+  return Number(BigInt.asUintN(ARGUMENT_BITS, all >> shiftOf(at)))
+}
+
+function overlap(one: Pattern, other: Pattern): boolean {
+  return ((one.are ^ other.are) & one.bits & other.bits) === 0n
+}
+
+function rest(whole: Pattern, holes: readonly Pattern[]): readonly Pattern[] {
+  return holes.reduce((left, hole) => left.flatMap(pattern => without(pattern, hole)), [whole])
 }
 
 function shiftOf(at: number): bigint {
@@ -98,21 +134,21 @@ function shiftOf(at: number): bigint {
 }
 
 /** One of them fits where all conditions hold. */
-function patternsOf([first, ...rest]: readonly Condition[]): readonly Pattern[] {
+function patternsOf([first, ...others]: readonly Condition[]): readonly Pattern[] {
   if (first === undefined) return [ANY]
   const own =
     'above' in first
       ? without(ANY, { bits: BigInt(ALL_BITS), are: BigInt(first.above) }).filter(({ are }) => are > first.above)
       : [{ bits: BigInt(first.bits), are: BigInt(first.are) }]
   const shift = shiftOf(first.at)
-  return patternsOf(rest).flatMap(({ bits, are }) =>
+  return patternsOf(others).flatMap(({ bits, are }) =>
     own.map(one => ({ bits: bits | (one.bits << shift), are: are | (one.are << shift) }))
   )
 }
 
 /** What is left of a pattern: a piece for each bit that can be the first in which arguments differ from the hole. */
 function without(pattern: Pattern, hole: Pattern): Pattern[] {
-  if (((pattern.are ^ hole.are) & pattern.bits & hole.bits) !== 0n) return [pattern]
+  if (!overlap(pattern, hole)) return [pattern]
   const pieces: Pattern[] = []
   let { bits, are } = pattern
   for (let bit = 1n << BigInt(ARGUMENTS.length * ARGUMENT_BITS); bit > 0n; bit >>= 1n) {

@@ -174,11 +174,19 @@ const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47], linger: 
 const MISSING_OPTIONS = { upperLayer: [6, 31], noCopy: [1, 60], reserve: [1, 73] } as const
 
 /**
- * Apps have these families of sockets, and of the internet TCP, UDP and ICMP. No network namespace holds some of the
- * others, such as that to the machine around a virtual one. Closed sockets of SCTP can keep each other, and the closing
- * of those of TIPC waits.
+ * Apps have local sockets (1), netlink (16), and of the internet (2 and 10) TCP, UDP and ICMP. No network namespace
+ * holds some of the other families, such as that to the machine around a virtual one. Closed sockets of SCTP can keep
+ * each other, and the closing of those of TIPC waits.
  */
-const FAMILIES = { local: 1, ip4: 2, ip6: 10, netlink: 16 } as const
+const [LOCAL, LAST_FAMILY] = [1, 16]
+const INTERNET = is(0, 2, 0xffffffff - 8)
+/** All others below the last, each as a number and bits that may be added to it: engines pay for each rule. */
+const OTHER_FAMILIES = [
+  [0, 4 | 8],
+  [3, 4 | 8],
+  [4, 1 | 2 | 8],
+  [8, 1 | 4]
+] as const
 /** That of ICMP is 58. Up to this one there is no other, and one rule of an engine can name them all. */
 const LAST_PROTOCOL = 63
 /** Kinds of sockets by which these protocols are had without their number. */
@@ -251,7 +259,7 @@ export type Condition = { readonly at: number } & (
 type Refusal = readonly [call: SystemCall, errno: number, ...when: Condition[]]
 
 /** The kernel reads half of most arguments. A filter that compares all of one would let any other half pass. */
-function is(at: number, are: number, bits = 0xffffffff): Condition {
+export function is(at: number, are: number, bits = 0xffffffff): Condition {
   return { at, bits, are }
 }
 
@@ -259,16 +267,14 @@ function refuseOptions(options: Readonly<Record<string, readonly [number, number
   return Object.values(options).map(([level, name]) => [['setsockopt', 54, 208], errno, is(1, level), is(2, name)])
 }
 
-function refuseSockets(call: SystemCall): Refusal[] {
-  const allowed: readonly number[] = Object.values(FAMILIES)
-  const others = [...Array(FAMILIES.netlink).keys()].filter(family => !allowed.includes(family))
+function refuseSockets(): Refusal[] {
   return [
-    [call, EPERM, { at: 0, above: FAMILIES.netlink }],
-    ...others.map((family): Refusal => [call, EPERM, is(0, family)]),
-    [call, EPERM, { at: 2, above: LAST_PROTOCOL }],
-    ...[FAMILIES.ip4, FAMILIES.ip6].flatMap(family =>
-      Object.values(OTHER_KINDS).map((kind): Refusal => [call, EPERM, is(0, family), is(1, kind, SOCKET_KIND)])
-    )
+    [SOCKET, EPERM, { at: 0, above: LAST_FAMILY }],
+    ...OTHER_FAMILIES.map(([are, free]): Refusal => [SOCKET, EPERM, is(0, are, 0xffffffff - free)]),
+    [SOCKET, EPERM, { at: 2, above: LAST_PROTOCOL }],
+    ...Object.values(OTHER_KINDS).map((kind): Refusal => [SOCKET, EPERM, INTERNET, is(1, kind, SOCKET_KIND)]),
+    // only local ones come in pairs
+    [['socketpair', 53, 199], EPERM, { at: 0, above: LOCAL }]
   ]
 }
 
@@ -288,8 +294,7 @@ export const REFUSALS: readonly Refusal[] = [
   ]),
   [['seccomp', 317, 277], EINVAL, is(1, NEW_LISTENER, NEW_LISTENER)],
   [CLONE, EPERM, is(0, CLONE_NEWUSER, CLONE_NEWUSER)],
-  ...refuseSockets(SOCKET),
-  ...refuseSockets(['socketpair', 53, 199]),
+  ...refuseSockets(),
   ...refuseOptions(LASTING_OPTIONS, NO_ERROR),
   ...refuseOptions(MISSING_OPTIONS, ENOPROTOOPT)
 ]

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { createReadStream, existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -16,6 +17,11 @@ export const NO_PYTHON = existsSync(PYTHON_ARCHIVE)
   ? undefined
   : 'the Python image was not made (scripts/test makes it on Debian)'
 if (NO_PYTHON !== undefined) console.warn(`some container tests are skipped: ${NO_PYTHON}`)
+
+/** The only layer of that image. */
+export function pythonLayer(): Buffer {
+  return execFileSync('tar', ['-xOf', PYTHON_ARCHIVE, '--wildcards', '*.tar'], { maxBuffer: 2 ** 30 })
+}
 
 export const CONTAINERS: ContainerOptions = {
   enabled: true,
