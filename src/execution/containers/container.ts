@@ -78,7 +78,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     const wallMs = watch.ranMs
     watch.end()
     await ended()
-    const { State } = await container.inspect()
+    const oomKilled = end.StatusCode !== 0 && (await container.inspect()).State.OOMKilled
     const missing = missingProgram(end.StatusCode, logs)
     if (missing !== undefined) throw new ProgramMissing(missing, wallMs)
     const { cpuMs, peakBytes } = running.peak
@@ -87,7 +87,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     const isFull = peakBytes >= limits.memoryMiB * 1024 * 1024 * 0.98
     return {
       exitCode: end.StatusCode,
-      oomKilled: State.OOMKilled || (end.StatusCode === 137 && stopped === undefined && isFull),
+      oomKilled: oomKilled || (end.StatusCode === 137 && stopped === undefined && isFull),
       usage: { wallMs, cpuMs, peakMemoryBytes: peakBytes },
       stopped
     }
