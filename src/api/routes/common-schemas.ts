@@ -110,8 +110,16 @@ export function paged<T>(all: readonly T[], query: Static<typeof PageQuery>, ord
   return { pagination: paginationOf(all.length, page), items: ordered.slice(page.offset, page.offset + page.limit) }
 }
 
+/** Tools take the schema of server-sent events for that of each event. */
+const EVENT = {
+  type: 'object',
+  required: ['data'],
+  properties: { id: { type: 'string' }, event: { type: 'string' }, data: { type: 'string' } }
+}
+
 /** The answers of a route that sends something else than one JSON object. */
 export function streams(...types: readonly string[]): Record<string, object> {
-  const content = Object.fromEntries(types.map(type => [type, { schema: { type: 'string' } }]))
+  const schemaOf = (type: string): object => (type === 'text/event-stream' ? EVENT : { type: 'string' })
+  const content = Object.fromEntries(types.map(type => [type, { schema: schemaOf(type) }]))
   return { 200: { description: 'The content', content } }
 }
