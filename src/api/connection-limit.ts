@@ -4,6 +4,8 @@ import type { Server, Socket } from 'node:net'
 const MOST = 512
 /** Most connections of one user who has shown a token. */
 const MOST_OF_ONE = 256
+/** Most of all users together. Each connection begins without a token, and needs a place until it has shown one. */
+const MOST_OF_USERS = 448
 
 type Ends = Pick<Socket, 'remoteAddress' | 'remotePort' | 'localAddress' | 'localPort'>
 
@@ -14,7 +16,7 @@ const nameOf = ({ remoteAddress, remotePort, localAddress, localPort }: Ends): s
 /**
  * Limits the connections of a server. When there are too many, the oldest one closes whose last request has shown no
  * valid token. So a stranger can fill the server, but can keep out other strangers only. One user gets at most half of
- * the connections.
+ * the connections, and where users have too many together, the one who has most loses one.
  */
 export class ConnectionLimit {
   /** by name, each with those among which it counts */
@@ -42,7 +44,11 @@ export class ConnectionLimit {
     connection.among = own.add(connection.socket)
     if (who === undefined) return
     this.#known.set(who, own)
-    if (own.size > MOST_OF_ONE) endOldest(own)
+    for (const [user, { size }] of this.#known) if (size === 0) this.#known.delete(user)
+    if (own.size > MOST_OF_ONE) return endOldest(own)
+    const users = [...this.#known.values()]
+    if (users.reduce((sum, { size }) => sum + size, 0) > MOST_OF_USERS)
+      endOldest(users.reduce((most, other) => (other.size > most.size ? other : most)))
   }
 
   /** For a server that closes: it would wait for connections that have not begun with TLS, which it does not know. */

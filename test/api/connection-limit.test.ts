@@ -16,6 +16,30 @@ it('one user gets half of the connections, also when all of them show the token 
   expect(sockets.filter(socket => !socket.destroyed)).toHaveLength(256)
 })
 
+it.each([2, 20])('%i users who take all connections leave another one its share', count => {
+  const server = new Server()
+  const limit = new ConnectionLimit(server)
+  let value = 0
+  const open = (who: string): Socket => {
+    const socket = Object.defineProperty(new Socket(), 'remotePort', { value: value++ })
+    const destroy = socket.destroy.bind(socket)
+    socket.destroy = () => {
+      socket.emit('close')
+      return destroy()
+    }
+    server.emit('connection', socket)
+    limit.know(socket, who)
+    return socket
+  }
+  const takeAll = (): void => {
+    for (let n = 0; n < 600; n++) open(`eve${n % count}`)
+  }
+  takeAll()
+  const ofAna = Array.from({ length: 20 }, () => open('ana'))
+  takeAll()
+  expect(ofAna.filter(socket => socket.destroyed)).toHaveLength(0)
+})
+
 it('a stranger behind a proxy keeps no user out with the connections that users had before', async () => {
   const server = createServer('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
