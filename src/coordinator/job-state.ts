@@ -260,6 +260,8 @@ export interface Job {
   readonly owedSince: Map<string, number>
   /** since when half of `record.mostHosts` are waited for */
   missingSince?: number
+  /** when they were last waited for */
+  missedAt?: number
   /** by worker: results that wait to become a batch, as epoch by chunk */
   readonly openBatches: Map<string, { readonly since: number; readonly members: Map<number, number> }>
   readonly batches: Map<string, Batch>

@@ -99,6 +99,20 @@ it('a job goes on with the hosts that are left when the others do not come back'
   expect(record.state).toEqual('COMPLETED')
 })
 
+it('strangers with half of the hosts do not have a job wait each time that they leave', () => {
+  const { net, submit } = pool()
+  const strangers = HONEST.slice(2)
+  const record = submit(200)
+  for (let visit = 0; visit < 5; visit++) {
+    net.run(1500)
+    const bringBack = cut(net, strangers)
+    net.run(34_000)
+    if (visit > 0) expect(record.reason?.code).toBeUndefined()
+    bringBack(strangers)
+  }
+  expect(record.state).toEqual('COMPLETED')
+})
+
 it('machines of the owner that are left alone do not wait for the strangers that have gone', () => {
   const { net, submit } = pool()
   const own = ['laptop', 'desktop', 'server', 'spare']

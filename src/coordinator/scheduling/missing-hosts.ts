@@ -29,10 +29,19 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
   }
   // the time would never begin for machines of the owner that are left alone
   const areOwnAlone = hosts === 0 && there.length > 0
+  const isTooSoon = !hostsAreMissing(job) && Math.abs(now - (job.missedAt ?? -Infinity)) < AGAIN_AFTER_MS
   // among few hosts, two are more than may cheat together
-  if (2 * hosts <= most && COALITION * most >= 2 && !areOwnAlone) job.missingSince = since
-  else delete job.missingSince
+  if (hosts <= (isTooSoon ? COALITION : 1 / 2) * most && COALITION * most >= 2 && !areOwnAlone) {
+    job.missingSince = since
+    job.missedAt = now
+  } else delete job.missingSince
 }
+
+/**
+ * Strangers with half of the hosts could come and go without end. So for this long after a wait, the next one begins
+ * only where all that are left may cheat together, as after each break.
+ */
+const AGAIN_AFTER_MS = 600_000
 
 function hostsOfStrangers(state: CoordinatorState, workers: readonly WorkerView[]): number {
   return independentAmong(workers.filter(({ peer }) => !isNamed(state, peer)))
