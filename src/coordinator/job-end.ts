@@ -74,7 +74,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.awards.clear()
   job.extraAwards.clear()
   job.secondWorkers.clear()
-  job.owedSince.clear()
+  job.deliveredAt.clear()
   job.hostMs.clear()
   job.paidPaces.clear()
   job.earnedLeases.clear()

@@ -39,8 +39,8 @@ export interface Chunk {
   disputed: boolean
   /** its single result is audited: by another proven worker, or by a reference run */
   audit?: 'any' | 'trusted'
-  /** a worker that was drawn to check it took too long, and another was */
-  isDrawnAgain?: true
+  /** workers on which the lot fell since a result was shown, in that order: see scheduling/check-draws.ts */
+  drawn?: readonly string[]
   /** answers of the app's result checker, by the value it was shown, or the two in order */
   verdicts?: Readonly<Record<string, Verdict>>
 
@@ -256,8 +256,8 @@ export interface Job {
   appClass: string
   /** by chunk: the worker drawn to run it beside another one. Until then no other may take it. */
   readonly secondWorkers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
-  /** by worker: since when it has had leases, and given neither a result nor a refusal; milliseconds */
-  readonly owedSince: Map<string, number>
+  /** by host: when it last gave a result, milliseconds */
+  readonly deliveredAt: Map<string, number>
   /** since when half of `record.mostHosts` are waited for */
   missingSince?: number
   /** when they were last waited for */

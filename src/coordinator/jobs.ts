@@ -211,7 +211,7 @@ export function newJob(record: JobRecord): Job {
     askedAt: -Infinity,
     awards: new Awards(),
     secondWorkers: new Map(),
-    owedSince: new BoundedMap(MOST_EXPIRIES),
+    deliveredAt: new BoundedMap(MOST_HOSTS),
     expiries: new BoundedMap(MOST_EXPIRIES),
     earnedLeases: new BoundedMap(MOST_EXPIRIES),
     unearnedLeases: new BoundedMap(MOST_HOSTS),

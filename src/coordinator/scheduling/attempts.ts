@@ -65,7 +65,6 @@ export function endAttempt(
     })
   }
   freePlace(turn, found)
-  if (to === 'DECLINED' || to === 'FAILED') noteAnswer(turn, job, attempt.worker)
   // the app or other workers may be the cause, and that happens only a few times to a chunk
   if (to === 'FAILED' || (to === 'RECALLED' && why.code === 'SUPERSEDED')) earnLeases(job, attempt.worker, 1)
   const batch = job.batches.get(attempt.commitment?.batch?.id ?? '')
@@ -97,12 +96,6 @@ export function freePlace(turn: Turn, found: Found): void {
   const worker = turn.state.workers.get(found.attempt.worker)
   if (found.attempt.worker === turn.state.self) turn.state.referenceRuns.delete(key)
   else worker?.inFlight.delete(key, slotsOf(worker), turn.now)
-}
-
-/** A worker gave a result, or said that it gives none: it owes no more than the leases that it has now. */
-export function noteAnswer({ state, now }: Turn, { owedSince, record }: Job, worker: string): void {
-  if ((state.workers.get(worker)?.inFlight.ofJob(record.id) ?? 0) > 0) owedSince.set(worker, now)
-  else owedSince.delete(worker)
 }
 
 /** Attempts that were declined, or that their worker came back without, kept in the record of a chunk. */

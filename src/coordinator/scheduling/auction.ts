@@ -18,7 +18,6 @@ import { signDocument } from '../../protocol/signed-document.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { noteAnswer } from './attempts.ts'
 import { obstacles } from './eligibility.ts'
 import { costTerms, estimatedMs, timesShown, valuePerMs, workMs } from './estimates.ts'
 import { countHosts } from './missing-hosts.ts'
@@ -143,7 +142,6 @@ export function onBid(turn: Turn, worker: string, bid: Bid): void {
 export function onNoBid(turn: Turn, worker: string, refusal: NoBid): void {
   const job = turn.state.jobs.get(refusal.jobId)
   if (job?.round?.number !== refusal.round) return
-  noteAnswer(turn, job, worker)
   job.round = withRefusal(job.round, worker, reasonFromWire(refusal.reason))
   const price = refusal.extraPrice
   if (price === undefined || price > priceCeilingFor(turn.state, job, worker)) job.extraAwards.delete(worker)

@@ -234,7 +234,6 @@ export function lease(
 ): void {
   expectReplicas(turn, job, chunk, worker.peer)
   job.secondWorkers.delete(chunk.index)
-  if (!job.owedSince.has(worker.peer)) job.owedSince.set(worker.peer, turn.now)
   countRun(turn, job, worker)
   spendLease(turn, job, worker)
   chunk.epoch++

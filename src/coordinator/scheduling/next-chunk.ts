@@ -5,6 +5,7 @@ import { affordsTooFew } from '../payment/agreements.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { drawChecker } from './check-draws.ts'
 import { chunkNumericClass } from './comparability.ts'
 import {
   fairDrawsOf,
@@ -22,7 +23,7 @@ import {
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
-import { COALITION, drawByHost, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
+import { COALITION, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
 import { isFreeWithin } from './work-left.ts'
 
 /** Begun chunks looked at for one worker before it gets a fresh one. */
@@ -240,9 +241,8 @@ function isTurnOf(
   const able = candidates.filter(
     candidate => mayRun(job, chunk, candidate, turn.now) && takesPart(turn, job, candidate.peer)
   )
-  const drawn = drawByHost(able, turn.state.chance)
+  const drawn = drawChecker(turn.state, job, chunk, able, able)
   if (drawn === undefined) return true
-  if (isCheck && before !== undefined) chunk.isDrawnAgain = true
   job.secondWorkers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
   return drawn.peer === worker.peer
 }

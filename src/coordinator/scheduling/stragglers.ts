@@ -10,6 +10,7 @@ import { onResultsStored } from '../verification/apply.ts'
 import { overdueFiles } from '../verification/awaited-files.ts'
 import { startReferenceRun } from '../verification/reference-runs.ts'
 import { slotsOf } from '../workers.ts'
+import { drawChecker } from './check-draws.ts'
 import { chunkNumericClass, comparesBytes } from './comparability.ts'
 import { hostsThere, runsOnCredit, workersThere } from './credit.ts'
 import { canBeTaken, mayRun, participants } from './eligibility.ts'
@@ -57,7 +58,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
       continue
     }
     if (budget <= 0) continue
-    const award = copyist(turn, job, chunk, idle)
+    const award = copyist(turn, job, chunk, idle, checks.length > 0)
     const worker = award === undefined ? undefined : turn.state.workers.get(award.worker)
     if (award === undefined || worker === undefined) {
       if (isStraggler(ageMs / PATIENCE, workMs(job))) copyHere(turn, job, chunk, idle)
@@ -67,7 +68,6 @@ export function copyStragglers(turn: Turn, job: Job): void {
     const copy = chunk.attempts.at(-1) as Attempt
     // it was drawn among the idle alone, and a coalition keeps itself idle
     if (checks.length === 0) delete copy.isCheck
-    else chunk.isDrawnAgain = true
     budget--
     turn.info('a copy of a late chunk goes to an idle worker', {
       ...idOf({ job, chunk, attempt: copy }),
@@ -122,8 +122,9 @@ const PATIENCE = 4
 
 /**
  * One of these workers for a copy, drawn by lot, if possible a proven one: its result needs no other beside it.
+ * @param isCheck the copy stands for a check, so that the lot is also among those that are not idle
  */
-function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): Award | undefined {
+function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[], isCheck: boolean): Award | undefined {
   const able = idle.flatMap(award => {
     const worker = turn.state.workers.get(award.worker)
     // it may have got a copy just now
@@ -132,6 +133,7 @@ function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): Aw
   })
   const checkers = new Set(able.length > 1 ? provenAwards(turn, job) : [])
   const proven = able.filter(worker => checkers.has(worker))
-  const drawn = drawByHost(proven.length > 0 ? proven : able, turn.state.chance)
+  const [all, ready] = proven.length > 0 ? [[...checkers], proven] : [participants(turn.state, job), able]
+  const drawn = isCheck ? drawChecker(turn.state, job, chunk, all, ready) : drawByHost(ready, turn.state.chance)
   return drawn === undefined ? undefined : job.awards.get(drawn.peer)
 }

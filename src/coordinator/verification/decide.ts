@@ -43,12 +43,12 @@ import {
 } from './checker-verdicts.ts'
 import {
   areEnough,
+  lacksChecks,
   MOST_DIFFERING,
   mostRunsOf,
   NEWCOMERS,
   othersMayCome,
   outvotes,
-  waitForSilent,
   weighVotes
 } from './votes.ts'
 
@@ -190,9 +190,9 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
   if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
   const best = mostCredible(weighVotes(state, job, voters, now))
   if (best === undefined) return { kind: 'wait', missing: chunk.quorum }
-  if (!areEnough(state, job, chunk, best.value, now) || best.credibility < 1 - job.policy.epsilon)
-    return { kind: 'wait', missing: 1 }
-  return waitForSilent(state, job, chunk, best.value) ?? { kind: 'agreed', value: best.value }
+  return areEnough(state, job, chunk, best.value, now) && best.credibility >= 1 - job.policy.epsilon
+    ? { kind: 'agreed', value: best.value }
+    : { kind: 'wait', missing: 1 }
 }
 
 /** True while the result of a trusted peer is to be compared with the reference run. */
@@ -231,12 +231,14 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
   // its batch may have passed while another result of the chunk waited for the result checker
   const isInBatch = revealed.length === 1 && only !== undefined && job.batches.has(only.commitment?.batch?.id ?? '')
   if (isInBatch && chunk.audit === undefined && !chunk.disputed) return { kind: 'wait-for-batch', attempt: only }
-  const overtaken = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(run => !run.trusted && run.isCheck !== true)
+  const isOvertaken = (run: Attempt): boolean =>
+    run.isCheck !== true || (revealed.some(({ epoch }) => epoch > run.epoch) && lacksChecks(state, job, chunk))
+  const overtaken = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(run => !run.trusted && isOvertaken(run))
   if (revealed.length >= Math.max(2, chunk.quorum) && overtaken.length > 0)
     return { kind: 'recall', attempts: overtaken }
   if (revealed.length === 0 || !needsAnotherRun(chunk, missing)) return { kind: 'ask-for-reveals' }
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
-  const isWide = chunk.quorum >= mostRunsOf(chunk)
+  const isWide = chunk.quorum >= mostRunsOf(state, job, chunk)
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
   if (hasReference && (isWide || mayRunReference(state, job))) return { kind: 'run-reference' }
   if (!isWide) return { kind: 'run-again' }

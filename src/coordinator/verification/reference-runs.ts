@@ -15,12 +15,16 @@ import { reviewChunk } from './apply.ts'
 import { isAuditedHere } from './decide.ts'
 import { onFailed } from './failures.ts'
 import { askForReveals } from './reveal-requests.ts'
+import { lacksChecks } from './votes.ts'
 
 /** Starts the reference runs that chunks wait for, as many as run at a time. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
   if (!canRunReference(turn.state, job) || !mayRunReference(turn.state, job)) return
-  for (const chunk of chunksAt(job, job.active))
+  const active = chunksAt(job, job.active)
+  for (const chunk of active)
     if ((chunk.disputed || chunk.audit === 'trusted') && chunk.state === 'ACTIVE') startReferenceRun(turn, job, chunk)
+  for (const chunk of active)
+    if (mayRunReference(turn.state, job) && lacksChecks(turn.state, job, chunk)) startReferenceRun(turn, job, chunk)
   if (runsHere(turn.state, job)) runNextChunk(turn, job)
   else if (isAdaptive(job)) standIn(turn, job)
 }

@@ -2,8 +2,8 @@ import { reason } from '../../model/reasons.ts'
 import type { Commit } from '../../protocol/control.ts'
 import { fromHex, hex } from '../../util/hex.ts'
 import { merkleRoot } from '../../util/merkle-tree.ts'
-import { type Attempt, attemptsIn, commitAttempt, type CommittedAttempt } from '../attempt.ts'
-import { endUnneeded, findAttempt, freePlace, noteAnswer, requeue, tellAccepted } from '../scheduling/attempts.ts'
+import { type Attempt, attemptsIn, commitAttempt, type CommittedAttempt, hostOf } from '../attempt.ts'
+import { endUnneeded, findAttempt, freePlace, requeue, tellAccepted } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
 import { isAdaptive, reputationLevelOf } from '../scheduling/trust.ts'
 import { type Chunk, type Found, idOf, isStored, type Job } from '../job-state.ts'
@@ -58,7 +58,7 @@ export function noteCommit(turn: Turn, found: Found, hash: string): CommittedAtt
     ...(slotFreeAt === undefined ? {} : { slotFreeAt })
   })
   freePlace(turn, found)
-  noteAnswer(turn, job, attempt.worker)
+  job.deliveredAt.set(hostOf(attempt), turn.now)
   drawTrustedResult(turn, found)
   return committed
 }

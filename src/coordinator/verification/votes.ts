@@ -1,8 +1,9 @@
 import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
-import type { Decision, WeighedVote } from '../../verification/credibility.ts'
+import type { WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
+import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
 import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
 import { canBeTaken, mayRun } from '../scheduling/eligibility.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
@@ -25,7 +26,8 @@ export const NEWCOMERS = 3
 export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
   if (voters.length < 2) return false
-  const checks = voters.filter(voter => voter.isCheck === true && countedValue(voter) === value).length
+  const unheard = unheardOn(state, job, chunk, value)
+  const checks = checksOf(chunk, value).length - unheard.length
   const areProven = voters.every(
     voter => countedValue(voter) === value && isProven(state, job, voter.worker, now, voter.network)
   )
@@ -36,43 +38,44 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
-  return !othersMayCome(state, job, chunk, now)
+  const mayAnswer = (peer: string): boolean => {
+    const worker = state.workers.get(peer)
+    if (worker === undefined) return false
+    return mayRun(job, chunk, worker, Infinity) || openAttempts(chunk).some(attempt => attempt.worker === peer)
+  }
+  return !unheard.some(mayAnswer) && !othersMayCome(state, job, chunk, now)
+}
+
+function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
+  return revealedAttempts(chunk).filter(voter => voter.isCheck === true && countedValue(voter) === value)
 }
 
 /**
- * The workers that a value has to wait for: its check has gone from lot to lot, and no more hosts deliver than may
- * cheat together. As a coordinator a liar can keep the others busy, until each lot falls on its accomplice.
+ * The workers that were passed over for the checks of a value. Each might have contradicted it, and so takes one check
+ * away, until more hosts agree than may cheat together. Not where half of the hosts deliver meanwhile: some are always
+ * busy, and honest jobs would take twice as long.
  */
-function silentWorkers(state: CoordinatorState, job: Job, chunk: Chunk, value: string): readonly WorkerView[] {
-  if (chunk.isDrawnAgain !== true && job.expiries.size === 0) return []
-  const voters = revealedAttempts(chunk).filter(voter => countedValue(voter) === value)
-  const checkedFrom = Math.min(...voters.flatMap(({ isCheck, leasedAt }) => (isCheck === true ? leasedAt : [])))
-  const silent = [...job.owedSince]
-    .flatMap(([peer, since]) => (since <= checkedFrom ? (state.workers.get(peer) ?? []) : []))
-    .filter(worker => mayDeliver(job, worker))
-  // one whose leases have ended may not be drawn at all
-  if (chunk.isDrawnAgain !== true && !silent.some(({ peer }) => job.expiries.has(peer))) return []
-  const others = workersThere(state, job).filter(worker => !silent.includes(worker))
-  const delivering = new Set([...others, ...voters].map(hostOf))
-  return delivering.size <= COALITION * new Set([...delivering, ...silent.map(hostOf)]).size ? silent : []
+function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: string): readonly string[] {
+  // a run too many would fail the chunk
+  if (chunk.drawn === undefined || chunk.quorum >= MOST_CONTESTED) return []
+  const voters = revealedAttempts(chunk)
+  // after a break those that were passed over look as if they had left
+  if (hostsAreMissing(job)) return chunk.drawn.filter(peer => !voters.some(({ worker }) => worker === peer))
+  const passed = passedOver(state, job, chunk, checksOf(chunk, value).map(hostOf))
+  if (passed.length === 0) return []
+  const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
+  const hosts = new Set([...workersThere(state, job), ...pausedWorkers(state, job), ...passed, ...voters].map(hostOf))
+  const begunAt = Math.min(...voters.map(({ leasedAt }) => leasedAt))
+  const delivering = [...hosts].filter(host => (job.deliveredAt.get(host) ?? -Infinity) >= begunAt)
+  if (agreeing.size > COALITION * hosts.size || 2 * delivering.length >= hosts.size) return []
+  return passed.map(({ peer }) => peer)
 }
 
-/** False for one that has left, or will get no lease: it does not bid, asks too much, or is taken back soon. */
-function mayDeliver(job: Job, { peer, offer, inFlight }: WorkerView): boolean {
-  if (offer === undefined || offer.suspended !== undefined) return false
-  const whyNot = job.explanations.get(peer) ?? []
-  return inFlight.ofJob(job.record.id) > 0 || whyNot.every(({ code }) => code === 'LEASES_EXPIRED')
-}
-
-export function waitForSilent(state: CoordinatorState, job: Job, chunk: Chunk, value: string): Decision | undefined {
-  const silent = silentWorkers(state, job, chunk, value)
-  if (silent.length === 0) return undefined
-  const awarded = silent.filter(({ peer }) => job.awards.has(peer))
-  if (awarded.length === 0 || silent.some(({ inFlight }) => inFlight.ofJob(job.record.id) > 0))
-    return { kind: 'wait', missing: 0 }
-  // without a lease they could never show that they are back, but a run too many would fail the chunk
-  const mayRunIt = chunk.quorum < mostRunsOf(chunk) && awarded.some(worker => mayRun(job, chunk, worker, Infinity))
-  return mayRunIt ? { kind: 'wait', missing: 1 } : undefined
+/** True for a chunk with a result that needs more checks, because hosts were passed over. */
+export function lacksChecks(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  if (chunk.state !== 'ACTIVE' || (chunk.drawn?.length ?? 0) < 2) return false
+  const values = new Set(revealedAttempts(chunk).map(countedValue))
+  return [...values].some(value => unheardOn(state, job, chunk, value).length > 0)
 }
 
 const MOST_ARE_SILENT = reason(
@@ -82,11 +85,7 @@ const MOST_ARE_SILENT = reason(
 )
 
 export function whyChecksWait(state: CoordinatorState, job: Job): Reason | undefined {
-  const waits = (chunk: Chunk): boolean =>
-    revealedAttempts(chunk).some(
-      voter => voter.isCheck === true && waitForSilent(state, job, chunk, countedValue(voter)) !== undefined
-    )
-  return chunksAt(job, job.active).some(waits) ? MOST_ARE_SILENT : undefined
+  return chunksAt(job, job.active).some(chunk => lacksChecks(state, job, chunk)) ? MOST_ARE_SILENT : undefined
 }
 
 /**
@@ -141,7 +140,8 @@ export const MOST_DIFFERING = 2 * MOST_REPLICAS
 /** Runs of a chunk on which several agree: the lot may fall on the same few liars for a long while. */
 const MOST_CONTESTED = 5 * MOST_REPLICAS
 
-export function mostRunsOf(chunk: Chunk): number {
+export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
+  if (lacksChecks(state, job, chunk)) return MOST_CONTESTED
   if (!chunk.disputed) return MOST_REPLICAS
   const values = revealedAttempts(chunk).map(countedValue)
   const isContested = values.some(value => values.filter(other => other === value).length >= NEWCOMERS)

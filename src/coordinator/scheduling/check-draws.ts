@@ -1,0 +1,76 @@
+import { hostOf, revealedAttempts } from '../attempt.ts'
+import type { Chunk, Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
+import { mayRun } from './eligibility.ts'
+import { drawByHost } from './trust.ts'
+
+// A liar that runs a coordinator can keep the other hosts busy, until the lot for a check falls on its accomplice. No
+// job can wait for each host that is drawn. So a chunk remembers them, and each that was passed over costs a check.
+
+/**
+ * Draws a worker to run a chunk beside others. The lot falls on any host, and is drawn again until that one is ready.
+ * @param all those that the lot is among, beside those that have to pause because their leases came to nothing
+ * @param ready those of them that may have the chunk
+ */
+export function drawChecker(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  all: readonly WorkerView[],
+  ready: readonly WorkerView[]
+): WorkerView | undefined {
+  if (ready.length === 0) return undefined
+  if (revealedAttempts(chunk).length === 0) {
+    delete chunk.drawn
+    return drawByHost(ready, state.chance)
+  }
+  const readyHosts = new Set(ready.map(hostOf))
+  let others = [...all, ...pausedWorkers(state, job)].filter(
+    worker => !readyHosts.has(hostOf(worker)) && mayRun(job, chunk, worker, Infinity)
+  )
+  // one key for each host that is still there: new keys cost nothing
+  const drawn = new Map(workersOf(state, chunk.drawn).map(worker => [hostOf(worker), worker.peer]))
+  for (;;) {
+    const worker = drawByHost([...ready, ...others], state.chance) as WorkerView
+    drawn.set(hostOf(worker), worker.peer)
+    if (readyHosts.has(hostOf(worker))) {
+      chunk.drawn = [...drawn.values()]
+      return worker
+    }
+    others = others.filter(other => hostOf(other) !== hostOf(worker))
+  }
+}
+
+/**
+ * Workers that have no result for a chunk, although they were drawn before one of these hosts, and could give one.
+ * @param checkers hosts whose checks agree
+ */
+export function passedOver(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  checkers: readonly string[]
+): readonly WorkerView[] {
+  const drawn = workersOf(state, chunk.drawn)
+  const hosts = drawn.map(hostOf)
+  // one that has left has lost its place
+  const last = Math.max(0, ...checkers.map(host => (hosts.includes(host) ? hosts.indexOf(host) : hosts.length)))
+  const voters = new Set(revealedAttempts(chunk).map(hostOf))
+  return drawn.slice(0, last).filter(worker => !voters.has(hostOf(worker)) && mayDeliver(job, worker))
+}
+
+/** Workers that have lost their award with their leases, and will bid again. */
+export function pausedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return workersOf(state, job.expiries.keys()).filter(worker => !job.awards.has(worker.peer) && mayDeliver(job, worker))
+}
+
+/** False for one that has left, or will get no lease: it does not bid, asks too much, or is taken back soon. */
+function mayDeliver(job: Job, { peer, offer, inFlight }: WorkerView): boolean {
+  if (offer === undefined || offer.suspended !== undefined) return false
+  const whyNot = job.explanations.get(peer) ?? []
+  return inFlight.ofJob(job.record.id) > 0 || whyNot.every(({ code }) => code === 'LEASES_EXPIRED')
+}
+
+function workersOf({ workers }: CoordinatorState, peers: Iterable<string> = []): readonly WorkerView[] {
+  return [...peers].flatMap(peer => workers.get(peer) ?? [])
+}
