@@ -150,10 +150,9 @@ function fixedFolder(name: string): string {
 /**
  * Checks the files that machines of others would get. Their names may stand in a list from elsewhere, and links come
  * with archives: neither may send away what its user never meant.
- * @param mayLeave allows links that leave their folder, but to nothing hidden
  * @throws NS_E_USAGE for a hidden file, and for a link or a value that leaves its folder
  */
-export async function checkForOthers(files: readonly NamedFile[], cwd: string, mayLeave = false): Promise<void> {
+export async function checkForOthers(files: readonly NamedFile[], cwd: string): Promise<void> {
   const here = await realpath(cwd)
   // links may lead anywhere in a project, but the home is none
   const isAtHome = isWithin(here, await realpath(homedir()).catch(() => sep))
@@ -166,7 +165,7 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string, m
     const isSecret = isHidden(path) || isHidden(relative(folder, place)) || (await hidesByLink(hostPath, place))
     const isLedOut = root !== undefined && ![cwd, root].some(inside => isWithin(inside, hostPath))
     const stays = isWithin(folder, place) && leaving.get(named) === false
-    if (!isSecret && !isLedOut && (mayLeave || (stays && !(isAtHome && (await leavesByLink(hostPath)))))) continue
+    if (!isSecret && !isLedOut && stays && !(isAtHome && (await leavesByLink(hostPath)))) continue
     const away = isLedOut ? `outside of the folder ${root}` : 'a link that leaves its folder'
     throw new NightshiftError(
       'NS_E_USAGE',

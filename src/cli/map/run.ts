@@ -45,7 +45,7 @@ export async function runMap(words: MapWords, options: MapCommand): Promise<numb
   try {
     const destination = await openDestination(options, leaving.signal)
     try {
-      if (destination.isElsewhere) await checkForOthers(sent, cwd, true)
+      if (destination.isElsewhere && !mayGoToOthers(options)) await checkForOthers(sent, cwd)
       // not earlier: a call that is refused leaves what an earlier one noted
       if (!goesOn) await record.restart()
       const done = new Set([...all.keys()].filter(key => !left.has(key)))

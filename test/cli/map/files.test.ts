@@ -21,9 +21,6 @@ it('a list or an archive from elsewhere cannot send hidden files, or files of ot
       name
     ).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   for (const name of ['a.txt', './b.txt', 'a value']) await checkForOthers(await named(name), work)
-  // a coordinator on another machine gets what links lead to, unless that is hidden
-  await checkForOthers(await named('cat.jpg'), work, true)
-  await expect(checkForOthers(await named('c.txt'), work, true)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   const [outside] = await new FileFinder(work).named(['../diary'])
   await checkForOthers(outside?.file === undefined ? [] : [outside.file], work)
   // nor is a link into a hidden folder followed where it lies outside of this one
@@ -66,18 +63,16 @@ it.each([{ lines: ['list'] }, { rows: ['list'] }])('nor as the lines of a list t
 it('nor by a value in the name of a file that goes along', async () => {
   const home = await folder({ 'work/a.srt': '', 'films/b/b.srt': '', 'films/.key/id': '', '.ssh/id': '', diary: '' })
   const work = join(home, 'work')
-  const check = async (name: string, value: string, mayLeave = false): Promise<void> => {
+  const check = async (name: string, value: string): Promise<void> => {
     const words = { all: [], inputs: [], command: ['echo', ':::', value] }
     const { commands } = await prepareMap(words, { transferfile: [name], output: 'table', retries: 1 }, work)
-    await checkForOthers(commands[0]?.command.files ?? [], work, mayLeave)
+    await checkForOthers(commands[0]?.command.files ?? [], work)
   }
-  for (const mayLeave of [false, true]) {
-    await expect(check('{}', '../.ssh/id', mayLeave)).rejects.toThrow('a hidden file')
-    await expect(check('{}', join(home, '.ssh/*'), mayLeave)).rejects.toThrow('a hidden file')
-    await expect(check('../films/{}', '.key/id', mayLeave)).rejects.toThrow('a hidden file')
-    await expect(check('{}', '../diary', mayLeave)).rejects.toThrow('outside of the folder')
-    await expect(check('../films/{}', '../diary', mayLeave)).rejects.toThrow('outside of the folder')
-  }
+  await expect(check('{}', '../.ssh/id')).rejects.toThrow('a hidden file')
+  await expect(check('{}', join(home, '.ssh/*'))).rejects.toThrow('a hidden file')
+  await expect(check('../films/{}', '.key/id')).rejects.toThrow('a hidden file')
+  await expect(check('{}', '../diary')).rejects.toThrow('outside of the folder')
+  await expect(check('../films/{}', '../diary')).rejects.toThrow('outside of the folder')
   await check('{.}.srt', 'a.mp4')
   await check('../films/{.}.srt', 'b/b.mp4')
   await check('../.ssh/id', 'named by its user')
