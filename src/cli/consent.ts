@@ -16,7 +16,7 @@ import { secretsOf, type Template } from '../model/block.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheFolder, clusterFile, configFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
-import { checkOwner, folderContains, isLedAway } from '../util/files/other-users.ts'
+import { folderContains, isLedAway, openToOthers } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { printable, say } from './output.ts'
 
@@ -119,10 +119,13 @@ async function trustedPlace(named: string): Promise<readonly string[]> {
   return place === undefined || (await isLedAway(named, place)) ? [] : [place]
 }
 
+/** A yes to what other users can change lasts for this command only. */
+const trustedForNow = new Set<string>()
+
 /** To be called for a folder that this user makes. */
 export async function trustFolder(dir: string): Promise<void> {
   const [place] = await trustedPlace(dir)
-  if (place === undefined) return
+  if (place === undefined || (await openToOthers(place)) !== undefined) return
   const others = (await trustedFolders()).filter(path => path !== place)
   try {
     await mkdir(configFolder(), { recursive: true, mode: 0o700 })
@@ -244,8 +247,9 @@ async function askForTrust(dir: string, what: string, { isForAll = false } = {})
   // examples came with the program; elsewhere in the cache apps write, and a checkout may hold a stranger's folder
   const examples = [PROGRAM_FOLDER, cacheFolder()].map(folder => join(folder, 'examples'))
   const own = (await Promise.all([...examples, ...named].map(trustedPlace))).flat()
-  // in a shared folder another user may have taken a name since it was trusted
-  const remembered = await checkOwner(place).then(trustedFolders, () => [])
+  // another user may have changed it since it was trusted
+  const open = await openToOthers(place)
+  const remembered = open === undefined ? await trustedFolders() : [...trustedForNow]
   const parts = await Promise.all(remembered.filter(trusted => folderContains(trusted, place)).map(partsOf))
   const isTrusted = parts.flat().includes(place) || own.some(trusted => folderContains(trusted, place))
   // they can also swap their folder for a link to a trusted one, just for this moment, and a stranger's link by /proc
@@ -256,14 +260,21 @@ async function askForTrust(dir: string, what: string, { isForAll = false } = {})
   // the folder may ask for little first, and have its programs run a moment later
   if (!isForAll && (await stat(place)).isDirectory())
     say('a yes counts for all of it: programs that it names for its image or packages then can do everything you can')
+  if (open !== undefined)
+    say(
+      `other users can change it by way of ${open}: a yes trusts them too, and counts for this command only; ` +
+        'for one that lasts, keep it where only you may write'
+    )
   const input = keyboard()
   if (input === undefined)
     throw new NightshiftError('NS_E_ISOLATION', `there is no terminal to ask at whether you trust who made ${dir}`, {
-      remedy: `if you do, run the command once at a terminal and say yes, or set ${TRUSTED}=${place}`
+      remedy: `if you do, run the command at a terminal and say yes, or set ${TRUSTED}=${place}`
     })
   if (!(await answersYes('Do you trust who made it?', input)))
     throw new NightshiftError('NS_E_ISOLATION', `you do not trust who made ${dir}`, {
       remedy: 'read what is in it; then run the command again and say yes'
     })
-  if (isPlain) await trustFolder(place)
+  if (!isPlain) return
+  if (open === undefined) await trustFolder(place)
+  else trustedForNow.add(place)
 }

@@ -41,6 +41,13 @@ export async function checkOwner(path: string): Promise<void> {
   await checkPassed((await wayAlong(resolve(path))).passed)
 }
 
+/** The first thing on the way to a file or folder by which another user can change it, or put another in its place. */
+export async function openToOthers(place: string): Promise<string | undefined> {
+  const { passed, end } = await wayAlong(resolve(place))
+  // they cannot replace what is in it, but add to it
+  return passed[0]?.theirs ?? (isShared(await stat(end)) ? end : undefined)
+}
+
 /**
  * Whether a folder is missing in a shared one, where another user can make it at any time.
  * @throws as `checkOwner`, for the part of the way that is there

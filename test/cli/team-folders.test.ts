@@ -1,0 +1,59 @@
+import { existsSync } from 'node:fs'
+import { chmod, chown, mkdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { PassThrough } from 'node:stream'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { requireTrustInPackages, trustFolder } from '../../src/cli/consent.ts'
+import { folder } from '../support/folder.ts'
+import { hear } from '../support/heard.ts'
+
+let [project, app, config, told] = ['', '', '', '']
+
+beforeEach(async () => {
+  ;[project, config, told] = [await folder(), await folder(), '']
+  app = join(project, 'app')
+  await mkdir(app)
+  vi.stubEnv('NIGHTSHIFT_CONFIG', config)
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
+  hear('stderr', text => (told += text))
+})
+afterEach(() => {
+  vi.restoreAllMocks()
+  vi.unstubAllEnvs()
+})
+
+async function ask(answer: string): Promise<void> {
+  const terminal = Object.assign(new PassThrough(), { isTTY: true })
+  terminal.write(`${answer}\n`)
+  vi.spyOn(process, 'stdin', 'get').mockReturnValue(terminal as unknown as typeof process.stdin)
+  await requireTrustInPackages(app)
+}
+
+it.runIf(process.getuid?.() === 0)('an earlier yes does not count where a group can swap the app', async () => {
+  await ask('y')
+  await chown(project, 0, 65534)
+  await ask('n')
+  await chmod(project, 0o2775)
+  await expect(ask('n')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  expect(told).toContain('other users can change it')
+})
+
+it.each([0o777, 0o1777])('nor where all can add files to it', async mode => {
+  await ask('y')
+  await chmod(app, mode)
+  await expect(ask('n')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
+
+it('a yes there counts for the rest of its command, and is not kept', async () => {
+  await chmod(project, 0o777)
+  await trustFolder(app)
+  await ask('y')
+  await ask('n')
+  expect(existsSync(join(config, 'trusted-folders.json'))).toBe(false)
+})
+
+it('a script can still name such a folder', async () => {
+  await chmod(project, 0o777)
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', project)
+  await ask('n')
+})
