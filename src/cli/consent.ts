@@ -53,6 +53,12 @@ function keyboard(): ReadStream | undefined {
   }
 }
 
+/** Asks at the terminal. Without one, the answer is no. */
+export async function saysYes(question: string): Promise<boolean> {
+  const input = keyboard()
+  return input !== undefined && (await answersYes(question, input))
+}
+
 /** Says what apps may do on a machine that cannot isolate them. Says nothing on any other. */
 export async function warnOfApps(): Promise<void> {
   if ((await detectIsolation()) === 'process')

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { runCommand } from '../../src/cli/program.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { hear, type } from '../support/heard.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const input = { isHere: true, size: 6, sha256: createHash('sha256').update('theirs').digest('hex') }
@@ -53,7 +53,11 @@ it.each([
   expect((await run(command, 'hidden')).told).toContain('the hidden folder')
   expect((await readdir(home, { recursive: true })).sort()).toEqual(['.bashrc.d', '.bashrc.d/a', 'receipt.json'])
   expect(await readFile(join(home, 'receipt.json'), 'utf8')).toBe('mine')
-  for (const _ of ['first', 'again']) expect((await run(command, 'disk')).exitCode).toBe(0)
+  // only the first call asks
+  for (const answer of ['y\n', 'n\n']) {
+    type(answer)
+    expect((await run(command, 'disk')).exitCode).toBe(0)
+  }
 })
 
 it.each(['ledger export', 'ledger checkpoint', 'image export x'])(
@@ -98,14 +102,16 @@ it('"job get" replaces an earlier receipt, but no other file of that name', asyn
   expect(await readFile('receipt.json.old', 'utf8')).toBe('mine')
 })
 
-it.each(['python3/dist-packages', 'Library/LaunchAgents', 'conda/etc/conda/activate.d'])(
+it.each(['python3/dist-packages', 'Library/LaunchAgents', 'opt/any/plugins', 'Documents/PowerShell'])(
   'a link leads no result to %s, whose files run by themselves, even where it is empty',
   async name => {
     const place = join(await folder(), name)
     await mkdir(place, { recursive: true })
     await symlink(place, 'result')
-    for (const out of ['result', 'result/new'])
-      expect((await run('engine test lines --input data', out)).told).toContain('run by themselves')
+    for (const out of ['result', 'result/new']) {
+      type('n\n')
+      expect((await run('engine test lines --input data', out)).told).toContain('has had no result yet')
+    }
     expect(await readdir(place)).toEqual([])
     expect((await run('engine test lines --input data', place)).exitCode).toBe(0)
   }

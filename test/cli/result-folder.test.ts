@@ -10,7 +10,7 @@ import { Nightshift } from '../../src/api/client/nightshift.ts'
 import { getJob } from '../../src/cli/job/job-get.ts'
 import { folderBelow, moveResult, saveFiles, saveResult } from '../../src/cli/job/result-folder.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { hear, type } from '../support/heard.ts'
 
 /** Results by job; a file's content is its path and job. */
 const RESULTS: Readonly<Record<string, readonly string[]>> = {
@@ -275,7 +275,7 @@ it.runIf(process.platform === 'linux')(
   }
 )
 
-it('a link leads a result only to a folder that is empty, or has an earlier one', async () => {
+it('a link leads a result only to a folder that has an earlier one, or is empty and gets a yes', async () => {
   const home = await folder({ 'python/lib/os.py': 'mine' })
   await symlink(join(home, 'python/lib'), join(dir, 'out'))
   for (const name of ['out', 'out/org'])
@@ -284,18 +284,29 @@ it('a link leads a result only to a folder that is empty, or has an earlier one'
 
   await mkdir(join(home, 'disk'))
   await symlink(join(home, 'disk'), join(dir, 'results'))
+  type('y\n')
   await saveResult(client, 'monday', join(dir, 'results'))
   await writeFile(join(home, 'disk/notes.txt'), 'mine')
   await saveResult(client, 'tuesday', join(dir, 'results'))
   await mkdir(join(home, 'runs'))
   await symlink(join(home, 'runs'), join(dir, 'runs'))
+  type('y\n')
   for (const day of ['monday', 'tuesday']) await saveResult(client, day, join(dir, 'runs', day))
   await writeFile(join(home, 'runs/tuesday.log'), 'mine')
   await saveResult(client, 'parts', join(dir, 'runs/wednesday'))
 })
 
-it('several at once go to a new disk behind a link', async () => {
-  await symlink(await folder({ 'lost+found/1': '', '.DS_Store': '' }), join(dir, 'disk'))
+it('a link makes no folder of libraries beside an earlier result', async () => {
+  const project = await folder()
+  await saveResult(client, 'monday', project)
+  await symlink(project, join(dir, 'out'))
+  await expect(saveResult(client, 'tuesday', join(dir, 'out/node_modules/a'))).rejects.toThrow('among other files')
+})
+
+it('several at once go to a disk behind a link, once a script has named a folder there itself', async () => {
+  const disk = await folder({ 'lost+found/1': '', '.DS_Store': '' })
+  await symlink(disk, join(dir, 'disk'))
+  await saveResult(client, 'monday', join(disk, 'first'))
   await Promise.all([...'abcdefgh'].map(async name => await saveResult(client, 'tuesday', join(dir, 'disk', name))))
 })
 

@@ -1,11 +1,10 @@
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { PassThrough } from 'node:stream'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { requireTrustInPackages, trustFolder } from '../../src/cli/consent.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { hear, type } from '../support/heard.ts'
 
 let [project, app, config, told] = ['', '', '', '']
 
@@ -23,9 +22,7 @@ afterEach(() => {
 })
 
 async function ask(answer: string): Promise<void> {
-  const terminal = Object.assign(new PassThrough(), { isTTY: true })
-  terminal.write(`${answer}\n`)
-  vi.spyOn(process, 'stdin', 'get').mockReturnValue(terminal as unknown as typeof process.stdin)
+  type(`${answer}\n`)
   await requireTrustInPackages(app)
 }
 

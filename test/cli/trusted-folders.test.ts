@@ -27,7 +27,7 @@ import type { ChunkLine, JobStatement } from '../../src/verification/job-receipt
 import { Problems } from '../../src/verification/sealed-file.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { hear, type } from '../support/heard.ts'
 
 let dir: string
 let told = ''
@@ -48,12 +48,6 @@ afterEach(async () => {
   vi.unstubAllEnvs()
   await rm(dir, { recursive: true, force: true })
 })
-
-function type(text: string): void {
-  const terminal = Object.assign(new PassThrough(), { isTTY: true })
-  terminal.write(text)
-  vi.spyOn(process, 'stdin', 'get').mockReturnValue(terminal as unknown as typeof process.stdin)
-}
 
 /** Makes the image of a folder while its user types this, and goes no further than to the first program. */
 async function make(recipe: object, typed: string, place = dir): Promise<unknown> {

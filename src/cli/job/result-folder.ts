@@ -1,4 +1,4 @@
-import { constants, type Dirent, existsSync } from 'node:fs'
+import { constants, existsSync } from 'node:fs'
 import { lstat, open, readdir, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path'
@@ -19,8 +19,16 @@ import {
   withHeldFolder,
   withoutWayUp
 } from '../../util/files/other-users.ts'
+import { saysYes } from '../consent.ts'
 import { say } from '../output.ts'
-import { earlierFiles, markForResults, RESULT_RECORD, writeResultRecord } from './result-record.ts'
+import {
+  chosenFolder,
+  earlierFiles,
+  isEmpty,
+  markForResults,
+  RESULT_RECORD,
+  writeResultRecord
+} from './result-record.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
 const MOST_NAMES = 3
@@ -120,30 +128,31 @@ async function replaceResult(
   return files
 }
 
-/** Systems, shells and Python run what they find in such folders, and many are empty. */
-const SELF_STARTING = [
-  /^\/(usr\/(local\/)?(s?bin|lib\w*|share)|var\/spool|run\/udev)\//,
-  /\/(etc|systemd|Launch(Agents|Daemons)|(site|dist)-packages|node_modules)\//
-]
-
 /**
- * A link may have come with the folder of a stranger, and lead to one whose files start by themselves. An empty one
- * that is to get a new folder is marked as one for results.
- * @throws NS_E_USAGE where it leads to a hidden folder, or away to one that is used for other things
+ * A link may have come with the folder of a stranger, and lead to one whose files start by themselves. Many of those are
+ * empty, and nothing tells them from a new disk: so a link leads away only to a folder that its user chose for results.
+ * @throws NS_E_USAGE where it leads to a hidden folder, or away to one that is not for results
  */
 export async function checkResultFolder(dir: string): Promise<void> {
   const place = await realPlace(resolve(dir))
   const refusal = (what: string): NightshiftError =>
     new NightshiftError('NS_E_USAGE', `${dir} leads to ${what}`, { remedy: 'name that folder itself, if you mean it' })
   if (await hidesByLink(dir, place)) throw refusal(`the hidden folder ${place}`)
-  const isAway = await leavesByLink(dir)
-  if (isAway && SELF_STARTING.some(name => name.test(`${place}/`)))
-    throw refusal(`${place}, where files run by themselves`)
-  if (isAway && (await isForOtherThings(place))) throw refusal(`${place}, among other files`)
   const there = existingPart(resolve(dir))
   if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
-  // the user may keep logs beside the folders of results from now on; a mark among projects would open them to results
-  if (isAway && !existsSync(place) && (await entriesOf(there)).length === 0) await markForResults(there)
+  if (!(await leavesByLink(dir))) return
+  const chosen = await chosenFolder(place)
+  // it gets no folder that a result in the chosen one could not have
+  if (chosen === place || (chosen !== undefined && !(await isObeyedFolder(chosen, place)))) return
+  if (!(await isEmpty(there))) throw refusal(`${place}, among other files`)
+  if (!(await saysYes(`${dir} leads to ${place} by a link. Did you make it, for results?`)))
+    throw refusal(`${place}, which has had no result yet`)
+  await markForResults(there)
+}
+
+async function isObeyedFolder(above: string, folder: string): Promise<boolean> {
+  const isObeyedThere = await obeyedIn(above)
+  return await isObeyedThere(join(relative(above, folder), 'file'))
 }
 
 /**
@@ -154,22 +163,6 @@ export async function claimResultFolder(dir: string): Promise<void> {
   await checkResultFolder(dir)
   // or the next call would find it full of other things
   if (await leavesByLink(dir)) await markForResults(await folderBelow(dir, '.'))
-}
-
-/** Without unfinished files, and those that systems put on a new disk or into any folder. */
-async function entriesOf(folder: string): Promise<readonly Dirent[]> {
-  const entries = await readdir(folder, { withFileTypes: true })
-  return entries.filter(({ name }) => !/\.part$|^(lost\+found|\.DS_Store)$/.test(name))
-}
-
-/** A new folder counts as the one that it is made in: Python would take it for a package there. */
-async function isForOtherThings(place: string): Promise<boolean> {
-  const there = existingPart(place)
-  const entries = await entriesOf(there)
-  // a project has results below it too, and a stranger's folder there may say that it is one
-  const hasFiles = entries.some(entry => !entry.isDirectory() && !entry.name.endsWith('.receipt.json'))
-  const forResults = there === place || hasFiles ? ['.'] : ['.', ...entries.map(({ name }) => name)]
-  return entries.length > 0 && !forResults.some(name => existsSync(join(there, name, RESULT_RECORD)))
 }
 
 /**
