@@ -129,7 +129,7 @@ async function replaceResult(
 }
 
 /**
- * A link may have come with the folder of a stranger, and lead to one whose files start by themselves. Many of those are
+ * A link may have come with the folder of a stranger, and lead to one whose files start by themselves. Many are
  * empty, and nothing tells them from a new disk: so a link leads away only to a folder that its user chose for results.
  * @throws NS_E_USAGE where it leads to a hidden folder, or away to one that is not for results
  */
@@ -145,6 +145,7 @@ export async function checkResultFolder(dir: string): Promise<void> {
   // it gets no folder that a result in the chosen one could not have
   if (chosen === place || (chosen !== undefined && !(await isObeyedFolder(chosen, place)))) return
   if (!(await isEmpty(there))) throw refusal(`${place}, among other files`)
+  await checkOwner(there)
   if (!(await saysYes(`${dir} leads to ${place} by a link. Did you make it, for results?`)))
     throw refusal(`${place}, which has had no result yet`)
   await markForResults(there)

@@ -10,7 +10,7 @@ import { runCommand } from '../../../src/cli/program.ts'
 import type { ChunkResult } from '../../../src/model/block.ts'
 import { type FileRef, resultHash } from '../../../src/model/files.ts'
 import { folder } from '../../support/folder.ts'
-import { hear } from '../../support/heard.ts'
+import { hear, type } from '../../support/heard.ts'
 
 const contents = new Map<string, string>()
 /** as the coordinator accepts them for the next job; the last of a chunk counts */
@@ -173,6 +173,7 @@ it('a link that came with the folder of a stranger leads --results to no folder 
   await Promise.all([symlink(home, 'out'), symlink(empty, 'disk'), mkdir('from-others')])
   expect((await map(results, '--results', 'out')).told).toContain('among other files')
   expect(await readdir(home)).toEqual(['notes'])
+  type('y\n')
   for (const _ of ['first', 'again']) expect((await map(results, '--results', 'disk')).exitCode).toBe(0)
   expect(await readdir(join(empty, '1'))).toEqual(['a', 'b'])
 })
