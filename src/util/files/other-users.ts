@@ -319,13 +319,12 @@ function otherOwner(info: Stats): Rights | undefined {
 
 /** Many systems give each user a group of the same number or name, and let it write to all that the user makes. */
 function isOwnGroup(gid: number): boolean {
-  if (gid === 0) return true
-  if (gid !== process.getgid?.()) return false
+  if (gid === 0 || (gid === process.getgid?.() && gid === process.getuid?.())) return true
   try {
-    return (
-      gid === process.getuid?.() ||
-      `\n${readFileSync('/etc/group', 'utf8')}`.includes(`\n${userInfo().username}:x:${gid}:`)
-    )
+    // not that of the process, which is another one after "newgrp docker"
+    const user = userInfo()
+    if (gid !== user.gid) return false
+    return gid === user.uid || `\n${readFileSync('/etc/group', 'utf8')}`.includes(`\n${user.username}:x:${gid}:`)
   } catch {
     return false
   }
