@@ -9,6 +9,7 @@ import type { BlobRef } from '../../model/services.ts'
 import { linesIn } from '../../util/files/text-lines.ts'
 import { BEAT_MS } from '../lasting-answer.ts'
 import { type Endpoint, hasStopped } from '../endpoint.ts'
+import { ANSWER_BYTES, AnswerRoom } from './answer-room.ts'
 
 interface Refusal {
   readonly code?: unknown
@@ -69,8 +70,14 @@ export class ApiClient {
     return new ApiClient(this.#endpoint, this.#role, signal)
   }
 
-  async get<T>(path: string): Promise<T> {
-    return await answerOf<T>(await this.#request('GET', path))
+  /** Memory for its answers. A node of this user may take any. */
+  room(mostBytes = ANSWER_BYTES): AnswerRoom {
+    return new AnswerRoom(this.isElsewhere ? mostBytes : Infinity)
+  }
+
+  /** @param room for a long answer, or for several that are kept together */
+  async get<T>(path: string, room = this.room()): Promise<T> {
+    return await answerOf<T>(await this.#request('GET', path), room)
   }
 
   async delete(path: string): Promise<void> {
@@ -78,15 +85,15 @@ export class ApiClient {
   }
 
   async post<T>(path: string, body?: unknown): Promise<T> {
-    return await answerOf<T>(await this.#request('POST', path, body === undefined ? {} : jsonOf(body)))
+    return await answerOf<T>(await this.#request('POST', path, body === undefined ? {} : jsonOf(body)), this.room())
   }
 
   async patch<T>(path: string, body: unknown): Promise<T> {
-    return await answerOf<T>(await this.#request('PATCH', path, jsonOf(body)))
+    return await answerOf<T>(await this.#request('PATCH', path, jsonOf(body)), this.room())
   }
 
   async put<T>(path: string, body?: unknown): Promise<T> {
-    return await answerOf<T>(await this.#request('PUT', path, body === undefined ? {} : jsonOf(body)))
+    return await answerOf<T>(await this.#request('PUT', path, body === undefined ? {} : jsonOf(body)), this.room())
   }
 
   /** True when the coordinator has this content already. */
@@ -103,7 +110,7 @@ export class ApiClient {
   /** Sends a body of any length as it is read. */
   async putStream<T>(path: string, data: AsyncIterable<Uint8Array>, signal?: AbortSignal): Promise<T> {
     const headers = { 'content-type': 'application/octet-stream' }
-    return await answerOf<T>(await this.#request('PUT', path, { body: data, headers, signal }))
+    return await answerOf<T>(await this.#request('PUT', path, { body: data, headers, signal }), this.room())
   }
 
   /** Content from byte `start` on. */
@@ -129,8 +136,10 @@ export class ApiClient {
     const response = await this.#request('GET', `/v1/computing/jobs/${jobId}/events`, { signal, silenceMs: SILENCE_MS })
     const views: JobView[] = []
     const parser = createParser({ onEvent: (event: EventSourceMessage) => views.push(parsed<JobView>(event.data)) })
-    for await (const text of textOf(response, signal)) {
+    const room = this.room()
+    for await (const text of textOf(response, room, signal)) {
       parser.feed(text)
+      if (views.length > 0) room.clear()
       yield* views.splice(0)
     }
   }
@@ -138,25 +147,27 @@ export class ApiClient {
   /** Lines of newline-delimited JSON, in a lasting answer. */
   async *lines<T>(path: string, signal?: AbortSignal): AsyncGenerator<T> {
     const response = await this.#request('GET', path, { signal, silenceMs: SILENCE_MS })
-    for await (const line of linesOf(response, signal)) yield parsed<T>(line)
+    for await (const line of linesOf(response, this.room(), signal)) yield parsed<T>(line)
   }
 
   /** Lines of text as they are sent. */
   async *textLines(path: string, signal?: AbortSignal): AsyncGenerator<string> {
-    yield* linesOf(await this.#request('GET', path, { signal }), signal)
+    yield* linesOf(await this.#request('GET', path, { signal }), this.room(), signal)
   }
 
   /** The same in answer to a request with a body. */
   async *postLines<T>(path: string, body: unknown, signal?: AbortSignal): AsyncGenerator<T> {
     const response = await this.#request('POST', path, { ...jsonOf(body), signal, silenceMs: SILENCE_MS })
-    for await (const line of linesOf(response, signal)) yield parsed<T>(line)
+    for await (const line of linesOf(response, this.room(), signal)) yield parsed<T>(line)
   }
 
   async #request(method: string, path: string, message: Message = {}): Promise<IncomingMessage> {
     const response = await this.#send(method, path, message)
     const status = response.statusCode ?? 0
     if (status >= 200 && status < 300) return response
-    const { error } = await answerOf<{ error?: Refusal | null }>(response).catch(() => ({ error: undefined }))
+    const { error } = await answerOf<{ error?: Refusal | null }>(response, this.room()).catch(() => ({
+      error: undefined
+    }))
     const { code, message: text, remedy } = error ?? {}
     if (typeof code === 'string' && typeof text === 'string')
       throw new NightshiftError(code as ErrorCode, text, typeof remedy === 'string' ? { remedy } : {})
@@ -235,9 +246,9 @@ async function* readable(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8A
   }
 }
 
-async function answerOf<T>(response: IncomingMessage): Promise<T> {
+async function answerOf<T>(response: IncomingMessage, room: AnswerRoom): Promise<T> {
   let text = ''
-  for await (const part of textOf(response)) text += part
+  for await (const part of textOf(response, room)) text += part
   return parsed<T>(text)
 }
 
@@ -262,13 +273,20 @@ function strange(what: string): NightshiftError {
   )
 }
 
-async function* linesOf(response: IncomingMessage, signal?: AbortSignal): AsyncGenerator<string> {
-  for await (const line of linesIn(textOf(response, signal))) if (line !== '') yield line
+async function* linesOf(response: IncomingMessage, room: AnswerRoom, signal?: AbortSignal): AsyncGenerator<string> {
+  for await (const line of linesIn(textOf(response, room, signal))) {
+    room.clear()
+    if (line !== '') yield line
+  }
 }
 
-async function* textOf(response: IncomingMessage, signal?: AbortSignal): AsyncGenerator<string> {
+async function* textOf(response: IncomingMessage, room: AnswerRoom, signal?: AbortSignal): AsyncGenerator<string> {
   const decoder = new TextDecoder()
-  for await (const part of bodyOf(response, signal)) yield decoder.decode(part, { stream: true })
+  for await (const part of bodyOf(response, signal)) {
+    const text = decoder.decode(part, { stream: true })
+    room.take(text)
+    yield text
+  }
 }
 
 async function* bodyOf(response: IncomingMessage, signal?: AbortSignal): AsyncGenerator<Uint8Array> {

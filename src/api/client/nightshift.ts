@@ -10,6 +10,7 @@ import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { JobView } from '../../model/job.ts'
 import { JOB_ID_PATTERN } from '../../model/task.ts'
+import { LIST_BYTES } from './answer-room.ts'
 import { ApiClient } from './api-client.ts'
 import type { Endpoint } from '../endpoint.ts'
 import { JobHandle } from './job.ts'
@@ -134,9 +135,11 @@ class Jobs {
     readonly JobView[]
   > {
     const found: JobView[] = []
+    const room = this.#client.room(LIST_BYTES)
     for (let offset = 0; ; offset += PAGE) {
       const { data, pagination } = await this.#client.get<JobPage>(
-        `/v1/computing/jobs?offset=${offset}&limit=${Math.min(PAGE, limit)}&sizes=${sizes}`
+        `/v1/computing/jobs?offset=${offset}&limit=${Math.min(PAGE, limit)}&sizes=${sizes}`,
+        room
       )
       for (const { run } of data) if (run !== null) found.push(run)
       if (!pagination.hasNext || found.length >= limit) return found.slice(0, limit)
@@ -150,7 +153,7 @@ class Jobs {
   async outputs(id: string): Promise<readonly FileRef[]> {
     const { results } = await this.#client.get<{
       results: readonly { readonly name: string; readonly size: string; readonly sha256: string }[]
-    }>(pathOf(id, '/results'))
+    }>(pathOf(id, '/results?links=false'), this.#client.room(LIST_BYTES))
     return results.map(({ name, size, sha256 }) => ({ path: checkRelativePath(name), size: Number(size), sha256 }))
   }
 
@@ -205,8 +208,9 @@ class Blocks {
 
   async list(noun: 'apps' | 'engines'): Promise<readonly ListedBlock[]> {
     const found: ListedBlock[] = []
+    const room = this.#client.room(LIST_BYTES)
     for (let offset = 0; ; offset += PAGE) {
-      const answer = await this.#client.get<BlockPage>(`/v1/dev/${noun}?offset=${offset}&limit=${PAGE}`)
+      const answer = await this.#client.get<BlockPage>(`/v1/dev/${noun}?offset=${offset}&limit=${PAGE}`, room)
       for (const { id, type, platform, status, description, hash } of answer[noun] ?? [])
         if (hash !== '')
           found.push({

@@ -26,14 +26,17 @@ const FilePath = Type.Object({ id: Type.String(), '*': Type.String() })
 const SignedFile = Type.Object({ ...Signed.properties, sha256: Sha256 })
 const Result = Type.Object({
   name: Type.String({ description: 'relative path' }),
-  link: Type.String({ description: 'downloads it without a token, for 48 hours' }),
-  url: Type.String(),
+  link: Type.Optional(Type.String({ description: 'downloads it without a token, for 48 hours' })),
+  url: Type.Optional(Type.String()),
   size: Type.String(),
   sha256: Type.String()
 })
 const Results = Type.Object({
   results: Type.Array(Result),
   archive: Type.String({ description: 'downloads all of them as one zip archive, without a token, for 48 hours' })
+})
+const WithLinks = Type.Object({
+  links: Type.Optional(Type.Boolean({ description: 'false leaves out the links of files, which are most of the text' }))
 })
 const TestInput = Type.Object({ dataSource: DataLocationSchema, listFiles: Type.Optional(Type.Boolean()) })
 
@@ -54,11 +57,18 @@ export function dataRoutes(server: Routes, service: Service): void {
 
   server.get(
     '/jobs/:id/results',
-    { schema: { summary: 'Output files, with links that need no token', params: ById, response: Results } },
+    {
+      schema: {
+        summary: 'Output files, with links that need no token',
+        params: ById,
+        querystring: WithLinks,
+        response: Results
+      }
+    },
     async (request, reply) => {
       const id = endedJob(request.user, request.params.id)
       const shown = (file: FileRef): string => {
-        const link = links.download(request, id, file)
+        const link = request.query.links === false ? undefined : links.download(request, id, file)
         return JSON.stringify({ name: file.path, link, url: link, size: String(file.size), sha256: file.sha256 })
       }
       const text = lists.of(request.user.id, async function* () {

@@ -6,6 +6,7 @@ import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { excessOfPaths, type FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
+import { gather } from '../../util/byte-queue.ts'
 import { JOBLOG_HEAD } from './joblog.ts'
 import { namedPaths, type OutputFiles } from './output-files.ts'
 import type { MappedCommand } from './prepare.ts'
@@ -104,14 +105,8 @@ export class Collector {
       return file
     }
     const text = async (name: string, mostBytes = MOST_NOTE_BYTES): Promise<string> => {
-      const parts: Uint8Array[] = []
-      let size = 0
-      for await (const part of await client.download(note(name), 0, signal)) {
-        parts.push(part)
-        size += part.length
-        if (size > mostBytes) throw refusal('has notes that no honest machine writes')
-      }
-      return Buffer.concat(parts).toString('utf8')
+      const tooLong = (): Error => refusal('has notes that no honest machine writes')
+      return (await gather(await client.download(note(name), 0, signal), mostBytes, tooLong)).toString('utf8')
     }
     for (const name of notes.keys())
       if (name.endsWith('.name'))

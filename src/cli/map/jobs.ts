@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as delay } from 'node:timers/promises'
 import pLimit from 'p-limit'
+import { AnswerRoom, LIST_BYTES } from '../../api/client/answer-room.ts'
 import { askLasting, type Following, followItems, followJob, followLogs } from '../../api/client/follow.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
@@ -8,6 +9,7 @@ import type { ChunkResult, Manifest } from '../../model/block.ts'
 import { asNightshiftError, errorMessage } from '../../model/errors.ts'
 import { type FileRef, resultHash } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { newJobId } from '../../model/task.ts'
 import { uploadBlock } from '../../api/client/uploads.ts'
 import { sha256Of } from '../../util/files/file-hash.ts'
@@ -149,7 +151,7 @@ export class MapJobs {
     const end = await this.#follow(started, unusable, onBegin)
     for (const chunk of chunks.keys())
       if (!started.chunks[chunk]?.every(key => this.#collector.taken.has(key)))
-        this.#collector.lose(started, chunk, unusable.get(chunk) ?? (await this.#whyLost(end, chunk)))
+        this.#collector.lose(started, chunk, unusable.get(chunk) ?? shortened(await this.#whyLost(end, chunk)))
   }
 
   /** @param unusable gets the chunks whose results cannot be taken, and why: one of them must not cost the others */
@@ -158,8 +160,6 @@ export class MapJobs {
     // its error is thrown below
     logs?.catch(() => undefined)
     const take: OnChunk = async (result, before, isOfOutput) => {
-      // a stranger can give a folder of the output any name
-      if (job.chunks[result.chunk] === undefined) return
       const client = await this.#following.connect()
       // the worker of another chunk may have written into this one's folder: only the chunk's hash says what counts
       const isDoubted = isOfOutput && job.byOthers === true
@@ -172,10 +172,10 @@ export class MapJobs {
       }
       await this.#collector.take(client, job, result, this.#following.signal).catch((error: unknown) => {
         if (!UNUSABLE.has((error as NodeJS.ErrnoException).code)) throw error
-        unusable.set(result.chunk, errorMessage(error))
+        unusable.set(result.chunk, shortened(errorMessage(error)))
       })
     }
-    const end = await followChunks(job.job, this.#following, take, view => {
+    const end = await followChunks(job, this.#following, take, view => {
       if (view.chunks.active + view.chunks.done > 0) onBegin?.()
       this.#options.onChange(view)
     })
@@ -213,6 +213,11 @@ export class MapJobs {
     const view = await client.jobs.chunk(id, chunk)
     return view.error?.message ?? error?.message ?? 'its job ended before it'
   }
+}
+
+/** A reason is kept for each chunk. It is copied, as a part of a text keeps the whole in memory. */
+function shortened(why: string): string {
+  return Buffer.from(why.slice(0, LIMITS.reasonChars)).toString()
 }
 
 /** How many commands go into the next chunk when so many are left. */
@@ -289,6 +294,8 @@ async function submitChunks(
 
 /** Chunks whose results are handled at the same time. */
 const CHUNKS_AT_ONCE = 4
+/** What a result takes beside its text while it waits for its turn, roughly. */
+const WAITING_BYTES = 512
 
 /**
  * @param before the result that was handed over for this chunk last
@@ -307,17 +314,21 @@ function hasHash({ files }: ChunkResult, hash: string | undefined): boolean {
  * @param onChunk called for every chunk with a result, and again when another result takes its place
  */
 async function followChunks(
-  id: string,
+  { job: id, chunks, byOthers }: RecordedJob,
   following: MapFollowing,
   onChunk: OnChunk,
   onChange: (job: JobView) => void
 ): Promise<JobView> {
   const handled = new Map<number, { readonly result: ChunkResult; readonly done: Promise<void> }>()
   const limit = pLimit(CHUNKS_AT_ONCE)
+  const room = new AnswerRoom(byOthers === true ? LIST_BYTES : Infinity)
   const valueOf = (result: ChunkResult): string => resultHash({ exitCode: 0, files: ownFiles(result) })
   const handle = (result: ChunkResult, isOfOutput = false): void => {
+    // a stranger can give a folder of the output any name
+    if (!Number.isInteger(result.chunk) || chunks[result.chunk] === undefined) return
     const before = handled.get(result.chunk)
     if (before !== undefined && valueOf(before.result) === valueOf(result)) return
+    if (!isOfOutput) room.take(JSON.stringify(result), WAITING_BYTES)
     const done = limit(async () => {
       await before?.done
       await onChunk(result, before?.result, isOfOutput)

@@ -1,3 +1,5 @@
+import { LIMITS } from '../../model/limits.ts'
+
 /** How a run of a command ended, as the runner wrote it down. */
 export interface Ending {
   readonly seq: number
@@ -69,6 +71,8 @@ export class ShownLines {
 
   /** Adds a part of the text. Returns the lines that are whole now. */
   add(text: string): string {
+    // no honest log is longer, and the whole text comes at the end
+    if (this.#lines.length + this.#rest.length + text.length > 2 * LIMITS.attemptLogBytes) return ''
     const all = this.#rest + text
     const end = all.lastIndexOf('\n') + 1
     this.#rest = all.slice(end)

@@ -41,6 +41,30 @@ it('a coordinator elsewhere does not pass for that of this machine, where a job 
   vi.unstubAllEnvs()
 })
 
+it('results without end are not kept', async () => {
+  const dir = await folder()
+  vi.stubEnv('NIGHTSHIFT_DATA', dir)
+  const record = await CommandRecord.open(dir, 'test')
+  vi.unstubAllEnvs()
+  record.jobStarted({ job: 'j-1', token: 'token', chunks: [['key']], byOthers: true })
+  const view = { id: 'j-1', state: 'COMPLETED', chunks: { active: 0, done: 1 } }
+  const more = ','.repeat(1_000_000)
+  const client = {
+    jobs: { get: async () => view, outputs: async () => [], chunk: async () => ({ attempts: [] }) },
+    events: async function* () {
+      yield view
+    },
+    lines: async function* () {
+      for (let size = 0; size < 100; size++) yield { chunk: 0, files: [{ path: '0/a', size, sha256: 'aa' }], more }
+    }
+  }
+  const collector = { taken: new Set(), take: async () => {}, revoke: async () => {} } as unknown as Collector
+  const following = { connect: async () => client as unknown as Nightshift, signal: new AbortController().signal }
+  const options = { onChange: () => undefined } as unknown as ConstructorParameters<typeof MapJobs>[2]
+  const jobs = new MapJobs(new Map(), { collector, record }, options, following)
+  await expect(jobs.run()).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
+})
+
 // the hashes of the files: as they came while the job ran, in its output, and as they count in the end
 it.each([
   ['fails when its result was revoked after it was taken', 'aa', 'bb', 'bb', 255],

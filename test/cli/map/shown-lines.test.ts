@@ -17,3 +17,11 @@ it('shows a line of another attempt whole when it differs', () => {
   shown.add('start\n12:01 ready\n')
   expect(remaining(shown, ['start\n12:02 ready\nend\n'])).toBe('12:02 ready\nend\n')
 })
+
+it('keeps no more of a log than a worker may send, and shows the rest at the end', () => {
+  const shown = new ShownLines()
+  const lines = Array<string>(1000).fill(`${'x'.repeat(1023)}\n`)
+  const live = lines.map(line => shown.add(line)).join('')
+  expect(live.length).toBe(128 * 1024)
+  expect(live + remaining(shown, lines)).toBe(lines.join(''))
+})

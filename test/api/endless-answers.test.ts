@@ -1,0 +1,49 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { Readable } from 'node:stream'
+import { expect, it, onTestFinished } from 'vitest'
+import { Nightshift } from '../../src/api/client/nightshift.ts'
+
+/** A coordinator elsewhere that gives this answer to all requests. */
+async function answering(start: string, piece: string, times: number, end = ''): Promise<Nightshift> {
+  const server = createServer((_, response) => {
+    Readable.from([start, ...Array<string>(times).fill(piece), end]).pipe(response)
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  onTestFinished(() => {
+    server.closeAllConnections()
+    server.close()
+  })
+  return new Nightshift({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, token: 'token' })
+}
+
+async function count(items: AsyncIterable<unknown>): Promise<number> {
+  let found = 0
+  for await (const _ of items) found++
+  return found
+}
+
+const TOO_LARGE = { code: 'NS_E_TOO_LARGE' }
+/** 20 MiB of them take 400 once they are parsed. */
+const OBJECTS = '{},'.repeat(35_000)
+
+it.each<[string, string, (client: Nightshift) => Promise<unknown>]>([
+  ['an answer', '', async client => await client.post('/v1/computing/jobs')],
+  ['a line', '', async client => await count(client.lines('/v1/computing/jobs/j-a/logs'))],
+  ['an event', 'data: ', async client => await count(client.events('j-a'))]
+])('%s is refused before it is parsed when it would fill the memory', async (_, start, ask) => {
+  await expect(ask(await answering(`${start}{"a":[`, OBJECTS, 200, '{}]}\n\n'))).rejects.toMatchObject(TOO_LARGE)
+})
+
+it('so are pages without end', async () => {
+  const client = await answering(`{"pagination":{"hasNext":true},"data":[],"a":"`, OBJECTS, 10, '"}')
+  await expect(client.jobs.list()).rejects.toMatchObject(TOO_LARGE)
+  await expect(client.blocks.list('apps')).rejects.toMatchObject(TOO_LARGE)
+})
+
+it('lines and events that are not kept may be any number', async () => {
+  const item = `{"a":"${OBJECTS}"}\n\n`
+  expect(await count((await answering('', item, 100)).lines('/v1/computing/jobs/j-a/logs'))).toBe(100)
+  expect(await count((await answering('', `data: ${item}`, 100)).events('j-a'))).toBe(100)
+})
