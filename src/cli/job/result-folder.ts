@@ -22,7 +22,7 @@ import {
 import { saysYes } from '../consent.ts'
 import { say } from '../output.ts'
 import {
-  chosenFolder,
+  chosenForResults,
   earlierFiles,
   isEmpty,
   markForResults,
@@ -141,7 +141,7 @@ export async function checkResultFolder(dir: string): Promise<void> {
   const there = existingPart(resolve(dir))
   if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
   if (!(await leavesByLink(dir))) return
-  const chosen = await chosenFolder(place)
+  const chosen = await chosenForResults(place)
   // it gets no folder that a result in the chosen one could not have
   if (chosen === place || (chosen !== undefined && !(await isObeyedFolder(chosen, place)))) return
   if (!(await isEmpty(there))) throw refusal(`${place}, among other files`)

@@ -55,7 +55,7 @@ export async function isEmpty(folder: string): Promise<boolean> {
  * The folder that the user chose for results, if this place is one, or is new or empty in one. A new folder counts as
  * the one that it is made in: Python would take it for a package there.
  */
-export async function chosenFolder(place: string): Promise<string | undefined> {
+export async function chosenForResults(place: string): Promise<string | undefined> {
   const hasRecord = (folder: string): boolean => existsSync(join(folder, RESULT_RECORD))
   const there = existingPart(place)
   const entries = await entriesOf(there)
