@@ -321,14 +321,14 @@ async function followChunks(
 ): Promise<JobView> {
   const handled = new Map<number, { readonly result: ChunkResult; readonly done: Promise<void> }>()
   const limit = pLimit(CHUNKS_AT_ONCE)
-  const room = new AnswerRoom(byOthers === true ? LIST_BYTES : Infinity)
+  const room = new AnswerRoom(LIST_BYTES)
   const valueOf = (result: ChunkResult): string => resultHash({ exitCode: 0, files: ownFiles(result) })
   const handle = (result: ChunkResult, isOfOutput = false): void => {
     // a stranger can give a folder of the output any name
     if (!Number.isInteger(result.chunk) || chunks[result.chunk] === undefined) return
     const before = handled.get(result.chunk)
     if (before !== undefined && valueOf(before.result) === valueOf(result)) return
-    if (!isOfOutput) room.take(JSON.stringify(result), WAITING_BYTES)
+    if (byOthers === true && !isOfOutput) room.take(JSON.stringify(result), WAITING_BYTES)
     const done = limit(async () => {
       await before?.done
       await onChunk(result, before?.result, isOfOutput)
