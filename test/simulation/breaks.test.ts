@@ -1,27 +1,12 @@
 import { expect, it } from 'vitest'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import { newWorkerReputation } from '../../src/verification/worker-reputation.ts'
-import { proveAll, simulatedJob } from './jobs.ts'
+import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const LIARS = ['x0', 'x1']
 const HONEST = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
-
-/** Takes workers off the network, and returns what brings some of them back. */
-function cut(net: SimulatedNetwork, names: readonly string[]): (names: readonly string[]) => void {
-  const away = new Map(net.workers)
-  for (const peer of names) {
-    net.workers.delete(peer)
-    net.onCoordinator({ kind: 'peer-down', peer })
-  }
-  return back => {
-    for (const name of back) {
-      const worker = away.get(name)
-      if (worker !== undefined) net.takeWorker(name, worker.state, worker.behaviour)
-    }
-  }
-}
 
 /**
  * Eight proven hosts, and a coordinator that cannot run the app. Two make their results up from a sign on.

@@ -129,3 +129,18 @@ export function proveAll(net: SimulatedNetwork, { spec } = simulatedJob('')): vo
   const apps = { [appClass(spec.app)]: { passes: 200, at: net.now } }
   for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
 }
+
+/** Takes workers off the network, and returns what brings some of them back. */
+export function cut(net: SimulatedNetwork, names: readonly string[]): (names: readonly string[]) => void {
+  const away = new Map(net.workers)
+  for (const peer of names) {
+    net.workers.delete(peer)
+    net.onCoordinator({ kind: 'peer-down', peer })
+  }
+  return back => {
+    for (const name of back) {
+      const worker = away.get(name)
+      if (worker !== undefined) net.takeWorker(name, worker.state, worker.behaviour)
+    }
+  }
+}

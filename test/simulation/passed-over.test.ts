@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { revealedAttempts } from '../../src/coordinator/attempt.ts'
 import type { Job } from '../../src/coordinator/job-state.ts'
-import { proveAll, simulatedJob } from './jobs.ts'
+import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { WorkerBehaviour } from './simulated-worker.ts'
 
@@ -44,13 +44,9 @@ it('hosts that were passed over are not forgotten in a break, after which the li
   const { net, record } = attacked(1, 0)
   const isChecked = ({ chunks: [chunk] }: Job): boolean => chunk !== undefined && revealedAttempts(chunk).length > 1
   net.run(40_000, isChecked)
-  const away = [...net.workers]
-  for (const [peer] of away) {
-    net.workers.delete(peer)
-    net.onCoordinator({ kind: 'peer-down', peer })
-  }
+  const bringBack = cut(net, [...net.workers.keys()])
   net.run(2000)
-  for (const [peer, { state, behaviour }] of away) if (behaviour.lies === true) net.takeWorker(peer, state, behaviour)
+  bringBack(['x0', 'x1', 'x2'])
   net.run(25_000)
   expect([net.wrong(ID), record.reason?.code]).toEqual([[], 'TOO_FEW_WORKERS'])
 })
