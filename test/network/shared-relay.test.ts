@@ -10,6 +10,7 @@ import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { answerRelay, behindRelay, circuit, type Muxed, TAKEN } from './support/relayed.ts'
 
 const FIN = 4
+const ONE_READ_BYTES = 64 * 1024
 
 /** Connections of strangers through the relay, with their streams at both ends. */
 async function circuits(relay: RawPeer, far: RawPeer, keys: number): Promise<{ from: Stream[]; to: Muxed[] }> {
@@ -79,7 +80,8 @@ describe('a stranger does not end the connection between a node and its relay', 
     await until(() => relay.node.getConnections(far.node.peerId)[0]!.streams.length >= 36)
     sendEncrypted(relay, Buffer.concat([frameHead(stream.streamId, 1), Buffer.of(0)]), 4000)
     waitMs = 50
-    socketOf(far).resume()
+    // in one read, as a busy node gets it: one that has the relay wait makes no second
+    await until(() => socketOf(far).read(ONE_READ_BYTES) !== null)
     await until(() => stream.readBufferLength > 0 || line?.status !== 'open')
     waitMs = 0
     await asked
