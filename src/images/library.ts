@@ -210,12 +210,17 @@ export class ImageLibrary {
     const parsed = parseConfig(bytes, full)
     await blobs.put(bytes, { expect: config.sha256 })
     const allowance = { bytes: maxBytes, signal: options.signal }
+    // the registry of a guest could name any content that is here as a layer, and their worker would then be sent it
+    const ofImages =
+      options.isForGuest === true
+        ? new Set((await this.list()).flatMap(({ image }) => image.layers.map(({ sha256 }) => sha256)))
+        : undefined
     let done = 0
     for (const [i, layer] of layers.entries()) {
       const before = done
       const tell = (bytes: number): void => options.onProgress?.(before + bytes, packed)
       done += layer.size
-      if (await blobs.has(layer.sha256)) {
+      if ((ofImages?.has(layer.sha256) ?? true) && (await blobs.has(layer.sha256))) {
         requireSize(layer, await blobs.size(layer.sha256))
         continue
       }
@@ -224,6 +229,7 @@ export class ImageLibrary {
         expect: layer.sha256,
         signal: options.signal
       })
+      ofImages?.add(layer.sha256)
     }
     const image: Image = {
       reference: full,

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { contentOfImages } from '../../src/coordinator/io/job-content.ts'
 import { tarArchive } from '../../src/engines/archives.ts'
 import { ImageLibrary } from '../../src/images/library.ts'
@@ -65,6 +65,28 @@ async function registryFor(bench: Bench, beforeAnswer = async (): Promise<unknow
   })
   return `127.0.0.1:${(registry.address() as AddressInfo).port}`
 }
+
+it('the registry of a guest cannot make a layer of other content that is here', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => {
+    vi.unstubAllGlobals()
+    await bench.close()
+  })
+  const { sha256, size } = await bench.put('the salary of ada')
+  const config = configOf('eve')
+  const manifest = {
+    config: { digest: digestOf(config), size: config.length },
+    layers: [{ digest: `sha256:${sha256}`, size }]
+  }
+  vi.stubGlobal('fetch', async (url: URL | string) => {
+    if (String(url).endsWith(sha256)) return new Response(null, { status: 404 })
+    return new Response(String(url).includes('/blobs/') ? config.toString() : JSON.stringify(manifest))
+  })
+  const { signal } = new AbortController()
+  const library = libraryOf(bench, () => 0)
+  await expect(library.ensure('1.1.1.1/app', { isForGuest: true, signal })).rejects.toThrow(sha256.slice(0, 12))
+  expect(await library.list()).toEqual([])
+})
 
 it('small images are not kept without end, and all who ask at a time have the same records in memory', async () => {
   const bench = await Bench.open()
