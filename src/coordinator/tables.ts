@@ -47,6 +47,12 @@ export const REMOVED = new Collection<number>('removed')
 export const UNCLEANED = new Collection<true>('uncleaned')
 /** by hash: content that nothing may need, as an upload that no job names, and when that was last seen */
 export const LOOSE = new Collection<number>('loose')
+/** by hash, user, and `sent` or `used`: when they last sent it, and until when what they sent has served its job */
+export const UPLOADS = new Collection<number>('upload')
+/** by hash, user, job, and how long that has it: content that the job of a member made */
+export const SHOWN = new Collection<true>('shown')
+/** the same in lists, to delete it: by job, how long that has it, and the hash of the list */
+export const SHOWN_LISTS = new Collection<{ readonly user: string; readonly hashes: readonly string[] }>('shown-list')
 
 /** A file of this machine that a command put into the folder for them, until it is copied or its job has ended. */
 export interface LentFile {

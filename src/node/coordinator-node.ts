@@ -290,6 +290,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       steps: new StepProgress(systemClock, changes),
       openPlace: async (job, location) => await parts.places.open(job, location),
       secrets,
+      hasAllContent: user => user === config.user || ready.service?.people.isAdmin(user) === true,
       blocksNamed: () => ready.service?.orders.blocksNamed(),
       locks,
       clock: systemClock,

@@ -1,13 +1,19 @@
 import pLimit from 'p-limit'
 import { validateParams } from '../blocks/params.ts'
 import { resolveTag } from '../blocks/tags.ts'
-import type { BlockRegistry, PushedBlock, RegisteredBlock } from '../coordinator/io/block-registry.ts'
+import {
+  blockFileNotUploaded,
+  type BlockRegistry,
+  type PushedBlock,
+  type RegisteredBlock
+} from '../coordinator/io/block-registry.ts'
 import { withEngineNames } from '../coordinator/io/submit.ts'
 import { builtinEngines } from '../engines/engines.ts'
 import { type Block, type BlockKind, secretsOf } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Clock, Store } from '../model/services.ts'
 import { memoryOf } from '../util/json-memory.ts'
+import type { ContentRights } from './content-rights.ts'
 import { OWNER, type User } from './people.ts'
 import { BLOCK_OWNERS, BLOCK_PUSHERS } from './tables.ts'
 
@@ -30,13 +36,15 @@ export class Catalog {
   readonly #store: Store
   readonly #clock: Clock
   readonly #blocks: BlockRegistry
+  readonly #rights: ContentRights
   /** the owner of a name must not change between a check and what follows from it */
   readonly #oneByOne = pLimit(1)
 
-  constructor(store: Store, clock: Clock, blocks: BlockRegistry) {
+  constructor(store: Store, clock: Clock, blocks: BlockRegistry, rights: ContentRights) {
     this.#store = store
     this.#clock = clock
     this.#blocks = blocks
+    this.#rights = rights
   }
 
   /**
@@ -45,6 +53,8 @@ export class Catalog {
    * @throws NS_E_TOO_LARGE when it is more than a user may have
    */
   async push(user: User, wanted: PushedBlock): Promise<{ readonly hash: string; readonly tag: string }> {
+    const lacking = await this.#rights.firstLacking(user, wanted.files)
+    if (lacking !== undefined) throw blockFileNotUploaded(lacking.path)
     const pushed = { ...wanted, by: user.id === OWNER ? undefined : user.id }
     // this may take long: the name is looked at after it
     const result = await this.#blocks.push({ ...pushed, register: false })

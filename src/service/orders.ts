@@ -1,5 +1,6 @@
 import { createHmac } from 'node:crypto'
 import type { JobAccess } from '../coordinator/access/jobs.ts'
+import { inputNotUploaded } from '../coordinator/io/submit.ts'
 import { kindOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Submission } from '../model/job.ts'
@@ -10,6 +11,7 @@ import { memoryOf } from '../util/json-memory.ts'
 import type { JobPlan } from '../coordinator/reports/plan.ts'
 import type { People, User } from './people.ts'
 import type { Catalog } from './catalog.ts'
+import type { ContentRights } from './content-rights.ts'
 import type { JobList } from './job-list.ts'
 import {
   merged,
@@ -35,6 +37,7 @@ interface OrderContext {
   readonly list: JobList
   readonly templates: Templates
   readonly catalog: Catalog
+  readonly rights: ContentRights
   readonly uploads: Uploads
   readonly places: Places
   readonly clock: Clock
@@ -240,9 +243,11 @@ export class Orders {
 
   /** The job as the coordinator takes it, with the blocks that its user means. */
   async #requestOf(order: Order): Promise<Submission> {
-    const { catalog } = this.#context
+    const { catalog, rights } = this.#context
     const user = this.#userOf(order)
     const request = submissionOf(order)
+    const lacking = await rights.firstLacking(user, request.source)
+    if (lacking !== undefined) throw inputNotUploaded(lacking.path)
     return {
       ...request,
       app: await catalog.resolve(user, request.app, 'app'),

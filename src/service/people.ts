@@ -89,6 +89,10 @@ export class People {
     throw new NightshiftError('NS_E_USER_UNKNOWN', `there is no user ${id}`)
   }
 
+  isAdmin(id: string): boolean {
+    return this.#users.get(id)?.role === 'admin'
+  }
+
   async addUser(user: Pick<User, 'id' | 'role'> & Partial<User>): Promise<User> {
     if (!ID_PATTERN.test(user.id))
       throw new NightshiftError('NS_E_USAGE', `"${user.id}" cannot be the id of a user`, {

@@ -5,6 +5,7 @@ import { type Connections, openConnections } from '../sources/network-guard.ts'
 import { DiskReserve } from '../util/files/disk-reserve.ts'
 import type { Logger } from '../util/logger.ts'
 import { Catalog } from './catalog.ts'
+import { ContentRights } from './content-rights.ts'
 import { Coupons } from './coupons.ts'
 import { JobList } from './job-list.ts'
 import { JoinCodes } from './join-codes.ts'
@@ -80,6 +81,7 @@ export interface Service extends ServiceParts {
   readonly jobList: JobList
   /** apps and engines */
   readonly catalog: Catalog
+  readonly rights: ContentRights
   readonly coupons: Coupons
   readonly webhooks: Webhooks
 }
@@ -100,7 +102,8 @@ export async function openService(
   const { key, uploads, places, connections, records } = parts
   const templates = new Templates(records, clock, places)
   const { jobs, blocks, ledger } = coordinator
-  const catalog = new Catalog(records, clock, blocks)
+  const rights = new ContentRights(coordinator.content, async user => await catalog.list(user))
+  const catalog: Catalog = new Catalog(records, clock, blocks, rights)
   const jobList = new JobList(jobs)
   const orders = await Orders.open({
     store: records,
@@ -110,6 +113,7 @@ export async function openService(
     list: jobList,
     templates,
     catalog,
+    rights,
     uploads,
     places,
     clock,
@@ -117,5 +121,18 @@ export async function openService(
   })
   const coupons = new Coupons(store, clock, random, ledger)
   const webhooks = await Webhooks.open({ store: records, key, clock, random, jobs, connections, log })
-  return { ...parts, coordinator, people, sessions, joinCodes, templates, orders, jobList, catalog, coupons, webhooks }
+  return {
+    ...parts,
+    coordinator,
+    people,
+    sessions,
+    joinCodes,
+    templates,
+    orders,
+    jobList,
+    catalog,
+    rights,
+    coupons,
+    webhooks
+  }
 }

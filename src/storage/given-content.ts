@@ -4,17 +4,17 @@ import { BoundedMap } from '../util/bounded-map.ts'
 const MOST_GIVEN = 32_768
 
 /**
- * Which coordinator has given which content to this worker. What is here may be another's, and a hash alone gives no
- * right to it: an app could send it back as its result.
+ * Which coordinator has given which content to a worker, or for which job a coordinator got it. What is here may be
+ * another's, and a hash alone gives no right to it: it could be sent back as a result.
  */
 export class GivenContent {
   readonly #given = new BoundedMap<string, true>(MOST_GIVEN)
 
-  add(coordinator: string, sha256: string): void {
-    this.#given.set(`${coordinator} ${sha256}`, true)
+  add(source: string, sha256: string): void {
+    this.#given.set(`${source} ${sha256}`, true)
   }
 
-  has(coordinator: string, sha256: string): boolean {
-    return this.#given.has(`${coordinator} ${sha256}`)
+  has(source: string, sha256: string): boolean {
+    return this.#given.has(`${source} ${sha256}`)
   }
 }

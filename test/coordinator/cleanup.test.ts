@@ -280,10 +280,12 @@ describe('cleaning up after a job', () => {
   it('deletes an upload that no job names after a day, and one that was held when its job ended soon after that', async () => {
     const content = new ContentAccess(bench.io)
     const upload = async (text: string): Promise<BlobRef> =>
-      await content.upload(Readable.from([Buffer.from(text)]), { maxBytes: 100, signal: never })
+      await content.upload('local', Readable.from([Buffer.from(text)]), { maxBytes: 100, signal: never })
     const [planned, input, running] = [await upload('planned'), await upload('input'), await upload('running')]
     await bench.job('j-new', 'RUNNING', running)
-    await removeJobContent(bench.io, [await bench.job('j-old', 'COMPLETED', input)], never)
+    const job = await bench.job('j-old', 'COMPLETED', input)
+    job.record.spec = { ...job.record.spec, source: [{ path: 'input', ...input }] }
+    await removeJobContent(bench.io, [job], never)
     const afterMinutes = async (minutes: number): Promise<readonly boolean[]> => {
       bench.now += minutes * 60_000
       await tidyContent(bench.io, never)
@@ -299,7 +301,7 @@ describe('cleaning up after a job', () => {
     const input = await bench.put('input')
     const job = await bench.job('j-old', 'COMPLETED', input)
     bench.now += 1000
-    expect(await content.reserve(input.sha256)).toBe(5)
+    expect(await content.reserve('local', input.sha256)).toBe(5)
     // other files of the next job take their time
     bench.now += 3_600_000
     await removeJobContent(bench.io, [job], never)
@@ -313,7 +315,7 @@ describe('cleaning up after a job', () => {
   it('forgets an app a day after it was pushed for a job, when the job is gone and nothing else names it', async () => {
     const content = new ContentAccess(bench.io)
     const push = async (name: string, register: boolean): Promise<BlobRef & { readonly block: Block }> => {
-      const file = await content.upload(Readable.from([Buffer.from(name)]), { maxBytes: 100, signal: never })
+      const file = await content.upload('local', Readable.from([Buffer.from(name)]), { maxBytes: 100, signal: never })
       const manifest = { ...simulatedJob('j-any').spec.app.manifest, name, entrypoint: 'main.py' }
       const files = [{ ...file, path: 'main.py' }]
       const { hash } = await bench.io.blocks.push({ manifest, files, register })

@@ -98,6 +98,7 @@ export class Bench {
       blocks: new BlockRegistry(store, blobs, credentials, new DiskReserve(dir)),
       credentials,
       secrets: () => Promise.resolve({}),
+      hasAllContent: user => user === 'local',
       blocksNamed: async () => this.blocksNamed,
       changes: new JobListeners(),
       steps: new StepProgress(clock, new JobListeners()),

@@ -11,6 +11,7 @@ import { newJob } from '../../src/coordinator/jobs.ts'
 import { secretsOf } from '../../src/model/block.ts'
 import { systemClock as clock, systemRandom as random } from '../../src/node/system-services.ts'
 import { Catalog } from '../../src/service/catalog.ts'
+import { ContentRights } from '../../src/service/content-rights.ts'
 import { JobList } from '../../src/service/job-list.ts'
 import { Orders } from '../../src/service/orders.ts'
 import { People, type User } from '../../src/service/people.ts'
@@ -27,6 +28,8 @@ import { simulatedJob } from '../simulation/jobs.ts'
 import { folder } from '../support/folder.ts'
 
 const member = (id: string): User => ({ id, name: id, email: '', role: 'member', createdAt: 0 })
+/** All have all content here. */
+const rights = new ContentRights({ isOf: async () => true }, async () => [])
 
 it('somebody who is shut out cannot get in again by a change of their own at the same time', async () => {
   const store = await openPlainStore(await folder())
@@ -71,7 +74,7 @@ it('a job has the block that was checked, also when its author gives the tag to 
     await bench.close()
   })
   const { store, blocks } = bench.io
-  const catalog = new Catalog(store, clock, blocks)
+  const catalog = new Catalog(store, clock, blocks, rights)
   const file = await bench.put('pass')
   const push = async (secrets: string[]): Promise<unknown> =>
     await catalog.push(member('eve'), {
@@ -91,7 +94,7 @@ it('a job has the block that was checked, also when its author gives the tag to 
 it('a job has no block that was pushed while its name was looked up, with rights that nobody checked', async () => {
   const { bench, store } = await openParts()
   const { blocks } = bench.io
-  const catalog = new Catalog(store, clock, blocks)
+  const catalog = new Catalog(store, clock, blocks, rights)
   const owner: User = { ...member('local'), role: 'admin' }
   // a name that is handed on as it is could mean a block of anybody a moment later
   await expect(catalog.resolve(owner, 'tool', 'app')).rejects.toMatchObject({ code: 'NS_E_BLOCK_UNKNOWN' })
@@ -111,7 +114,7 @@ it('a job has no block that was pushed while its name was looked up, with rights
 
 it('a name is of one user, also when another pushes a block of that name at the same time', async () => {
   const { bench, store } = await openParts()
-  const catalog = new Catalog(store, clock, bench.io.blocks)
+  const catalog = new Catalog(store, clock, bench.io.blocks, rights)
   const file = await bench.put('pass')
   const push = async (user: string, version: string, paramsSchema?: object): Promise<unknown> =>
     await catalog.push(member(user), {
@@ -128,7 +131,7 @@ it('a name is of one user, also when another pushes a block of that name at the 
 
 it('an app that the owner pushes is not taken for one of a member that had its name before', async () => {
   const { bench, store } = await openParts()
-  const catalog = new Catalog(store, clock, bench.io.blocks)
+  const catalog = new Catalog(store, clock, bench.io.blocks, rights)
   const file = await bench.put('pass')
   const owner: User = { ...member('local'), role: 'admin' }
   const push = async (user: User, version: string): Promise<{ hash: string }> =>
@@ -148,7 +151,7 @@ it('an app that the owner pushes is not taken for one of a member that had its n
 
 it("an app that takes the tag of a member's is not public because theirs was", async () => {
   const { bench, store } = await openParts()
-  const catalog = new Catalog(store, clock, bench.io.blocks)
+  const catalog = new Catalog(store, clock, bench.io.blocks, rights)
   const push = async (user: User): Promise<void> => {
     const file = await bench.put(user.id)
     const manifest = { ...MANIFEST, entrypoint: file.path, platform_config: {} }
@@ -220,7 +223,7 @@ it("a member's container is refused where it could end the coordinator", async (
 
 it("an app of a member does not reach what the owner's machines reach when the owner runs it", async () => {
   const { bench, store } = await openParts()
-  const catalog = new Catalog(store, clock, bench.io.blocks)
+  const catalog = new Catalog(store, clock, bench.io.blocks, rights)
   const file = await bench.put('pass')
   const owner: User = { ...member('local'), role: 'admin' }
   const push = async (user: User, name: string): Promise<string> => {
@@ -391,10 +394,10 @@ const jobId = (letter: string): string => `j-${letter.repeat(16)}`
 
 async function openOrders({ store, jobs, parts, bench }: Omit<Awaited<ReturnType<typeof openParts>>, 'log'>) {
   const templates = new Templates(store, clock, { sealedIn: (_, template) => template })
-  const catalog = new Catalog(store, clock, bench.io.blocks)
+  const catalog = new Catalog(store, clock, bench.io.blocks, rights)
   const people = await People.open({ store, clock, random, key: parts.key })
   const list = new JobList(jobs)
-  const orders = await Orders.open({ ...parts, store, people, jobs, list, templates, catalog, clock, random })
+  const orders = await Orders.open({ ...parts, store, people, jobs, list, templates, catalog, rights, clock, random })
   return { people, templates, catalog, orders, list }
 }
 

@@ -106,9 +106,11 @@ const PushedBlockSchema = Type.Object({
 /** Stores the files of a folder, and returns its block as it is pushed. */
 export async function withFilesStored(
   content: ContentAccess,
+  user: User,
   { block: { manifest, files, paramsSchema }, credentials, open }: BlockFolder
 ): Promise<Omit<PushedBlock, 'register'>> {
-  for (const file of files) await content.upload(open(file), { maxBytes: file.size, signal: deadline(STORE_MS) })
+  for (const file of files)
+    await content.upload(user.id, open(file), { maxBytes: file.size, signal: deadline(STORE_MS) })
   return {
     manifest,
     files,
@@ -163,7 +165,7 @@ function kindRoutes(server: Routes, { coordinator, catalog, templates }: Service
     async ({ user, body }) => {
       const tag = await withBlockArchive(Buffer.from(body.data, 'base64'), async dir => {
         const folder = await readBlock(dir)
-        const pushed = await catalog.push(user, { ...(await withFilesStored(content, folder)), register: true })
+        const pushed = await catalog.push(user, { ...(await withFilesStored(content, user, folder)), register: true })
         if (folder.template !== undefined)
           await templates.setOfBlock(user.id, folder.template, folder.block.manifest.name)
         return pushed.tag

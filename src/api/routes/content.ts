@@ -18,7 +18,7 @@ const Lent = Type.Object({
 const Stored = Type.Object({ sha256: Type.String(), size: Type.Integer() })
 
 /** Files of jobs and blocks by their hash, for clients that send each content once. */
-export function contentRoutes(server: Routes, { coordinator: { content } }: Service): void {
+export function contentRoutes(server: Routes, { coordinator: { content }, rights }: Service): void {
   server.register(async (scope: Routes) => {
     keepBodies(scope)
     scope.put(
@@ -29,7 +29,7 @@ export function contentRoutes(server: Routes, { coordinator: { content } }: Serv
       },
       async request => {
         const expect = request.headers['x-sha256']
-        return await content.upload(request.raw, {
+        return await content.upload(request.user.id, request.raw, {
           maxBytes: LIMITS.inputBytes,
           signal: cutOff(request),
           ...(typeof expect === 'string' ? { expect } : {})
@@ -46,8 +46,8 @@ export function contentRoutes(server: Routes, { coordinator: { content } }: Serv
         response: Stored
       }
     },
-    async ({ body: { name, ...file } }) => {
-      await content.lend(name, file)
+    async ({ user, body: { name, ...file } }) => {
+      await content.lend(user.id, name, file)
       return { sha256: file.sha256, size: file.size }
     }
   )
@@ -55,13 +55,13 @@ export function contentRoutes(server: Routes, { coordinator: { content } }: Serv
     '/content/:sha256',
     {
       schema: {
-        summary: 'Whether content is here',
+        summary: 'Whether content is here for you',
         params: ByHash,
         response: { 200: { description: 'It is' }, 404: { description: 'It is not' } }
       }
     },
-    async ({ params }, reply) => {
-      const size = await content.reserve(params.sha256)
+    async ({ user, params: { sha256 } }, reply) => {
+      const size = (await rights.has(user, sha256)) ? await content.reserve(user.id, sha256) : undefined
       await reply.status(size === undefined ? 404 : 200).send()
     }
   )
@@ -75,8 +75,8 @@ export function contentRoutes(server: Routes, { coordinator: { content } }: Serv
         response: streams('application/octet-stream')
       }
     },
-    async ({ params: { sha256 }, headers }, reply) => {
-      const size = await content.size(sha256)
+    async ({ user, params: { sha256 }, headers }, reply) => {
+      const size = (await rights.has(user, sha256)) ? await content.size(sha256) : undefined
       if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `there is no content ${sha256}`)
       const start = startOf(headers.range, size)
       return await reply

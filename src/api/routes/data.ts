@@ -73,7 +73,7 @@ export function dataRoutes(server: Routes, service: Service): void {
       }
       const text = lists.of(request.user.id, async function* () {
         const archive = links.archive(request, id)
-        yield* listText({ archive }, 'results', await coordinator.jobs.outputs(id), shown)
+        yield* listText({ archive }, 'results', await coordinator.jobs.shownOutputs(id), shown)
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }

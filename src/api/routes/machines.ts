@@ -26,9 +26,7 @@ const JoinCodeAnswer = Type.Object({
 export function machineRoutes(server: Routes, { coordinator, joinCodes }: Service): void {
   const about = (summary: string) => ({ schema: { summary } })
   const aboutOne = (summary: string) => ({ schema: { summary, params: ById } })
-  /**
-   * Evidence names content by its hash, and who knows a hash may read the content: so it is for the job's user alone.
-   */
+  /** Evidence names results by their hashes, against which guesses can be tried: it is for the job's user alone. */
   const mayBeSeenBy =
     ({ id, role }: User) =>
     ({ jobId }: { readonly jobId: string }): boolean =>

@@ -1,5 +1,6 @@
 import { join } from 'node:path'
 import { readBlock } from '../../blocks/block-folder.ts'
+import type { User } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
 import { PROGRAM_FOLDER } from '../../util/program-files.ts'
 import { withFilesStored } from './blocks.ts'
@@ -12,15 +13,19 @@ const BLOCKS = ['mandelbrot-tile', 'png-mosaic']
 
 /** A job to begin with: it needs no input, runs on any machine, and ends with a picture. */
 export function sampleRoutes(server: Routes, { coordinator, orders }: Service): void {
-  const push = async (name: string): Promise<string> => {
-    const block = await withFilesStored(coordinator.content, await readBlock(join(PROGRAM_FOLDER, 'examples', name)))
+  const push = async (user: User, name: string): Promise<string> => {
+    const block = await withFilesStored(
+      coordinator.content,
+      user,
+      await readBlock(join(PROGRAM_FOLDER, 'examples', name))
+    )
     return `sha256:${(await coordinator.blocks.push({ ...block, register: false })).hash}`
   }
   server.post(
     '/sample',
     { schema: { summary: 'Run a sample job that paints a picture', response: JobReply } },
     async ({ user }) => {
-      const [app = '', assembler = ''] = await Promise.all(BLOCKS.map(push))
+      const [app = '', assembler = ''] = await Promise.all(BLOCKS.map(async name => await push(user, name)))
       const side = Array.from({ length: TILES }, (_, i) => i)
       const { order } = await orders.create(user, {
         name: `Sample: a picture in ${TILES ** 2} tiles`,

@@ -7,6 +7,7 @@ import type { BlobRef } from '../../model/services.ts'
 import { CHUNK_STEPS } from '../../model/states.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { chunkEnvironment } from '../io/reference-run.ts'
+import { isContentOf, noteShown } from '../io/user-content.ts'
 import { appLimits, specOfApp } from '../scheduling/task.ts'
 import type { Chunk, Job, JobRecord } from '../job-state.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
@@ -47,12 +48,17 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
   const spec = specOfApp(record.spec, chunk.app ?? 0)
   const { name, version } = spec.app.manifest
   const result = await RESULTS.get(io.store, [id, index])
+  const isLost = record.state === 'COMPLETED' && chunk.state === 'FAILED'
+  await noteShown(io, record, isLost ? 'kept' : 'piece', [chunk.input])
+  await noteShown(io, record, 'piece', result ?? [])
+  // what an ended job has given back may be here for that of another user
+  const isTheirs = io.hasAllContent(record.user) || (await isContentOf(io, record.user, chunk.input.sha256))
   return {
     jobId: id,
     chunk: index,
     state: chunk.state,
     app: `${name}@${version}`,
-    input: { ...chunk.input, isHere: await io.blobs.has(chunk.input.sha256) },
+    input: { ...chunk.input, isHere: isTheirs && (await io.blobs.has(chunk.input.sha256)) },
     environment: chunkEnvironment(record, index, spec.params.app),
     timeoutMs: appLimits(spec).wallMs,
     allowWasm: spec.config.allowWasm,

@@ -1,6 +1,6 @@
 import type { BlobRef } from '../../model/services.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
-import { LOOSE } from '../tables.ts'
+import { isContentOf, noteUpload } from '../io/user-content.ts'
 
 /** Content by hash: files of jobs and blocks. */
 export class ContentAccess {
@@ -15,12 +15,13 @@ export class ContentAccess {
    * @param options.expect its SHA-256, where the sender knows it
    */
   async upload(
+    user: string,
     data: AsyncIterable<Uint8Array>,
     options: { readonly maxBytes: number; readonly signal: AbortSignal; readonly expect?: string }
   ): Promise<BlobRef> {
     const { blobs, locks } = this.#io
     const ref = await blobs.put(data, { ...options, lock: async sha256 => await locks.lock(sha256) })
-    await this.#noteLoose(ref.sha256)
+    await noteUpload(this.#io, user, ref.sha256)
     await blobs.sync()
     return ref
   }
@@ -29,24 +30,23 @@ export class ContentAccess {
    * Takes a file that a command of this coordinator's user put into its folder for them, in place of an upload.
    * @throws NS_E_BLOB_MISSING when it cannot be read, or was changed since its hash was made
    */
-  async lend(name: string, file: Parameters<CoordinatorIo['blobs']['lend']>[1]): Promise<void> {
+  async lend(user: string, name: string, file: Parameters<CoordinatorIo['blobs']['lend']>[1]): Promise<void> {
     await this.#io.locks.lock(file.sha256)
     await this.#io.blobs.lend(name, file)
-    await this.#noteLoose(file.sha256)
+    await noteUpload(this.#io, user, file.sha256)
   }
 
-  /** The size of content that is here. It stays long enough to be named by a job or block. */
-  async reserve(sha256: string): Promise<number | undefined> {
+  /** The size of content that is here, if the user may have it. It stays long enough to be named by a job or block. */
+  async reserve(user: string, sha256: string): Promise<number | undefined> {
     await this.#io.locks.lock(sha256)
     const size = await this.size(sha256)
-    if (size !== undefined) await this.#noteLoose(sha256)
+    if (size !== undefined) await noteUpload(this.#io, user, sha256)
     return size
   }
 
-  /** If nothing names this content later, it is deleted. */
-  async #noteLoose(sha256: string): Promise<void> {
-    const { store, clock } = this.#io
-    await store.batch([LOOSE.put(sha256, clock.now())])
+  /** Whether a user has sent this content, or a job of theirs names it. */
+  async isOf(user: string, sha256: string): Promise<boolean> {
+    return await isContentOf(this.#io, user, sha256)
   }
 
   async size(sha256: string): Promise<number | undefined> {

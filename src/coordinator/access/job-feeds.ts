@@ -4,6 +4,7 @@ import { jobEnded } from '../../model/states.ts'
 import { rest } from '../../util/breaks.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import type { LogLine } from '../io/job-logs.ts'
+import { noteShown } from '../io/user-content.ts'
 import type { Job } from '../job-state.ts'
 import { RESULTS } from '../tables.ts'
 
@@ -11,6 +12,8 @@ import { RESULTS } from '../tables.ts'
 
 /** Shortest time between two looks at a job that changes, or at its log, milliseconds. */
 const CHANGES_MS = 100
+/** Results with so many files together are noted as shown in one write to the disk. */
+const FILES_AT_ONCE = 256
 
 export async function* viewsOfJob(
   io: CoordinatorIo,
@@ -60,6 +63,10 @@ export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: Abor
   const news = new JobNews(io, id, signal)
   /** the last attempt of each chunk when its result was given */
   const seen = new Map<number, number>()
+  const shown = async (results: readonly ChunkResult[]): Promise<readonly ChunkResult[]> => {
+    await Promise.all(results.map(async ({ files }) => await noteShown(io, job.record, 'piece', files)))
+    return results
+  }
   try {
     while (!signal.aborted) {
       const isLast = jobEnded(job.record.state)
@@ -67,12 +74,20 @@ export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: Abor
         ({ index, state, epoch }) => seen.get(index) !== epoch && (state === 'VERIFIED' || state === 'DECIDED')
       )
       if (fresh.length > 0) await io.flushed()
+      let read: ChunkResult[] = []
+      let listed = 0
       for (const { index, epoch } of fresh) {
         const files = await RESULTS.get(io.store, [id, index])
         if (files === undefined) continue
         seen.set(index, epoch)
-        yield { chunk: index, files }
+        read.push({ chunk: index, files })
+        listed += files.length + 1
+        if (listed < FILES_AT_ONCE) continue
+        yield* await shown(read)
+        read = []
+        listed = 0
       }
+      yield* await shown(read)
       if (isLast) return
       await news.next()
       await rest(CHANGES_MS)

@@ -14,6 +14,7 @@ import { bytesOf } from '../io/job-content.ts'
 import type { LogLine } from '../io/job-logs.ts'
 import { countChunks } from '../io/partition.ts'
 import { requireUnusedId, resolveJobRequest, resolveMendedApp, type Submitter } from '../io/submit.ts'
+import { noteShown, noteUploadsUsed } from '../io/user-content.ts'
 import { newJob } from '../jobs.ts'
 import { keptUntil } from '../removal.ts'
 import { JobCostCounter, type JobCosts } from '../reports/costs.ts'
@@ -135,7 +136,10 @@ export class JobAccess {
   /** Removes a job that has ended, with its output. */
   async remove(id: string): Promise<JobView> {
     const job = this.#find(id)
-    await this.#io.request({ kind: 'remove', jobId: job.record.id })
+    const { id: jobId, user, spec, state } = job.record
+    // a failed job had no clean-up, and that after its removal does not know whose it was
+    if (jobEnded(state)) await noteUploadsUsed(this.#io, user, spec.source, this.#io.clock.now())
+    await this.#io.request({ kind: 'remove', jobId })
     return this.#view(job)
   }
 
@@ -215,6 +219,14 @@ export class JobAccess {
       if (record.state === 'COMPLETED') this.#outputs.set(record, new WeakRef(found))
       return found
     })
+  }
+
+  /** The output, for a user who may then ask for its files by their hashes. */
+  async shownOutputs(id: string): Promise<readonly FileRef[]> {
+    const files = await this.outputs(id)
+    // not yet noted where its user was an administrator then, or an earlier version made it
+    await noteShown(this.#io, this.#find(id).record, 'kept', files)
+    return files
   }
 
   /**

@@ -68,13 +68,8 @@ export class BlockRegistry {
     }
     checkResultChecker(manifest, files)
     if (paramsSchema !== undefined) await checkSchema(paramsSchema, 'paramsSchema', pushed.by)
-    for (const file of files) {
-      if ((await this.#blobs.size(file.sha256)) !== file.size) {
-        throw new NightshiftError('NS_E_BLOB_MISSING', `the block's file ${file.path} was not uploaded`, {
-          remedy: 'upload every file before the block'
-        })
-      }
-    }
+    for (const file of files)
+      if ((await this.#blobs.size(file.sha256)) !== file.size) throw blockFileNotUploaded(file.path)
     const parts = { manifest, files, ...(paramsSchema === undefined ? {} : { paramsSchema }) }
     // each job, and each request for one, has a copy of its own in memory
     const size = memoryOf(parts)
@@ -190,6 +185,12 @@ export class BlockRegistry {
       })
     return block
   }
+}
+
+export function blockFileNotUploaded(path: string): NightshiftError {
+  return new NightshiftError('NS_E_BLOB_MISSING', `the block's file ${path} was not uploaded`, {
+    remedy: 'upload every file before the block'
+  })
 }
 
 function resolve(name: string, blocks: readonly RegisteredBlock[]): RegisteredBlock {

@@ -48,6 +48,8 @@ export interface CoordinatorIo {
   readonly secrets: (user: string, ids: readonly string[]) => Promise<Variables>
   /** hashes of blocks that jobs to come name, which only the service knows; undefined until it is there */
   readonly blocksNamed: () => Promise<ReadonlySet<string>> | undefined
+  /** whether a user may have any content by its hash, as administrators may; see user-content.ts for the others */
+  readonly hasAllContent: (user: string) => boolean
   readonly logs: JobLogs
   /** told when anything about a job has changed */
   readonly changes: JobListeners

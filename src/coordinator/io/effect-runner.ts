@@ -21,6 +21,7 @@ import { runReference, runResultChecker } from './reference-run.ts'
 import { shortenList } from './refused-lists.ts'
 import { deliverOutputs, fetchInput } from './remote-data.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
+import { noteShown } from './user-content.ts'
 
 /**
  * Steps that the jobs of one user have at a time: each has some of their data in memory, as long as it waits for a slow
@@ -128,6 +129,8 @@ export class EffectRunner {
       case 'assemble':
         this.#startInTurn(effect, async (job, signal) => {
           const outputs = await assembleJob(io, job, signal)
+          // its user may be fetching results that are files of the output too
+          await noteShown(io, job.record, 'kept', outputs)
           await io.blobs.sync()
           io.post({ kind: 'assembled', jobId: effect.jobId, outputs })
         })

@@ -23,6 +23,7 @@ import {
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { blocksOf } from './job-images.ts'
 import { shortenLists } from './refused-lists.ts'
+import { forgetOldUploads, forgetShown, isAwaitedUpload, LOOSE_MS, noteUploadsUsed } from './user-content.ts'
 
 /** Deletions at a time. */
 const DELETE_BATCH = 256
@@ -39,7 +40,9 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
   const done = jobs.filter(({ record }) => jobFinal(record.state))
   if (done.length === 0) return
   for (const { record } of done) io.locks.releaseJob(record.id)
-  await passOver(io, done, async ({ id, spec, createdAt }, used) => {
+  await passOver(io, done, async ({ id, user, spec, createdAt }, used) => {
+    await noteUploadsUsed(io, user, spec.source, createdAt)
+    await forgetShown(io, id, signal, 'piece')
     await deleteContent(io, contentOf(io, id, spec.source), used, signal, createdAt)
     for (const records of [RESULTS, REJECTED, LONG_LISTS]) await deleteRecords(io, records, id, signal)
     await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
@@ -77,6 +80,7 @@ export async function tidyContent(io: CoordinatorIo, signal: AbortSignal): Promi
   await deleteRefusedFiles(io, signal)
   await forgetLooseBlocks(io)
   await deleteLooseContent(io)
+  await forgetOldUploads(io, signal)
 }
 
 /**
@@ -129,8 +133,6 @@ export function contentOfImages(
   }
 }
 
-/** An upload is deleted when nothing has named it for so long: the rest of a job's input may take hours to come. */
-const LOOSE_MS = 24 * 3600_000
 /** Pieces of loose content looked at in one pass. */
 const MOST_LOOSE = 10_000
 
@@ -158,7 +160,8 @@ async function forgetLooseBlocks({ store, state, clock, locks, blocks, blocksNam
 async function deleteLooseContent(io: CoordinatorIo): Promise<void> {
   const due: string[] = []
   for await (const [sha256, seenAt] of LOOSE.entries(io.store)) {
-    if (Math.abs(io.clock.now() - seenAt) > LOOSE_MS && !io.locks.isLocked(sha256)) due.push(sha256)
+    const isOld = Math.abs(io.clock.now() - seenAt) > LOOSE_MS
+    if (isOld && !io.locks.isLocked(sha256) && !(await isAwaitedUpload(io, sha256))) due.push(sha256)
     if (due.length >= MOST_LOOSE) break
   }
   if (due.length === 0) return
@@ -184,6 +187,7 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
     for (const id of removed) {
       signal.throwIfAborted()
       const source = (await JOB_SPECS.get(store, id))?.source ?? []
+      await forgetShown(io, id, signal)
       await deleteContent(io, contentOf(io, id, source), used, signal)
       await deleteContent(io, outputsOf(io, id), used, signal)
       await io.logs.remove(id)
@@ -207,12 +211,20 @@ async function deleteContent(
   const batch = new Set<string>()
   const flush = async (): Promise<void> => {
     signal.throwIfAborted()
-    for (const sha256 of batch) if (((await LOOSE.get(io.store, sha256)) ?? 0) > since) batch.delete(sha256)
+    const awaited = new Set<string>()
+    await Promise.all(
+      [...batch].map(async sha256 => {
+        const seenAt = await LOOSE.get(io.store, sha256)
+        if (seenAt === undefined) return
+        if (seenAt > since) batch.delete(sha256)
+        else if (io.locks.isLocked(sha256) || (await isAwaitedUpload(io, sha256))) awaited.add(sha256)
+      })
+    )
     // an upload stays locked for minutes after a quick job: it goes once it is not locked any more
-    const held = [...batch].filter(sha256 => io.locks.isLocked(sha256))
+    const held = [...batch].filter(sha256 => awaited.has(sha256) || io.locks.isLocked(sha256))
     const notes = held.map(sha256 => LOOSE.put(sha256, 0))
     if (notes.length > 0) await io.store.batch(notes)
-    const unused = [...batch].filter(sha256 => !used.has(sha256))
+    const unused = [...batch].filter(sha256 => !used.has(sha256) && !awaited.has(sha256))
     await Promise.all(unused.map(async sha256 => await io.locks.delete(sha256, io.blobs)))
     batch.clear()
   }

@@ -1,6 +1,7 @@
 import type { ByteRange } from '../../model/block.ts'
 import type { BlobRef, BlobStore, BorrowingStore, Clock, PutOptions } from '../../model/services.ts'
 import { ContentLocks } from '../../storage/content-locks.ts'
+import { GivenContent } from '../../storage/given-content.ts'
 import type { HashSet } from '../../util/hash-set.ts'
 import { UnacceptedFiles } from './unaccepted-files.ts'
 
@@ -8,7 +9,7 @@ import { UnacceptedFiles } from './unaccepted-files.ts'
  * Content stays this long after it was uploaded, made or asked about, milliseconds: the record that names it may still
  * be on its way to the store.
  */
-const LOCK_MS = 600_000
+export const LOCK_MS = 600_000
 /** Timed locks kept per job, and for uploads. */
 const MAX_LOCKS = 100_000
 /** Old locks go when so many new ones have come: each look for the oldest passes all that were removed lately. */
@@ -19,6 +20,8 @@ const UPLOADS = ''
 export class JobContentLocks {
   /** they count against their senders until they are deleted here */
   readonly unaccepted = new UnacceptedFiles()
+  /** by job: files of results whose bytes a worker has sent */
+  readonly given = new GivenContent()
   readonly #clock: Clock
   /** when the lock of each hash ends, by job */
   readonly #until = new Map<string, Map<string, number>>()

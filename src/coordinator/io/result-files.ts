@@ -1,9 +1,10 @@
 import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { BlobRef, Store } from '../../model/services.ts'
+import type { BlobRef, BlobStore, Store } from '../../model/services.ts'
 import { Watchdog } from '../../util/deadline.ts'
 import { listSize } from '../attempt.ts'
 import type { PaidChunk } from '../events.ts'
+import { isNamed } from '../scheduling/trust.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './job-locks.ts'
@@ -16,6 +17,8 @@ interface ResultFiles {
   readonly unacceptedOf?: string
   /** is told when they begin to wait for room in the share of that host, and when that ends */
   readonly onHeld?: (isHeld: boolean) => void
+  /** a job for which a file counts as here only once a worker has sent it for this job */
+  readonly onlyGivenFor?: string
 }
 
 /** Files in the lists that are read at a time: strangers choose how long theirs are. */
@@ -55,7 +58,11 @@ export async function fetchResultFiles(
     const onHeld = (isHeld: boolean): void => {
       if (!signal.aborted) io.post({ kind: 'results-held', jobId, chunk, from, isHeld })
     }
-    const stored = await fetchFiles(io, content, { ...result, onHeld }, unavailableAt, signal)
+    const user = job?.record.user ?? io.state.config.user
+    // a member's own worker could name the content of others as its result, to have it put into the output
+    const isBelieved = io.hasAllContent(user) || from.some(peer => isNamed(io.state, peer))
+    const wanted = { ...result, onHeld, ...(isBelieved ? {} : { onlyGivenFor: jobId }) }
+    const stored = await fetchFiles(io, content, wanted, unavailableAt, signal)
     if (stored) await io.blobs.sync()
     // they were accepted meanwhile, from a worker that was quicker
     if (itsChunk?.value === value && job?.active.has(chunk) === false)
@@ -76,16 +83,33 @@ export async function fetchResultFiles(
 export async function fetchFiles(
   io: CoordinatorIo,
   content: StepContent,
-  { files, from, unacceptedOf, onHeld }: ResultFiles,
+  { files, from, unacceptedOf, onHeld, onlyGivenFor }: ResultFiles,
   unavailableAt: Set<string>,
   signal: AbortSignal
 ): Promise<boolean> {
   const missing: FileRef[] = []
-  for (const file of files) if ((await content.size(file.sha256)) !== file.size) missing.push(file)
+  const isGiven = (sha256: string): boolean => onlyGivenFor === undefined || io.locks.given.has(onlyGivenFor, sha256)
+  for (const file of files)
+    if ((await content.size(file.sha256)) !== file.size || !isGiven(file.sha256)) missing.push(file)
   if (missing.length === 0) return !signal.aborted
-  const fetch = async (): Promise<boolean> => await fetchFromAny(io, from, missing, unavailableAt, signal)
+  const into = onlyGivenFor === undefined ? io.blobs : givenFor(io, onlyGivenFor)
+  const fetch = async (): Promise<boolean> => await fetchFromAny(io, from, missing, into, unavailableAt, signal)
   if (unacceptedOf === undefined) return await fetch()
   return await inShareOf(io, { host: unacceptedOf, files: missing, onHeld }, fetch, signal)
+}
+
+type Into = Pick<BlobStore, 'has' | 'put'>
+
+/** The store as if it had nothing but what workers have sent for this job. */
+function givenFor({ blobs, locks: { given } }: CoordinatorIo, jobId: string): Into {
+  return {
+    has: async sha256 => given.has(jobId, sha256) && (await blobs.has(sha256)),
+    put: async (data, options) => {
+      const ref = await blobs.put(data, options)
+      given.add(jobId, ref.sha256)
+      return ref
+    }
+  }
 }
 
 /** Waits until a host has room for files that are not accepted yet, and counts those that come against it. */
@@ -124,6 +148,7 @@ async function fetchFromAny(
   io: CoordinatorIo,
   from: readonly string[],
   missing: readonly FileRef[],
+  into: Into,
   unavailableAt: Set<string>,
   signal: AbortSignal
 ): Promise<boolean> {
@@ -133,7 +158,7 @@ async function fetchFromAny(
   for (const peer of from) {
     if (over.aborted) break
     if (unavailableAt.has(peer)) continue
-    const coming = fetchFrom(io, peer, [...missing], over).then(came => {
+    const coming = fetchFrom(io, peer, [...missing], into, over).then(came => {
       if (came) allCame.abort()
       else unavailableAt.add(peer)
       return came
@@ -174,14 +199,20 @@ function mostMsFor(files: readonly FileRef[]): number {
  * Takes the files that came from the list.
  * @returns false when the worker did not deliver one
  */
-async function fetchFrom(io: CoordinatorIo, peer: string, missing: FileRef[], signal: AbortSignal): Promise<boolean> {
+async function fetchFrom(
+  io: CoordinatorIo,
+  peer: string,
+  missing: FileRef[],
+  into: Into,
+  signal: AbortSignal
+): Promise<boolean> {
   const inTime = new Watchdog(mostMsFor(missing), () => new Error('it sends too slowly'), signal)
   try {
     while (missing.length > 0) {
       const next = missing.slice(-FILES_AT_ONCE)
       const fetched = await Promise.allSettled(
         next.map(async ({ sha256, size }) => {
-          await io.transport.fetch(peer, { sha256, size }, io.blobs, inTime.signal)
+          await io.transport.fetch(peer, { sha256, size }, into, inTime.signal)
           // what is here already is not fetched, and the bounds of a result hold for the sizes that it names
           if ((await io.blobs.size(sha256)) !== size) throw new Error(`it has not the ${size} bytes that were said`)
         })
@@ -195,7 +226,7 @@ async function fetchFrom(io: CoordinatorIo, peer: string, missing: FileRef[], si
       io.log.warn({ why: errorMessage(error) }, 'results wait until the disk has room')
       // its worker has done its part, and is to be paid
       await io.reserve.room(signal)
-      return await fetchFrom(io, peer, missing, signal)
+      return await fetchFrom(io, peer, missing, into, signal)
     }
     if (!signal.aborted) {
       const why = errorMessage(inTime.signal.aborted ? inTime.signal.reason : error)

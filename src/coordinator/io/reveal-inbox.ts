@@ -111,7 +111,9 @@ export class RevealInbox {
           const sha256 = hex(content.sha256)
           await this.#io.locks.lock(sha256, attempt.jobId)
           if (!(await blobs.has(sha256))) stored.push(sha256)
-          await blobs.put(content.inline, { expect: sha256 }).catch(unlessFull)
+          await blobs
+            .put(content.inline, { expect: sha256 })
+            .then(() => this.#io.locks.given.add(attempt.jobId, sha256), unlessFull)
         })
       )
       for (const put of puts) if (put.status === 'rejected') throw put.reason

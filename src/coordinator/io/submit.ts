@@ -296,10 +296,12 @@ async function checkSource(io: CoordinatorIo, spec: JobSpec): Promise<void> {
   for (const file of spec.source) {
     if (seen.has(file.path)) throw new NightshiftError('NS_E_INPUT_UNREADABLE', `the input names ${file.path} twice`)
     seen.add(file.path)
-    if ((await io.blobs.size(file.sha256)) !== file.size) {
-      throw new NightshiftError('NS_E_BLOB_MISSING', `the input file ${file.path} was not uploaded`, {
-        remedy: 'upload every file before the job'
-      })
-    }
+    if ((await io.blobs.size(file.sha256)) !== file.size) throw inputNotUploaded(file.path)
   }
+}
+
+export function inputNotUploaded(path: string): NightshiftError {
+  return new NightshiftError('NS_E_BLOB_MISSING', `the input file ${path} was not uploaded`, {
+    remedy: 'upload every file before the job'
+  })
 }

@@ -1,0 +1,126 @@
+import { Readable } from 'node:stream'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { viewChunk } from '../../src/coordinator/access/chunks.ts'
+import { ContentAccess } from '../../src/coordinator/access/content.ts'
+import { eraseRemovedJobs, removeJobContent, tidyContent } from '../../src/coordinator/io/job-content.ts'
+import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
+import { noteShown } from '../../src/coordinator/io/user-content.ts'
+import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
+import { JOB_SPECS, SHOWN, SHOWN_LISTS, UPLOADS } from '../../src/coordinator/tables.ts'
+import type { FileRef } from '../../src/model/files.ts'
+import { Bench } from './support.ts'
+
+const never = new AbortController().signal
+
+describe('the content of a member', () => {
+  let bench: Bench
+  let content: ContentAccess
+  beforeEach(async () => {
+    bench = await Bench.open()
+    content = new ContentAccess(bench.io)
+  })
+  afterEach(async () => await bench.close())
+
+  const upload = async (user: string, text: string): Promise<FileRef> => ({
+    path: text,
+    ...(await content.upload(user, Readable.from([Buffer.from(text)]), { maxBytes: 100, signal: never }))
+  })
+  const hasEve = async ({ sha256 }: FileRef): Promise<boolean> => await content.isOf('eve', sha256)
+  async function jobOf(user: string, id: string, state: JobRecord['state'], file: FileRef): Promise<Job> {
+    const job = await bench.job(id, state, file)
+    Object.assign(job.record, { user, spec: { ...job.record.spec, source: [file] } })
+    return job
+  }
+  async function after(minutes: number): Promise<void> {
+    bench.now += minutes * 60_000
+    await tidyContent(bench.io, never)
+  }
+  async function recordCount(): Promise<number> {
+    let count = 0
+    for (const table of [UPLOADS, SHOWN, SHOWN_LISTS]) for await (const _ of table.entries(bench.io.store)) count++
+    return count
+  }
+
+  it('is theirs for a day after they sent it, also where the job of another keeps it longer', async () => {
+    const file = await upload('eve', 'guess')
+    await jobOf('ada', 'j-ada', 'RUNNING', file)
+    await after(23 * 60)
+    expect([await hasEve(file), await content.isOf('zoe', file.sha256)]).toEqual([true, false])
+    await after(2 * 60)
+    expect([await hasEve(file), await bench.has(file), await recordCount()]).toEqual([false, true, 0])
+  })
+
+  it.each([
+    ['eve', 'local'],
+    ['local', 'eve']
+  ])('sent by %s does not go with a job of %s that has the same', async (sender, other) => {
+    const file = await upload(sender, 'same')
+    bench.now += 1000
+    await upload(other, 'same')
+    const job = await jobOf(other, 'j-other', 'COMPLETED', file)
+    await after(20)
+    await removeJobContent(bench.io, [job], never)
+    await after(20)
+    expect(await bench.has(file)).toBe(true)
+    await after(24 * 60)
+    expect(await bench.has(file)).toBe(false)
+  })
+
+  it('ends with their job, whatever others keep, and does not come back when an older job ends', async () => {
+    const file = await upload('eve', 'guess')
+    await jobOf('ada', 'j-ada', 'RUNNING', file)
+    const older = await jobOf('eve', 'j-older', 'COMPLETED', file)
+    bench.now += 1000
+    await upload('eve', 'guess')
+    await removeJobContent(bench.io, [await jobOf('eve', 'j-eve', 'COMPLETED', file)], never)
+    // it may be for several jobs
+    expect(await hasEve(file)).toBe(true)
+    await after(11)
+    await removeJobContent(bench.io, [older], never)
+    expect([await hasEve(file), await bench.has(file)]).toEqual([false, true])
+    expect((await viewChunk(bench.io, older.record, 0)).input.isHere).toBe(false)
+  })
+
+  it('is theirs for as long as their job needs it as input', async () => {
+    const file = await upload('eve', 'input')
+    await jobOf('eve', 'j-eve', 'FAILED', file)
+    await after(48 * 60)
+    expect(await hasEve(file)).toBe(true)
+  })
+
+  it('has the pieces of a job until its end, and its output until it is removed', async () => {
+    const [piece, output] = [await bench.put('piece'), await bench.put('output')]
+    const job = await bench.job('j-eve', 'RUNNING', piece)
+    Object.assign(job.record, { user: 'eve' })
+    expect((await viewChunk(bench.io, job.record, 0)).input.isHere).toBe(true)
+    for (let i = 0; i < 3; i++) await noteShown(bench.io, job.record, 'kept', [output])
+    expect([await hasEve(piece), await hasEve(output), await recordCount()]).toEqual([true, true, 4])
+    job.record.state = 'COMPLETED'
+    await removeJobContent(bench.io, [job], never)
+    expect([await hasEve(piece), await hasEve(output), await recordCount()]).toEqual([false, true, 2])
+    await bench.io.store.batch([JOB_SPECS.put('j-eve', job.record.spec)])
+    bench.io.state.jobs.delete('j-eve')
+    expect(await hasEve(output)).toBe(false)
+    await eraseRemovedJobs(bench.io, never)
+    expect(await recordCount()).toBe(0)
+  })
+
+  it('does not grow by what a worker of theirs names as a result, and cannot send', async () => {
+    const secret = await bench.put('the salary of ada')
+    Object.assign((await bench.job('j-eve', 'RUNNING')).record, { user: 'eve' })
+    const isStored = async (): Promise<unknown> => {
+      await fetchResultFiles(bench.io, { jobId: 'j-eve', chunk: 0, value: 'v', files: [secret], from: ['w'] }, never)
+      return (bench.posted.at(-1) as { readonly stored?: boolean }).stored
+    }
+    let sent: string | undefined
+    bench.fetch = async (_, { sha256 }, into) => {
+      if (!(await into.has(sha256))) await into.put(Buffer.from(sent ?? 'a guess'), { expect: sha256 })
+    }
+    expect(await isStored()).toBe(false)
+    sent = 'the salary of ada'
+    expect(await isStored()).toBe(true)
+    // once is enough for a job
+    sent = undefined
+    expect(await isStored()).toBe(true)
+  })
+})
