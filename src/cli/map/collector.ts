@@ -118,7 +118,7 @@ export class Collector {
     const endings = readEndings(await text('ends'))
     const programs = new Set(notes.has('programs') ? (await text('programs')).split('\n') : [])
     const byOthers = job.byOthers === true
-    const named = namedPaths(byOthers ? commands.flatMap(({ command }) => command.words) : [])
+    const named = namedPaths(this.#outputs.doubts(byOthers) ? commands.flatMap(({ command }) => command.words) : [])
     for (const file of outputs) {
       const from = { writer: first.args.seq, isProgram: programs.has(file.path), byOthers, named }
       await this.#outputs.place(client, file, file.path, from, signal)

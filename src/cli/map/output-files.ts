@@ -11,7 +11,7 @@ import { fileSha256 } from '../../util/files/file-hash.ts'
 import { folderBelow, freeName, obeyedIn, unfinishedName } from '../job/result-folder.ts'
 import type { PlacedFiles } from './record.ts'
 
-/** Has the files from machines of others that no command names. Python cannot import from a folder of this name. */
+/** Has the files of others that no command names. Python cannot import from a folder of this name. */
 export const FROM_OTHERS = 'from-others'
 
 interface Origin {
@@ -25,7 +25,7 @@ interface Origin {
 
 interface OutputOptions {
   readonly mayReplace: boolean
-  /** the commands run in an image that may be a stranger's: hidden files would be its way out of the sandbox */
+  /** the commands run in an image that may be a stranger's: its files count as those of a machine of others */
   readonly inOthersImage?: boolean
   /** paths of the commands that an earlier call has done: else one lie in this call could replace them all */
   readonly ofDone?: readonly string[]
@@ -82,6 +82,11 @@ export class OutputFiles {
     return this.#count
   }
 
+  /** Whether the rules for files of others hold, as they do for all that an image of others writes. */
+  doubts(byOthers: boolean): boolean {
+    return byOthers || this.#doubtsImage
+  }
+
   pathsOf(writer: number): readonly string[] {
     return [...(this.#paths.get(writer) ?? [])]
   }
@@ -96,20 +101,20 @@ export class OutputFiles {
   async place(client: ApiClient, file: FileRef, given: string, from: Origin, signal: AbortSignal): Promise<void> {
     if (given.length > MOST_PATH_CHARS)
       throw new NightshiftError('NS_E_PATH_UNSAFE', `a command wrote a path of ${given.length} characters`)
-    const isDoubted = from.byOthers || this.#doubtsImage
+    const byOthers = this.doubts(from.byOthers)
     // "./a" and "a" are one file
-    const path = isDoubted ? keptName(normalize(given)) : normalize(given)
+    const path = byOthers ? keptName(normalize(given)) : normalize(given)
     this.#isObeyed ??= await obeyedIn(this.#folder)
-    const isUnnamed = from.byOthers && !this.#mayReplace && !from.named.has(normalize(given))
+    const isUnnamed = byOthers && !this.#mayReplace && !from.named.has(normalize(given))
     const placed = isUnnamed ? join(FROM_OTHERS, path) : path
     // that folder may be a link, too
-    if (isDoubted && ((await this.#isObeyed(path)) || (isUnnamed && (await this.#isObeyed(placed))))) {
+    if (byOthers && ((await this.#isObeyed(path)) || (isUnnamed && (await this.#isObeyed(placed))))) {
       this.leftOut.push(given)
       return
     }
     checkStaysInside(path)
     if (isUnnamed) this.unnamed.push(path)
-    await this.#write(client, file, placed, from, signal)
+    await this.#write(client, file, placed, { ...from, byOthers }, signal)
   }
 
   /** Removes the files of a result that has proved wrong. Those that were changed since stay. */

@@ -262,9 +262,13 @@ function report(call: Call, collector: Collector, outputs: OutputFiles, ms: numb
   if (outputs.unnamed.length > 0)
     say(
       `${namesOf(outputs.unnamed)} went to ${FROM_OTHERS}/, as the command does not name such files; ` +
-        'if you trust the machines, --overwrite puts them among yours'
+        `if you trust ${isByOthers(call) ? 'the machines' : 'who made the image'}, --overwrite puts them among yours`
     )
-  if (outputs.replaced.length > 0) say(`machines of others replaced ${namesOf(outputs.replaced)} of an earlier call`)
+  if (outputs.replaced.length > 0)
+    say(
+      `${isByOthers(call) ? 'machines of others' : 'the image'} ` +
+        `replaced ${namesOf(outputs.replaced)} of an earlier call`
+    )
   if (outputs.leftOut.length > 0)
     say(
       `${namesOf(outputs.leftOut)} left out: ` +

@@ -83,7 +83,7 @@ async function map(accepted: readonly ChunkResult[], ...options: readonly string
 it.each([
   ['a machine of others that the coordinator trusts brings none', true, ['--image', 'busybox'], ['from-others']],
   ['a machine of its user brings', true, [], ['.profile', 'json.py']],
-  ["a stranger's image brings no hidden one", false, ['--image', 'busybox'], ['json.py']],
+  ["a stranger's image brings none", false, ['--image', 'busybox'], ['from-others']],
   ['an image that its user trusts brings all', false, ['--image', 'busybox', '--overwrite'], ['.profile', 'json.py']]
 ])('%s of the files that programs obey', async (_, hasFriends, options, placed) => {
   trustsOthers = hasFriends
@@ -93,6 +93,19 @@ it.each([
   hear('stderr', () => undefined)
   expect(await runCommand(['node', 'nightshift', 'map', '--data', here, ...options, '--', 'pack', ':::', 'a'])).toBe(0)
   expect((await readdir('.')).sort()).toEqual(placed)
+})
+
+it("a stranger's image brings what the command names to its place, and replaces no script of the user", async () => {
+  trustsOthers = false
+  const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
+  const here = await folder({ 'api.json': { url, token: 'token' } })
+  await writeFile('sim.py', 'mine')
+  results = [result(0, { 'a.csv': 'data', 'sim.py': 'code' })]
+  hear('stderr', () => undefined)
+  const words = ['--data', here, '--image', 'python', '--', 'python3', 'sim.py', '{}.csv', ':::', 'a']
+  expect(await runCommand(['node', 'nightshift', 'map', ...words])).toBe(0)
+  expect((await readdir('.')).sort()).toEqual(['a.csv', 'sim.py', 'sim.py.new'])
+  expect(await readFile('sim.py', 'utf8')).toBe('mine')
 })
 
 it('a command that runs again does not replace the files of those that are done', async () => {
