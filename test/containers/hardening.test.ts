@@ -2,8 +2,9 @@ import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
+import http from 'node:http'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { argumentsWith } from '../support/arguments.ts'
 import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
@@ -17,6 +18,16 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   }, 60_000)
   afterAll(async () => {
     await rig.close()
+  })
+
+  it.runIf(HAS_ENGINE)('has its variables in no address of a request, as engines log those', async () => {
+    const request = vi.spyOn(http, 'request')
+    onTestFinished(() => request.mockRestore())
+    const { log } = await rig.run(image, 'echo $KEY', { task: { env: { KEY: 'secret' } } })
+    expect(log).toBe('secret\n')
+    const paths = request.mock.calls.map(([options]) => (options as http.RequestOptions).path).join()
+    expect(paths).toContain('/containers/create')
+    expect(paths).not.toContain('secret')
   })
 
   it('keeps the contract: folders, variables, working directory', async () => {

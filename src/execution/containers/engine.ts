@@ -218,6 +218,17 @@ export async function removeLeftovers(engine: ContainerEngine, node: string): Pr
   return removed
 }
 
+/**
+ * The library would repeat the whole description in the address of its request. That is long, and engines write it to
+ * their logs, with the keys that an app is given.
+ */
+export async function createContainer(
+  engine: ContainerEngine,
+  spec: Docker.ContainerCreateOptions
+): Promise<Docker.Container> {
+  return await engine.api.createContainer({ _query: {}, _body: spec } as Docker.ContainerCreateOptions)
+}
+
 /** Removes a container with its volumes. A container that is gone already is no error. */
 export async function removeContainer(engine: ContainerEngine, id: string): Promise<void> {
   try {

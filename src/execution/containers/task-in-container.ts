@@ -9,7 +9,7 @@ import { taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'
 import type { ReadyImage } from './image-store.ts'
-import { failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
+import { createContainer, failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
 import { fenceFromInside } from './egress-network.ts'
 import type { GpuDevice, GpuPool } from './gpu-pool.ts'
@@ -174,7 +174,8 @@ class ContainerRun {
     if (isFenced(container) && runtime !== undefined && workspace.egress !== undefined)
       mounts.push({ host: workspace.egress.resolver, target: '/etc/resolv.conf', writable: false })
     try {
-      return await workspace.engine.api.createContainer(
+      return await createContainer(
+        workspace.engine,
         containerSpec(
           {
             task,
