@@ -71,7 +71,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     })
     watch = new RunWatch(bounds, running)
     // a short one has ended before the watch looks
-    void running.measure()
+    void running.readUsage()
     const fenced = running.fence()
     const end = await Promise.race([container.wait() as Promise<{ StatusCode: number }>, watch.lost])
     if (end === undefined) throw new TaskFailure(engineGone())
@@ -187,19 +187,20 @@ class RunningContainer implements Watched {
 
   async check(): Promise<Failure | undefined> {
     // the machine's owner comes first
-    return (await this.#limitCores()) ? await this.measure() : cancelledFailure()
+    if (!(await this.#limitCores())) return cancelledFailure()
+    const [full] = await Promise.all([this.#fullness().catch(() => undefined), this.readUsage()])
+    return full === undefined ? undefined : areaFull(full, this.#bounds.limits)
   }
 
-  async measure(): Promise<Failure | undefined> {
-    const { usage, used, limits } = this.#bounds
-    const [sample, full] = await Promise.all([usage.read(this.#container.id), this.#fullness().catch(() => undefined)])
+  async readUsage(): Promise<void> {
+    const { usage, used } = this.#bounds
+    const sample = await usage.read(this.#container.id)
     used.cpuMs += Math.max(0, (sample?.cpuMs ?? 0) - this.peak.cpuMs)
     if (sample !== undefined)
       this.peak = {
         cpuMs: Math.max(this.peak.cpuMs, sample.cpuMs),
         peakBytes: Math.max(this.peak.peakBytes, sample.peakBytes)
       }
-    return full === undefined ? undefined : areaFull(full, limits)
   }
 
   /** Kills it where it cannot be fenced, and says why. */

@@ -8,14 +8,14 @@ const UID = process.getuid?.() ?? 0
 const OF_USER = `user.slice/user-${UID}.slice/user@${UID}.service/user.slice`
 
 /** Where engines put a container's control group, in both versions of cgroups. */
-const GROUPS: readonly ((id: string) => string)[] = [
-  id => `docker/${id}`,
-  id => `system.slice/docker-${id}.scope`,
-  id => `libpod_parent/libpod-${id}`,
-  id => `machine.slice/libpod-${id}.scope`,
-  id => `${OF_USER}/docker-${id}.scope`,
-  id => `${OF_USER}/libpod-${id}.scope`
-]
+const GROUPS: Readonly<Record<EngineInfo['name'], readonly ((id: string) => string)[]>> = {
+  docker: [id => `docker/${id}`, id => `system.slice/docker-${id}.scope`, id => `${OF_USER}/docker-${id}.scope`],
+  podman: [
+    id => `libpod_parent/libpod-${id}`,
+    id => `machine.slice/libpod-${id}.scope`,
+    id => `${OF_USER}/libpod-${id}.scope`
+  ]
+}
 
 /**
  * Reads processor time and peak memory from the kernel, which costs far less than a question to the engine. A control
@@ -23,10 +23,11 @@ const GROUPS: readonly ((id: string) => string)[] = [
  */
 export class UsageReader {
   readonly #v2: boolean
-  #groups = GROUPS
+  #groups: readonly ((id: string) => string)[]
 
   constructor(info: EngineInfo) {
     this.#v2 = info.cgroupVersion === 2
+    this.#groups = GROUPS[info.name]
   }
 
   /** Undefined when the container's control group is not found. */

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { opendir, rm } from 'node:fs/promises'
+import { opendir, rm, rmdir, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 
@@ -11,23 +11,29 @@ const FEW = 512
 
 /** Removes a folder whose names and number of files strangers choose. Nothing may change it meanwhile. */
 export async function removeFolder(path: string): Promise<void> {
-  // Node looks at all files at once: with a hundred thousand of them it does nothing else for seconds
-  const isSmall = await hasFew(path).catch((error: NodeJS.ErrnoException) => error.code === 'ENOENT')
-  if (!isSmall) return await removeTree(path)
-  // it fails on names that are not text
-  await rm(path, { recursive: true, force: true }).catch(async () => await removeTree(path))
+  // Node's `rm` looks at all files at once: with a hundred thousand of them it does nothing else for seconds
+  const isGone = await rmdir(path).then(
+    () => true,
+    // a link gives another error, and is not followed
+    async ({ code }: NodeJS.ErrnoException) =>
+      code === 'ENOENT' || (code === 'ENOTEMPTY' && (await removeFew(path).catch(() => false)))
+  )
+  if (!isGone) await removeTree(path)
 }
 
-async function hasFew(root: string): Promise<boolean> {
-  let count = 0
-  const folders = [root]
-  for (let folder = folders.pop(); folder !== undefined; folder = folders.pop()) {
+/** @returns false where it has too many, and leaves them */
+async function removeFew(root: string): Promise<boolean> {
+  const [folders, files]: [string[], string[]] = [[root], []]
+  for (const folder of folders) {
     for await (const entry of await opendir(folder)) {
       // what is below a name that is not text cannot be counted
-      if (++count > FEW || entry.name.includes('\uFFFD')) return false
-      if (entry.isDirectory()) folders.push(join(folder, entry.name))
+      if (folders.length + files.length > FEW || entry.name.includes('\uFFFD')) return false
+      const kind = entry.isDirectory() ? folders : files
+      kind.push(join(folder, entry.name))
     }
   }
+  await Promise.all(files.map(async file => await unlink(file)))
+  for (const folder of folders.reverse()) await rmdir(folder)
   return true
 }
 
