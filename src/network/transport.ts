@@ -22,6 +22,7 @@ import { keepStrangersDirect } from './limits/open-port.ts'
 import { Bans, PeerFault } from './peer-faults.ts'
 import { PortForwarding } from './reach/port-forwarding.ts'
 import { Reach } from './reach/reach.ts'
+import { watchSeenAt } from './reach/seen-at.ts'
 import { Traffic } from './traffic.ts'
 import { boundUnread } from './limits/unread-bytes.ts'
 
@@ -213,6 +214,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     }
   })
   const client = new BlobClient(node)
+  const seenAt = watchSeenAt(node)
   const forwarding = options.upnp === true ? new PortForwarding({ own: node.services.own, log }) : undefined
   const stopUnread = local ? undefined : boundUnread({ node, isNamed: isNamedOrTold, log })
   const takesStrangers = role === 'coordinator' && !local && protector === undefined
@@ -252,6 +254,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     self: identity.peerId,
     traffic: () => traffic.bytes,
     addresses: which => node.services.own.all(which),
+    seenAt,
     reachability: () => reach.view(),
     frames: () => frames,
     peers: () => control.peers(),

@@ -167,6 +167,8 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
             log
           })))
     if (options.sandboxes === undefined) opened.onClose('executors', async () => await closeExecutors(sandboxes))
+    // the self-test comes before the network
+    let seenAt: Transport['seenAt'] = () => []
     const containers = createContainerExecutor(withinDisk(containerOptions, state.owner.rules), {
       dataDir,
       node: identity.peerId,
@@ -176,6 +178,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       gpus: hardware.gpus,
       niceness,
       imageNames: () => state.owner.rules?.images,
+      seenAt: () => seenAt(),
       log
     })
     opened.add('containers', containers)
@@ -223,6 +226,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
         log
       })
     )
+    seenAt = transport.seenAt
     const hook = options.hook?.(slots) ?? {}
     const locks = new ContentLocks()
     const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })

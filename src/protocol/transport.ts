@@ -54,6 +54,8 @@ export interface Transport {
   readonly self: string
   /** all addresses at which others can reach this node, with its peer id; `isSure`: none that only peers have named */
   readonly addresses: (which?: { readonly isSure: boolean }) => readonly string[]
+  /** the public IPv4 addresses at which its peers say that they see it, the most named first; any may be a lie */
+  readonly seenAt: () => readonly string[]
   /** whether others can dial it */
   readonly reachability: () => Reachability
   readonly peers: () => readonly string[]

@@ -69,6 +69,7 @@ export class Bench {
       transport: {
         self: 'coordinator',
         addresses: () => [],
+        seenAt: () => [],
         reachability: () => ({ dialable: 'unknown', addresses: [] }),
         peers: () => [],
         traffic: () => 0,

@@ -64,6 +64,7 @@ class Worker {
       transport: {
         self: 'worker',
         addresses: () => [],
+        seenAt: () => [],
         reachability: () => ({ dialable: 'unknown', addresses: [] }),
         peers: () => [],
         traffic: () => 0,

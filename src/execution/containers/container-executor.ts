@@ -41,6 +41,8 @@ export interface ContainerExecutorOptions {
   readonly imageNames?: () => OwnerRules['images'] | undefined
   /** tasks that ask for it may reach the internet, but not this machine's network; default false */
   readonly egress?: boolean
+  /** the public addresses at which peers say that they see this machine; default: none */
+  readonly seenAt?: () => readonly string[]
   /** the engine's name of an OCI runtime that every container must use */
   readonly runtime?: string
   readonly gpus?: readonly GpuDevice[]
@@ -196,6 +198,7 @@ export class ContainerExecutor implements Executor {
         imageNames: this.#options.imageNames,
         egress: this.#options.egress === true,
         runtime: this.#options.runtime,
+        seenAt: this.#options.seenAt ?? (() => []),
         onTraffic: bytes => (this.#used.trafficBytes += bytes),
         log: this.#log
       },

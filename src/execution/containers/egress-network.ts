@@ -11,6 +11,7 @@ import { publicNetworks } from '../../sources/network-guard.ts'
 import { ConnectionTable, forgetConnections, liftNeighbourLimit } from './connection-table.ts'
 import { EgressWatch } from './egress-watch.ts'
 import { type ContainerEngine, statusOf } from './engine.ts'
+import { RouterAddresses } from './router-addresses.ts'
 
 const run = promisify(execFile)
 const NETWORK = 'nightshift-egress'
@@ -72,6 +73,8 @@ export interface Egress {
   readonly resolver: string
   /** to be called before each task: a node that closes takes away what no task uses, and this machine may have moved */
   readonly prepare: () => Promise<void>
+  /** to be called with the first process of each task, once that runs */
+  readonly fence: (pid: number) => Promise<void>
   readonly close: () => Promise<void>
 }
 
@@ -79,18 +82,20 @@ interface EgressOptions {
   readonly scratchDir: string
   /** that of all containers, where the owner names one */
   readonly runtime: string | undefined
+  /** see `RouterAddresses` */
+  readonly seenAt: () => readonly string[]
   readonly onTraffic: (bytes: number) => void
   readonly log: (message: string) => void
 }
 
 /**
- * Makes a network for tasks that may reach the internet. A firewall keeps them from each other, from this machine and
- * from its neighbours, but for questions to its name servers. Returns undefined and logs the reason where it cannot be
- * set up; no task gets a network then.
+ * Makes a network for tasks that may reach the internet. A firewall keeps them from each other, from this machine,
+ * its routers and its neighbours, but for questions to its name servers. Returns undefined and logs the reason where it
+ * cannot be set up; no task gets a network then.
  */
 export async function openEgress(
   engine: ContainerEngine,
-  { scratchDir, runtime, onTraffic, log }: EgressOptions
+  { scratchDir, runtime, seenAt, onTraffic, log }: EgressOptions
 ): Promise<Egress | undefined> {
   // an app that makes a user namespace there may give itself any address: one of IPv6, or that of another task
   if (engine.isOpenGvisor(runtime)) {
@@ -101,6 +106,7 @@ export async function openEgress(
     log('Tasks get no network: the fence around it needs Docker Engine and a node run by root')
     return undefined
   }
+  const routers = new RouterAddresses(seenAt)
   let hasBegun = false
   try {
     for (const program of PROGRAMS) await run(program, ['--version'], { timeout: COMMAND_MS })
@@ -108,19 +114,20 @@ export async function openEgress(
     // two at once would both make the network
     const inTurn = pLimit(1)
     const resolver = join(scratchDir, 'resolv.conf')
-    const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine, resolver)
+    const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine, routers, resolver)
     await prepare()
     const connections = new ConnectionTable(async () => await subnetOf(engine))
     const raise = async (): Promise<void> =>
-      await inTurn(async () => (hasBridge() ? await raiseFence(engine) : undefined))
+      await inTurn(async () => (hasBridge() ? await raiseFence(engine, routers) : undefined))
     const watch = new EgressWatch({ bridge: BRIDGE, connections, raise, onTraffic, log })
     return {
       network: NETWORK,
       resolver,
       prepare,
+      fence: async pid => await fenceFromInside(pid, routers),
       close: async () => {
         watch.close()
-        await inTurn(closeEgress, engine, log)
+        await inTurn(closeEgress, engine, routers, log)
       }
     }
   } catch (error) {
@@ -129,16 +136,16 @@ export async function openEgress(
         ? 'to write in /proc/sys'
         : 'the packages "iptables", "conntrack" and "util-linux"'
     log(`Tasks get no network: the fence around it could not be built: ${errorMessage(error)}. It needs ${needs}.`)
-    if (hasBegun) await closeEgress(engine, log)
+    if (hasBegun) await closeEgress(engine, routers, log)
     return undefined
   }
 }
 
-async function prepareEgress(engine: ContainerEngine, resolver: string): Promise<void> {
+async function prepareEgress(engine: ContainerEngine, routers: RouterAddresses, resolver: string): Promise<void> {
   await makeNetwork(engine)
   // an engine in a virtual machine, or outside of this node's container, is behind another firewall
   if (!hasBridge()) throw new Error('the engine has another network than this node')
-  await raiseFence(engine)
+  await raiseFence(engine, routers)
   // the fence has no rules for it, and a task may have an address of it after all
   if (existsSync(NO_IP6) && readFileSync(NO_IP6, 'utf8').trim() !== '1') await writeFile(NO_IP6, '1')
   const servers = nameServers()
@@ -150,10 +157,11 @@ async function prepareEgress(engine: ContainerEngine, resolver: string): Promise
 }
 
 /** All rules are replaced in one step, so their order is always the same. */
-async function raiseFence(engine: ContainerEngine): Promise<void> {
+async function raiseFence(engine: ContainerEngine, routers: RouterAddresses): Promise<void> {
+  await routers.look()
   const subnet = await subnetOf(engine)
   await replaceChains(async hook => {
-    const lines = rulesOf(hook, subnet).map(rule => `-A ${chainOf(hook)} ${rule}`)
+    const lines = rulesOf(hook, subnet, routers).map(rule => `-A ${chainOf(hook)} ${rule}`)
     const place = await placeOfJump(hook)
     // an engine that starts again puts its own rule first, which leaves tasks their ports
     if (place > 0) lines.push(`-D ${jumpOf(hook)}`)
@@ -168,12 +176,12 @@ async function raiseFence(engine: ContainerEngine): Promise<void> {
  * that away, and an app can wait a day for such a moment.
  * @param pid of its first process
  */
-export async function fenceFromInside(pid: number): Promise<void> {
+async function fenceFromInside(pid: number, routers: RouterAddresses): Promise<void> {
   const script = [
     '*filter',
     `-I INPUT -d ${NAME_SERVER} ${dropAbove(NAME_PACKETS, 'dstip')}`,
     // its own address is a private one too
-    ...['-o lo -j RETURN', ...closingRules(closedRanges())].map(rule => `-A OUTPUT ${rule}`),
+    ...['-o lo -j RETURN', ...closingRules(closedRanges(routers))].map(rule => `-A OUTPUT ${rule}`),
     'COMMIT'
   ]
   await restore(script, ['nsenter', `--net=/proc/${pid}/ns/net`])
@@ -183,12 +191,16 @@ export async function fenceFromInside(pid: number): Promise<void> {
  * Removes the network and its firewall rules, unless a task of another node still uses them. An engine that is away
  * keeps them until a node finds it again.
  */
-async function closeEgress(engine: ContainerEngine, log: EgressOptions['log']): Promise<void> {
+async function closeEgress(
+  engine: ContainerEngine,
+  routers: RouterAddresses,
+  log: EgressOptions['log']
+): Promise<void> {
   try {
     const subnet = await removeNetwork(engine)
     await removeFence().finally(async () => {
       // another node has made the network again meanwhile
-      if (hasBridge()) await raiseFence(engine)
+      if (hasBridge()) await raiseFence(engine, routers)
     })
     // the next network may have other addresses, and would not count these
     if (subnet !== undefined) await forgetConnections(subnet)
@@ -246,18 +258,18 @@ async function makeNetwork(engine: ContainerEngine): Promise<void> {
 }
 
 /** The first that fits a packet decides. */
-function rulesOf(hook: Hook, subnet: string): readonly string[] {
+function rulesOf(hook: Hook, subnet: string, routers: RouterAddresses): readonly string[] {
   if (hook === 'POSTROUTING')
     return WITH_PORTS.map(kind => `-s ${subnet} ! -o ${BRIDGE} -p ${kind} -j MASQUERADE --to-ports ${OUTER_PORTS}`)
   return [
     `-m conntrack ! --ctstatus CONFIRMED ${dropAbove(NEW_CONNECTIONS, 'srcip')}`,
-    ...closingRules(hook === 'INPUT' ? ['0.0.0.0/0'] : closedRanges())
+    ...closingRules(hook === 'INPUT' ? ['0.0.0.0/0'] : closedRanges(routers))
   ]
 }
 
-function closedRanges(): readonly string[] {
+function closedRanges(routers: RouterAddresses): readonly string[] {
   const neighbours = publicNetworks().filter(({ family }) => family === 'ipv4')
-  return [...BLOCKED, ...neighbours.map(({ address, bits }) => `${address}/${bits}`)]
+  return [...BLOCKED, ...routers.found, ...neighbours.map(({ address, bits }) => `${address}/${bits}`)]
 }
 
 function closingRules(closed: readonly string[]): readonly string[] {

@@ -54,6 +54,8 @@ interface ContainerHost {
   readonly niceness?: () => number
   /** names of images that the owner's settings allow and deny; default: all are allowed */
   readonly imageNames?: () => OwnerRules['images'] | undefined
+  /** the public addresses at which peers say that they see this machine; default: none */
+  readonly seenAt?: () => readonly string[]
   readonly log: Logger
 }
 

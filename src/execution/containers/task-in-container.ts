@@ -11,7 +11,6 @@ import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'
 import type { ReadyImage } from './image-store.ts'
 import { createContainer, failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
-import { fenceFromInside } from './egress-network.ts'
 import type { GpuDevice, GpuPool } from './gpu-pool.ts'
 import type { KernelWatch } from './kernel-watch.ts'
 import type { Workspace } from './workspace.ts'
@@ -142,7 +141,7 @@ class ContainerRun {
                 usage: workspace.usage,
                 sockets: workspace.sockets,
                 used: host.used,
-                fence: isFenced(container) ? fenceFromInside : undefined,
+                fence: isFenced(container) ? workspace.egress?.fence : undefined,
                 logs: this.#logs,
                 signal,
                 gate: io.gate,

@@ -61,6 +61,8 @@ interface WorkspaceOptions {
   readonly egress: boolean
   /** that of all containers, where the owner names one */
   readonly runtime: string | undefined
+  /** see `RouterAddresses` */
+  readonly seenAt: () => readonly string[]
   /** told of the bytes to and from the internet */
   readonly onTraffic: (bytes: number) => void
   readonly log: (message: string) => void

@@ -1,7 +1,7 @@
 import type { PeerId } from '@libp2p/interface'
 import { peerIdFromPublicKey } from '@libp2p/peer-id'
 import { LengthPrefixedDecoder } from '@libp2p/utils'
-import { CODE_P2P, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
+import { CODE_IP4, CODE_P2P, CODE_TCP, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
 // the packages do not export these files
 import { HopMessage, StopMessage } from '../../../node_modules/@libp2p/circuit-relay-v2/dist/src/pb/index.js'
@@ -62,10 +62,15 @@ whenDecoded(PublicKey, ({ Type }) => {
 
 /** Room for a hundred addresses. */
 const SIGNED_RECORD_BYTES = 4096
+/** Of where a peer sees this node, only `/ip4/…/tcp/…` is of use. */
+const IP4_TCP_BYTES = 8
 
 whenDecoded(Identify, said => {
   said.listenAddrs = []
-  delete said.observedAddr
+  const seen = said.observedAddr
+  if (seen?.[0] === CODE_IP4 && seen[5] === CODE_TCP && seen.length >= IP4_TCP_BYTES)
+    said.observedAddr = seen.slice(0, IP4_TCP_BYTES)
+  else delete said.observedAddr
   if ((said.signedPeerRecord?.length ?? 0) > SIGNED_RECORD_BYTES) delete said.signedPeerRecord
 })
 whenDecoded(HopMessage, ({ peer }) => peer?.addrs.splice(0))
