@@ -54,6 +54,8 @@ interface Lease {
   readonly showsAtOnce?: true
   /** its worker was drawn by lot when a result had been shown already, or it is a copy of such an attempt */
   isCheck?: true
+  /** its worker was not proven when it was leased, in a job that goes by reputation */
+  readonly ofNewcomer?: true
   /** it was leased when no worker could take its chunk within its credit */
   readonly isExtra?: true
   /** empty where nothing is held: for runs of the coordinator itself and of own machines, which cost nothing */

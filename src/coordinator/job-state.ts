@@ -164,7 +164,7 @@ export interface JobRecord {
   disputes: number
   /** strikes given for its results */
   strikes: number
-  /** leases of fresh chunks to workers on probation */
+  /** times that workers on probation began a chunk, see `mayBegin` */
   strangers: number
   readonly checks: { -readonly [key in keyof JobChecks]: JobChecks[key] }
   /** sum over the verified chunks of the chance that each is wrong, millionths */

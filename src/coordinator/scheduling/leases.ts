@@ -35,7 +35,7 @@ import {
   worksForFree
 } from './trust.ts'
 import { noLeaseLeft, spendLease } from './leases-in-vain.ts'
-import { countRun, isFull, nextChunk, provenAwards } from './next-chunk.ts'
+import { countBegun, countRun, isFull, isNewcomer, nextChunk, provenAwards } from './next-chunk.ts'
 import { isFreeWithin, lineOf } from './work-left.ts'
 
 /** A job that could lease chunks in this turn. */
@@ -97,7 +97,7 @@ function lessorOf(turn: Turn, job: Job): Lessor | undefined {
 }
 
 /** Makes a value when it is first asked for: most turns need none that looks at all workers. */
-function once<T extends object>(make: () => T): () => T {
+export function once<T extends object>(make: () => T): () => T {
   let made: T | undefined
   return () => (made ??= make())
 }
@@ -214,7 +214,7 @@ function leasesByReputation(turn: Turn, job: Job, worker: string): number {
 }
 
 /** The first worker of a chunk decides how many it needs: a proven one runs it alone. */
-function expectReplicas(turn: Turn, job: Job, chunk: Chunk, worker: string): void {
+function expectReplicas(job: Job, chunk: Chunk, isStranger: boolean): void {
   if (
     !isAdaptive(job) ||
     chunk.disputed ||
@@ -222,9 +222,7 @@ function expectReplicas(turn: Turn, job: Job, chunk: Chunk, worker: string): voi
     chunk.attempts.some(attempt => attemptIsOpen(attempt.state))
   )
     return
-  const stranger = !isProven(turn.state, job, worker, turn.now)
-  chunk.quorum = stranger ? 2 : 1
-  if (stranger) job.record.strangers++
+  chunk.quorum = isStranger ? 2 : 1
 }
 
 export function lease(
@@ -235,7 +233,9 @@ export function lease(
   worker: WorkerView,
   how: Pick<Attempt, 'isExtra'> = {}
 ): void {
-  expectReplicas(turn, job, chunk, worker.peer)
+  const isStranger = isNewcomer(turn, job, worker)
+  if (isStranger) countBegun(turn, job, chunk, worker)
+  expectReplicas(job, chunk, isStranger)
   job.secondWorkers.delete(chunk.index)
   countRun(turn, job, worker)
   spendLease(turn, job, worker)
@@ -254,6 +254,7 @@ export function lease(
     ...(own ? { own } : {}),
     ...(own && trusted && needsNoOther(job, chunk) ? { showsAtOnce: true } : {}),
     ...(isAdaptive(job) && revealedAttempts(chunk).length > 0 ? { isCheck: true } : {}),
+    ...(isStranger ? { ofNewcomer: true } : {}),
     ...how,
     holdId: own ? '' : holdIdOf(id),
     leasedAt: turn.now,

@@ -1,8 +1,7 @@
 import { STRANGER_SHARE } from '../../verification/worker-reputation.ts'
-import { attemptIsOpen } from '../../model/states.ts'
-import { hostOf, openAttempts } from '../attempt.ts'
-import { affordsTooFew } from '../payment/agreements.ts'
-import type { Chunk, Job } from '../job-state.ts'
+import { type Attempt, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
+import { affordsTooFew, canAfford } from '../payment/agreements.ts'
+import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { drawChecker } from './check-draws.ts'
@@ -64,23 +63,56 @@ export function nextChunk(
   begins: boolean
 ): Chunk | undefined {
   if (!hasRunsLeft(turn, job, worker)) return undefined
-  const isStranger = isAdaptive(job) && !isProven(turn.state, job, worker.peer, turn.now)
-  const mayBegin = !isFull(job)
+  const isStranger = isNewcomer(turn, job, worker)
+  const hasPlace = !isFull(job)
   let looked = 0
   for (const index of job.wanting) {
     const chunk = job.chunks[index]
-    const isOpen =
-      chunk !== undefined && (begins || chunkNumericClass(chunk) !== undefined) && (mayBegin || job.active.has(index))
+    // not counted as looked at: the checks that let it begin more wait behind these
+    if (chunk === undefined || (isStranger && !mayBegin(turn, job, chunk, worker, proven))) continue
+    const isOpen = (begins || chunkNumericClass(chunk) !== undefined) && (hasPlace || job.active.has(index))
     if (isOpen && mayRun(job, chunk, worker, turn.now) && mayCheck(turn, job, chunk, worker)) {
       const byProven = wantsProven(turn, job, chunk, proven)
-      if (!(isStranger && byProven) && isTurnOf(turn, job, chunk, worker, byProven ? proven : undefined)) return chunk
+      if (!(isStranger && byProven) && isTurnOf(turn, job, chunk, worker, proven, byProven)) return chunk
     }
     if (++looked >= LOOK_AHEAD) break
   }
-  if (!begins || !mayBegin || (isStranger && strangersHaveTheirShare(turn, job, proven()))) return undefined
+  if (!begins || !hasPlace || (isStranger && strangersHaveTheirShare(turn, job, proven()))) return undefined
   if (!hasFresh(turn, job, worker) || (isStranger && !mayBeginAnother(turn, job, worker))) return undefined
-  if (isStranger) countBegun(turn, job, worker)
   return job.chunks[job.freshFrom++]
+}
+
+export function isNewcomer({ state, now }: Turn, job: Job, { peer }: WorkerView): boolean {
+  return isAdaptive(job) && !isProven(state, job, peer, now)
+}
+
+/**
+ * False for a chunk that a newcomer would begin beyond its limits. A key that is used once loses nothing when it is
+ * caught, so each beginning is a free try to have a lie checked by accomplices. That goes for a chunk that was given
+ * back too, and for a copy: the proven worker that has it can leave it to the newcomer.
+ */
+export function mayBegin(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  worker: WorkerView,
+  proven: () => readonly WorkerView[]
+): boolean {
+  if (!wouldBegin(chunk) || !isNewcomer(turn, job, worker)) return true
+  if (!mayBeginAnother(turn, job, worker)) return false
+  const couldTake = (other: WorkerView): boolean => {
+    const award = job.awards.get(other.peer)
+    return mayRun(job, chunk, other, Infinity) && (award === undefined || canAfford(turn, job, award))
+  }
+  return !strangersHaveTheirShare(turn, job, proven()) || !proven().some(couldTake)
+}
+
+function wouldBegin(chunk: Chunk): boolean {
+  return revealedAttempts(chunk).length === 0 && newcomerOf(chunk) === undefined
+}
+
+function newcomerOf(chunk: Chunk): Attempt | undefined {
+  return openAttempts(chunk).find(({ ofNewcomer, isCheck }) => ofNewcomer === true && isCheck !== true)
 }
 
 function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
@@ -128,18 +160,16 @@ export function countRun(turn: Turn, job: Job, worker: WorkerView): void {
 export function canBeginFresh(turn: Turn, job: Job, workers: readonly WorkerView[]): boolean {
   if (isFull(job)) return false
   const isForStrangers = !strangersHaveTheirShare(turn, job, provenAwards(turn, job))
-  const mayBegin = (worker: WorkerView): boolean =>
-    !isAdaptive(job) ||
-    isProven(turn.state, job, worker.peer, turn.now) ||
-    (isForStrangers && mayBeginAnother(turn, job, worker))
-  return workers.some(worker => hasFresh(turn, job, worker) && mayBegin(worker) && hasRunsLeft(turn, job, worker))
+  const isAllowed = (worker: WorkerView): boolean =>
+    !isNewcomer(turn, job, worker) || (isForStrangers && mayBeginAnother(turn, job, worker))
+  return workers.some(worker => hasFresh(turn, job, worker) && isAllowed(worker) && hasRunsLeft(turn, job, worker))
 }
 
 /** What a turn finds out once of a job. */
 interface Facts {
   /** undecided chunks that strangers of each host began */
   readonly begun: Map<string, number>
-  /** verified results of each host for apps of this class */
+  /** verified results of the newcomers of each host for apps of this class */
   readonly passes: ReadonlyMap<string, number>
   /** see `mostUndecidedOf` */
   readonly mostUndecided: number
@@ -155,6 +185,8 @@ interface Facts {
   readonly areEnoughFree: boolean
   /** see `affordsTooFew`; unset until it is asked for */
   affordsTooFew?: boolean
+  /** see `strangersHaveTheirShare`; unset until it is asked for */
+  isHalfProven?: boolean
 }
 const factsOfTurns = new WeakMap<Turn, Map<Job, Facts>>()
 
@@ -191,25 +223,26 @@ function mayBeginAnother(turn: Turn, job: Job, worker: WorkerView): boolean {
   return (begun.get(hostOf(worker)) ?? 0) < MOST_BEGUN + (passes.get(hostOf(worker)) ?? 0)
 }
 
-function countBegun(turn: Turn, job: Job, worker: WorkerView): void {
+/** A newcomer is about to get a lease of this chunk. */
+export function countBegun(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView): void {
+  if (!wouldBegin(chunk)) return
+  job.record.strangers++
   const { begun } = factsOf(turn, job)
   begun.set(hostOf(worker), (begun.get(hostOf(worker)) ?? 0) + 1)
 }
 
 function passesByHost(turn: Turn, job: Job): ReadonlyMap<string, number> {
   const hosts = new Map<string, number>()
-  for (const worker of awardedWorkers(turn.state, job))
+  for (const worker of awardedWorkers(turn.state, job).filter(awarded => isNewcomer(turn, job, awarded)))
     hosts.set(hostOf(worker), (hosts.get(hostOf(worker)) ?? 0) + passesFor(turn.state, job, worker.peer, turn.now))
   return hosts
 }
 
-function begunByHost({ active, chunks }: Job): Map<string, number> {
+function begunByHost(job: Job): Map<string, number> {
   const hosts = new Map<string, number>()
-  for (const index of active) {
-    const chunk = chunks[index]
-    const first = chunk?.attempts.find(({ state }) => attemptIsOpen(state))
-    // a proven worker runs a chunk alone
-    if (first === undefined || chunk?.quorum === 1) continue
+  for (const chunk of chunksAt(job, job.active)) {
+    const first = newcomerOf(chunk)
+    if (first === undefined) continue
     const host = hostOf(first)
     hosts.set(host, (hosts.get(host) ?? 0) + 1)
   }
@@ -219,27 +252,30 @@ function begunByHost({ active, chunks }: Job): Map<string, number> {
 /**
  * True when this worker may run a chunk that another one runs or has run: lots decide among all that could. The first
  * one to be free would often be of the other's coalition, and keep itself free for that.
- * @param proven draws from these; default: from all that take part
+ * @param ofProven draws from the proven ones, and not from all that take part
  */
 function isTurnOf(
   turn: Turn,
   job: Job,
   chunk: Chunk,
   worker: WorkerView,
-  proven: (() => readonly WorkerView[]) | undefined
+  proven: () => readonly WorkerView[],
+  ofProven: boolean
 ): boolean {
   const isCheck = isAdaptive(job) && openAttempts(chunk).length > 0
   // a host with many cheap keys wins nearly every lease, and could hand a chunk from key to key until it fails
   if (!isCheck && (worker.network === undefined || !wasHandedAround(chunk))) return true
   if (isCheck && waitsForMoney(turn, job, worker)) return false
-  const ofProven = proven !== undefined
   const before = job.secondWorkers.get(chunk.index)
   const isWaitedFor =
     before?.ofProven === ofProven && turn.now - before.at < patienceFor(turn, job) && takesPart(turn, job, before.peer)
   if (isWaitedFor) return before.peer === worker.peer
-  const candidates = proven?.() ?? participants(turn.state, job)
+  const candidates = ofProven ? proven() : participants(turn.state, job)
   const able = candidates.filter(
-    candidate => mayRun(job, chunk, candidate, turn.now) && takesPart(turn, job, candidate.peer)
+    candidate =>
+      mayRun(job, chunk, candidate, turn.now) &&
+      takesPart(turn, job, candidate.peer) &&
+      mayBegin(turn, job, chunk, candidate, proven)
   )
   const drawn = drawChecker(turn.state, job, chunk, able, able)
   if (drawn === undefined) return true
@@ -313,9 +349,10 @@ function wantsProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly 
 }
 
 /** True when half of the hosts are proven, and strangers had what is left for them. */
-function strangersHaveTheirShare({ state }: Turn, job: Job, proven: readonly WorkerView[]): boolean {
+function strangersHaveTheirShare(turn: Turn, job: Job, proven: readonly WorkerView[]): boolean {
   return (
     job.record.strangers >= Math.max(1, STRANGER_SHARE * job.record.chunkCount) &&
-    2 * independentAmong(proven) >= independentAmong(awardedWorkers(state, job))
+    (factsOf(turn, job).isHalfProven ??=
+      2 * independentAmong(proven) >= independentAmong(awardedWorkers(turn.state, job)))
   )
 }

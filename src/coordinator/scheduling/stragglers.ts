@@ -15,8 +15,8 @@ import { chunkNumericClass, comparesBytes } from './comparability.ts'
 import { hostsThere, runsOnCredit, workersThere } from './credit.ts'
 import { canBeTaken, mayRun, participants } from './eligibility.ts'
 import { usualMsOf, workMs } from './estimates.ts'
-import { lease } from './leases.ts'
-import { isFull, longestPatienceOf, mayCheck, provenAwards } from './next-chunk.ts'
+import { lease, once } from './leases.ts'
+import { isFull, longestPatienceOf, mayBegin, mayCheck, provenAwards } from './next-chunk.ts'
 import { canRunReference, drawByHost, independentAmong } from './trust.ts'
 
 /**
@@ -125,13 +125,15 @@ const PATIENCE = 4
  * @param isCheck the copy stands for a check, so that the lot is also among those that are not idle
  */
 function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[], isCheck: boolean): Award | undefined {
+  const allProven = once(() => provenAwards(turn, job))
   const able = idle.flatMap(award => {
     const worker = turn.state.workers.get(award.worker)
     // it may have got a copy just now
     if (!hasFreeSlot(worker) || !mayRun(job, chunk, worker, turn.now)) return []
-    return mayCheck(turn, job, chunk, worker) && canAfford(turn, job, award) ? [worker] : []
+    const isAllowed = mayCheck(turn, job, chunk, worker) && mayBegin(turn, job, chunk, worker, allProven)
+    return isAllowed && canAfford(turn, job, award) ? [worker] : []
   })
-  const checkers = new Set(able.length > 1 ? provenAwards(turn, job) : [])
+  const checkers = new Set(able.length > 1 ? allProven() : [])
   const proven = able.filter(worker => checkers.has(worker))
   const [all, ready] = proven.length > 0 ? [[...checkers], proven] : [participants(turn.state, job), able]
   const drawn = isCheck ? drawChecker(turn.state, job, chunk, all, ready) : drawByHost(ready, turn.state.chance)

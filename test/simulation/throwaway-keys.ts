@@ -1,0 +1,84 @@
+import { openAttempts, revealedAttempts } from '../../src/coordinator/attempt.ts'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
+import type { Chunk } from '../../src/coordinator/job-state.ts'
+import type { AttemptId } from '../../src/model/task.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const TASK_MS = 5000
+
+interface Plot {
+  readonly seed: number
+  readonly chunkCount: number
+  readonly hosts: number
+  readonly keysOfHost: number
+}
+
+/**
+ * Three hosts of ten each have a proven key that sits on its chunks, and leaves them to the newcomers among the keys of
+ * the three. Those show a lie where no honest worker has the chunk, hope for accomplices as checks, and never come back.
+ * @returns the chunks on which they tried that, and those on which it worked
+ */
+export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
+  const net = new SimulatedNetwork(seed, { unchecked: true, platforms: [] })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000, taskTimeout: 600 }, 900_000_000_000n)
+  const chunkAt = (index: number) => net.coordinator.jobs.get(ID)?.chunks[index] as Chunk
+  const liars = Array.from({ length: 0.3 * hosts }, (_, i) => `x${i}`)
+  const isKey = (worker: string): boolean => worker.startsWith('key')
+  const quick = { taskMs: 50, claimsMs: TASK_MS, coalition: 'x' }
+  const slots = Math.floor((0.8 * chunkCount) / liars.length)
+  for (const network of liars) net.addWorker(network, { ...quick, slots, network })
+  for (let i = liars.length; i < hosts; i++) net.addWorker(`w${i}`, { taskMs: TASK_MS, slots: 1, network: `w${i}` })
+  proveAll(net, record)
+  // without some right results, three that agree would not be credible
+  const apps = { [appClass(record.spec.app)]: { passes: 2, at: net.now } }
+  for (const network of liars)
+    for (let i = 0; i < keysOfHost; i++) {
+      const name = `key ${i} ${network}`
+      net.addWorker(name, { ...quick, slots: 1, network, lies: true })
+      net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+    }
+
+  const handle = net.onCoordinator.bind(net)
+  const held = new Map<string, CoordinatorEvent>()
+  const tries = new Set<number>()
+  const giveBack = (peer: string, attempt: AttemptId): void => {
+    handle({ kind: 'message', peer, message: { decline: { attempt, reason: { code: 'NOT_AS_BID', text: '' } } } })
+    net.deliver(peer, { recall: { attempt, reason: { code: 'SUPERSEDED', text: '' } } })
+  }
+  let showAt = Infinity
+  net.onCoordinator = event => {
+    if (event.kind === 'tick' && net.now >= showAt) {
+      for (const commit of held.values()) handle(commit)
+      held.clear()
+    }
+    if (event.kind !== 'message' || event.peer.startsWith('w')) return handle(event)
+    const { peer, message } = event
+    const id = (message.commit ?? message.reveal)?.attempt
+    const open = id === undefined ? [] : openAttempts(chunkAt(id.chunk))
+    const attempt = open.find(({ epoch }) => epoch === id?.epoch)
+    if (id === undefined || attempt === undefined) return handle(event)
+    const isOurs = open.every(({ worker }) => !worker.startsWith('w'))
+    const hasKey = open.some(({ worker }) => isKey(worker))
+    if (isKey(peer) && !isOurs) return giveBack(peer, id)
+    if (!isKey(peer) && hasKey && net.now >= showAt) return giveBack(peer, id)
+    if (message.commit !== undefined && attempt.isCheck !== true && net.now < showAt) {
+      // by then checks are not kept for proven workers any more
+      if (showAt === Infinity) showAt = net.now + 8 * TASK_MS
+      return void held.set(`${id.chunk}/${id.epoch}`, event)
+    }
+    handle(event)
+    if (!isKey(peer) || !revealedAttempts(chunkAt(id.chunk)).some(({ worker }) => worker === peer)) return
+    tries.add(id.chunk)
+    cut(net, [peer])
+  }
+  net.quiet(300)
+  net.submit(record, chunkCount)
+  net.run(1_500_000, () => net.now > showAt + 2 * TASK_MS)
+  // so many keys make the simulation slow
+  cut(net, [...net.workers.keys()].filter(isKey))
+  net.run(1_500_000)
+  return { net, record, tries: tries.size, wrong: net.wrong(ID).length }
+}
