@@ -56,6 +56,8 @@ interface Lease {
   isCheck?: true
   /** its worker was not proven when it was leased, in a job that goes by reputation */
   readonly ofNewcomer?: true
+  /** its result was looked at again, as its worker failed another check */
+  isDoubted?: true
   /** it was leased when no worker could take its chunk within its credit */
   readonly isExtra?: true
   /** empty where nothing is held: for runs of the coordinator itself and of own machines, which cost nothing */

@@ -15,13 +15,22 @@ interface Plot {
   /** the app has a comparator, and the files of a lie stay away when that asks for them */
   readonly withholds?: boolean
   readonly asksForPay?: boolean
+  /** the first accomplice keeps its copies and lies too, so that the other only ever checks */
+  readonly areThree?: boolean
+  /** the two have lost their passes in another job when their first check fails */
+  readonly areUnproven?: boolean
 }
 
 /**
  * Three proven hosts of ten. One sits on its chunks until an accomplice has a copy, so that its lies are shown outside
  * of any batch, all at once. The accomplice gives the copy back, and confirms the lies that it is drawn to check.
  */
-function pairedLies({ withholds = false, asksForPay = false }: Plot): SimulatedNetwork {
+function pairedLies({
+  withholds = false,
+  asksForPay = false,
+  areThree = false,
+  areUnproven = false
+}: Plot): SimulatedNetwork {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const app = withholds ? ({ determinism: 'fuzzy', comparator: 'compare' } as const) : {}
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 900_000_000_000n, app)
@@ -37,20 +46,25 @@ function pairedLies({ withholds = false, asksForPay = false }: Plot): SimulatedN
   const held = new Map<number, CoordinatorEvent>()
   const isCopy = ({ chunk, epoch }: AttemptId): boolean =>
     hasLiar({ chunk }) && chunkAt(chunk).attempts.find(attempt => attempt.epoch === epoch)?.isCheck !== true
+  const giveBack = (peer: string, attempt: AttemptId): void =>
+    handle({ kind: 'message', peer, message: { decline: { attempt, reason: { code: 'NOT_AS_BID', text: '' } } } })
   net.onCoordinator = event => {
     if (event.kind === 'results-stored' && withholds) {
       const isLie = event.value === resultHash({ exitCode: 0, files: [fileOf(event.chunk, true, 'x')] })
       const isCompared = openAttempts(chunkAt(event.chunk)).every(({ state }) => state !== 'VERIFIED')
-      if (isLie && isCompared) return handle({ ...event, stored: false, unavailableAt: ['liar'] })
+      const unavailableAt = areThree ? ['liar', 'x1'] : ['liar']
+      if (isLie && isCompared && areUnproven) for (const name of unavailableAt) net.coordinator.reputations.delete(name)
+      if (isLie && isCompared) return handle({ ...event, stored: false, unavailableAt })
     }
     if (event.kind !== 'message') return handle(event)
     const { peer, message } = event
     const [committed, shown] = [message.commit?.attempt, message.reveal?.attempt]
     if (peer === 'liar' && committed !== undefined) return void held.set(committed.chunk, event)
     if (!ACCOMPLICES.includes(peer)) return handle(event)
+    if (areThree && peer === 'x2' && committed !== undefined && isCopy(committed)) return giveBack(peer, committed)
     if (committed !== undefined && isCopy(committed)) handle(held.get(committed.chunk) ?? event)
-    if (shown === undefined || !isCopy(shown)) handle(event)
-    else handle({ ...event, message: { decline: { attempt: shown, reason: { code: 'NOT_AS_BID', text: '' } } } })
+    if (shown === undefined || !isCopy(shown) || areThree) handle(event)
+    else giveBack(peer, shown)
     if (asksForPay) handle({ ...event, message: { settleRequest: {} } })
   }
   net.quiet(300)
@@ -72,6 +86,15 @@ it.each<Plot>([{}, { asksForPay: true }, { withholds: true }, { withholds: true,
   'lies that an accomplice has confirmed go when their worker fails other checks: %j',
   plot => {
     const net = pairedLies(plot)
+    expect(net.wrong(ID)).toEqual([])
+    expect(net.coordinator.reputations.has('host one')).toBe(true)
+  }
+)
+
+it.each<Plot>([{}, { asksForPay: true }, { areUnproven: true }])(
+  'lies of three go when two of them keep their files back at other checks: %j',
+  plot => {
+    const net = pairedLies({ ...plot, withholds: true, areThree: true })
     expect(net.wrong(ID)).toEqual([])
     expect(net.coordinator.reputations.has('host one')).toBe(true)
   }

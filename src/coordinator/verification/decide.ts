@@ -375,7 +375,7 @@ function riskOf(
   return riskOfOne(only === undefined ? 0 : passesFor(state, job, only.worker, now))
 }
 
-/** What is left of the support for a chunk's value without the word of struck workers. */
+/** What is left of the support for a chunk's value once one of its workers is caught. Struck ones are not believed. */
 export function weighSupport(
   state: CoordinatorState,
   job: Job,
@@ -387,12 +387,11 @@ export function weighSupport(
     ({ worker }) => !isStruck(state, worker, now) || isTrusted(state, worker, now, job.record.user)
   )
   const risk = believed.length === 0 ? CERTAIN : riskOf(state, job, believed, value, now)
-  const proven = believed.filter(({ worker, network }) => isProven(state, job, worker, now, network))
-  // outside of a batch no lot could catch the one that is left: it may only have confirmed the lie of an accomplice
-  const stands =
-    believed.length >= NEWCOMERS ||
-    proven.length > 1 ||
-    believed.some(({ trusted, commitment }) => trusted || commitment?.batch !== undefined)
+  // outside of a batch no lot could catch the others, however many: they may only confirm lies that are sure to count
+  const stands = believed.some(
+    ({ trusted, commitment, worker, network }) =>
+      trusted || (commitment?.batch !== undefined && isProven(state, job, worker, now, network))
+  )
   return { believed, risk, isEnough: stands && risk <= job.policy.epsilon * CERTAIN }
 }
 

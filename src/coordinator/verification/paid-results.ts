@@ -48,7 +48,7 @@ export function readDoubtedChunks(turn: Turn, job: Job): void {
   turn.effect({ kind: 'read-paid', jobId: job.record.id, chunks: [...job.doubtedChunks].slice(0, READ_AT_ONCE) })
 }
 
-/** A paid result stands while others vouch for it well enough. Else its chunk begins again. */
+/** A paid result stands where `weighSupport` finds it sure enough. Else its chunk begins again. */
 export function onPaidRead(turn: Turn, job: Job, read: readonly PaidChunk[]): void {
   const { record } = job
   if (job.isReadingDoubted !== true) return

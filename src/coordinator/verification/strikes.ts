@@ -25,15 +25,7 @@ import { removeUnpaid } from '../payment/settlement.ts'
 import { endAttempt, endUnneeded, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
 import { attestationOf } from '../scheduling/task.ts'
-import {
-  accuserIn,
-  canRunReference,
-  isAdaptive,
-  isProven,
-  isTrusted,
-  reputationLevelOf,
-  reputationOf
-} from '../scheduling/trust.ts'
+import { accuserIn, canRunReference, isAdaptive, isProven, isTrusted, reputationOf } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState, Incident } from '../state.ts'
 import { RESULTS } from '../tables.ts'
@@ -113,20 +105,23 @@ export function doubtWorker(turn: Turn, { job, chunk: audited, attempt }: Found)
   const { worker } = attempt
   if (!restsOnRecord(turn, job, attempt)) return
   const hosts = provenHostsOf(turn, job, worker)
-  // once is enough for what others have confirmed: an erratic app fails many audits of one batch
-  const isFirstTime = isProven(turn.state, job, worker, turn.now, attempt.network)
   turn.saveReputation(withoutPasses(reputationOf(turn.state, worker), job.appClass))
   doubtHost(turn, job, { worker, hosts }, accuserIn(turn.state, job), audited.index)
-  for (const chunk of chunksAt(job, [...job.unpaid, ...job.active]))
-    if (isSupportedBy(chunk, worker) && (isFirstTime || onlySupporter(chunk) !== undefined))
-      reviewResult(turn, job, chunk, undefined)
+  for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
+    const own = supportOf(chunk, worker)
+    // once is enough: an erratic app fails many audits of one batch
+    if (own === undefined || own.isDoubted === true) continue
+    own.isDoubted = true
+    reviewResult(turn, job, chunk, undefined)
+  }
   doubtPaidResults(turn, job, worker)
 }
 
-/** True for a run that counts for more than a newcomer's: in a batch, or with one proven check that agrees. */
-function restsOnRecord({ state, now }: Turn, job: Job, { worker, network, commitment }: Attempt): boolean {
-  if (commitment?.batch !== undefined) return true
-  return isAdaptive(job) && reputationLevelOf(state, job, worker, now, network) === 'established'
+/** True for a run of a worker that is proven, or was when it got it: a liar can be rid of its passes in another job. */
+function restsOnRecord({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
+  if (!isAdaptive(job) || attempt.trusted) return false
+  const { worker, network, ofNewcomer, commitment } = attempt
+  return ofNewcomer !== true || commitment?.batch !== undefined || isProven(state, job, worker, now, network)
 }
 
 /** The hosts at which a worker has such runs. To be asked before it loses its passes. */
@@ -160,8 +155,8 @@ function doubtHost(
   }
 }
 
-function isSupportedBy(chunk: Chunk, worker: string): boolean {
-  return chunk.state === 'VERIFIED' && attemptsIn(chunk, 'VERIFIED').some(attempt => attempt.worker === worker)
+function supportOf(chunk: Chunk, worker: string): RevealedAttempt | undefined {
+  return chunk.state === 'VERIFIED' ? attemptsIn(chunk, 'VERIFIED').find(own => own.worker === worker) : undefined
 }
 
 /** The attempt on whose word alone the result of a chunk was accepted. */
@@ -269,11 +264,11 @@ function reviewResults(turn: Turn, job: Job, worker: string, evidence: Evidence 
   if (isStruckFor(reputationOf(turn.state, worker), turn.now, job.record.user))
     for (const found of unchecked) revokeAttempt(turn, found, evidence)
   for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
-    if (isSupportedBy(chunk, worker)) reviewResult(turn, job, chunk, evidence)
+    if (supportOf(chunk, worker) !== undefined) reviewResult(turn, job, chunk, evidence)
   }
 }
 
-/** An accepted result stands while it is sure enough without its struck supporters. Else the chunk is decided again. */
+/** A supporter of an accepted result was caught. Unless it is sure enough all the same, the chunk is decided again. */
 function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | undefined): void {
   const supporters = attemptsIn(chunk, 'VERIFIED')
   const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
@@ -290,6 +285,8 @@ function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | u
   revokeResult(turn, job, chunk)
   for (const attempt of supporters) {
     const found = { job, chunk, attempt }
+    // liars keep the results whose lots were lucky
+    delete attempt.isCheck
     if (believed.includes(attempt)) become<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
     else revokeAttempt(turn, found, evidence)
   }
