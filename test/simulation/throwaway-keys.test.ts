@@ -1,9 +1,35 @@
 import { expect, it } from 'vitest'
 import { STRANGER_SHARE } from '../../src/verification/worker-reputation.ts'
+import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
 import { throwawayKeys } from './throwaway-keys.ts'
 
 it('keys that are used once get no more tries than the share of newcomers, also by copies of late chunks', () => {
   const { record, tries } = throwawayKeys({ seed: 1, chunkCount: 40, hosts: 10, keysOfHost: 16 })
   expect(record.state).toBe('COMPLETED')
   expect(tries).toBeLessThanOrEqual(STRANGER_SHARE * 40)
+})
+
+/** A proven worker takes 200 chunks and leaves. Four newcomers are there, and so many others that are proven. */
+function givenBack(provenCount: number) {
+  const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
+  const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined }, 900_000_000_000n)
+  net.addWorker('leaver', { taskMs: 50_000, slots: 200, network: 'leaver' })
+  for (let i = 0; i < provenCount; i++) net.addWorker(`w${i}`, { taskMs: 500, slots: 1, network: `w${i}` })
+  proveAll(net, record)
+  for (let i = 0; i < 4; i++) net.addWorker(`new${i}`, { taskMs: 50, slots: 8, network: `new${i}` })
+  net.quiet(300)
+  net.submit(record, 200)
+  net.quiet(100)
+  cut(net, ['leaver'])
+  net.run(600_000)
+  return record
+}
+
+it('newcomers begin no more than their share of chunks that were given back', () => {
+  expect(givenBack(5).strangers).toBeLessThanOrEqual(STRANGER_SHARE * 200)
+})
+
+it('newcomers that are alone get to their checks behind many chunks that they may not begin yet', () => {
+  expect(givenBack(0).state).toBe('COMPLETED')
 })

@@ -29,7 +29,12 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
   const isKey = (worker: string): boolean => worker.startsWith('key')
   const quick = { taskMs: 50, claimsMs: TASK_MS, coalition: 'x' }
   const slots = Math.floor((0.8 * chunkCount) / liars.length)
-  for (const network of liars) net.addWorker(network, { ...quick, slots, network })
+  // a proven key risks nothing by the last check that a lie needs
+  const isSure = ({ chunk }: { chunk: number }): boolean => {
+    const shown = revealedAttempts(chunkAt(chunk))
+    return shown.some(({ isCheck }) => isCheck) && shown.every(({ worker }) => isKey(worker))
+  }
+  for (const network of liars) net.addWorker(network, { ...quick, slots, network, lies: isSure })
   for (let i = liars.length; i < hosts; i++) net.addWorker(`w${i}`, { taskMs: TASK_MS, slots: 1, network: `w${i}` })
   proveAll(net, record)
   // without some right results, three that agree would not be credible
@@ -63,10 +68,10 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
     const isOurs = open.every(({ worker }) => !worker.startsWith('w'))
     const hasKey = open.some(({ worker }) => isKey(worker))
     if (isKey(peer) && !isOurs) return giveBack(peer, id)
-    if (!isKey(peer) && hasKey && net.now >= showAt) return giveBack(peer, id)
+    if (!isKey(peer) && hasKey && net.now >= showAt && !isSure(id)) return giveBack(peer, id)
     if (message.commit !== undefined && attempt.isCheck !== true && net.now < showAt) {
       // by then checks are not kept for proven workers any more
-      if (showAt === Infinity) showAt = net.now + 8 * TASK_MS
+      if (isKey(peer) && showAt === Infinity) showAt = net.now + 3 * TASK_MS
       return void held.set(`${id.chunk}/${id.epoch}`, event)
     }
     handle(event)
@@ -76,7 +81,8 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
   }
   net.quiet(300)
   net.submit(record, chunkCount)
-  net.run(1_500_000, () => net.now > showAt + 2 * TASK_MS)
+  net.run(12 * TASK_MS, () => net.now > showAt + 2 * TASK_MS)
+  showAt = Math.min(showAt, net.now)
   // so many keys make the simulation slow
   cut(net, [...net.workers.keys()].filter(isKey))
   net.run(1_500_000)
