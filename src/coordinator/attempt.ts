@@ -56,7 +56,7 @@ interface Lease {
   isCheck?: true
   /** its worker was not proven when it was leased, in a job that goes by reputation */
   readonly ofNewcomer?: true
-  /** its result was looked at again, as its worker failed another check */
+  /** its result had to be checked again, as its worker failed another check */
   isDoubted?: true
   /** it was leased when no worker could take its chunk within its credit */
   readonly isExtra?: true

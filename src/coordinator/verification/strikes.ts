@@ -109,10 +109,10 @@ export function doubtWorker(turn: Turn, { job, chunk: audited, attempt }: Found)
   doubtHost(turn, job, { worker, hosts }, accuserIn(turn.state, job), audited.index)
   for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
     const own = supportOf(chunk, worker)
-    // once is enough: an erratic app fails many audits of one batch
-    if (own === undefined || own.isDoubted === true) continue
-    own.isDoubted = true
+    // once for each result is enough: an erratic app fails many audits, and those of all workers
+    if (own === undefined || attemptsIn(chunk, 'VERIFIED').some(({ isDoubted }) => isDoubted)) continue
     reviewResult(turn, job, chunk, undefined)
+    if (own.state === 'REVEALED') own.isDoubted = true
   }
   doubtPaidResults(turn, job, worker)
 }
