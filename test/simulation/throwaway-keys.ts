@@ -18,7 +18,7 @@ interface Plot {
 
 /**
  * Three hosts of ten each have a proven key that sits on its chunks, and leaves them to the newcomers among the keys of
- * the three. Those show a lie where no honest worker has the chunk, hope for accomplices as checks, and never come back.
+ * the three. Those show a lie where no honest worker has the chunk, hope for accomplices as checks, and leave.
  * @returns the chunks on which they tried that, and those on which it worked
  */
 export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
