@@ -8,17 +8,24 @@ import { excessOfPaths, type FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { gather } from '../../util/byte-queue.ts'
 import { JOBLOG_HEAD } from './joblog.ts'
-import { namedPaths, type OutputFiles } from './output-files.ts'
+import type { OutputFiles } from './output-files.ts'
 import type { MappedCommand } from './prepare.ts'
 import type { EndedCommand, Printer } from './printing.ts'
 import type { CommandRecord, RecordedJob } from './record.ts'
-import { commandText } from './replacement.ts'
+import { type Arguments, commandText } from './replacement.ts'
 import { readEndings } from './result-log.ts'
 
 /** A command without success, and why. */
 interface CommandFailure {
   readonly command: MappedCommand
   readonly why: string
+}
+
+interface CollectorOptions {
+  readonly joblog?: FileHandle | undefined
+  readonly onEnded: (isFailed: boolean) => void
+  /** see `namedPaths` */
+  readonly namedBy: (args: Arguments) => readonly string[]
 }
 
 /** Where the runner keeps its notes in the result of a chunk. */
@@ -43,7 +50,8 @@ export class Collector {
   readonly #outputs: OutputFiles
   readonly #printer: Printer
   readonly #joblog: FileHandle | undefined
-  readonly #onEnded: (isFailed: boolean) => void
+  readonly #onEnded: CollectorOptions['onEnded']
+  readonly #namedBy: CollectorOptions['namedBy']
   #failed: EndedCommand[] = []
   readonly #lost: CommandFailure[] = []
   /** commands whose result was taken and proved wrong, by key */
@@ -57,7 +65,7 @@ export class Collector {
   constructor(
     byKey: ReadonlyMap<string, MappedCommand>,
     to: { readonly record: CommandRecord; readonly outputs: OutputFiles; readonly printer: Printer },
-    { joblog, onEnded }: { readonly joblog?: FileHandle | undefined; readonly onEnded: (isFailed: boolean) => void }
+    { joblog, onEnded, namedBy }: CollectorOptions
   ) {
     this.#byKey = byKey
     this.#record = to.record
@@ -65,6 +73,7 @@ export class Collector {
     this.#printer = to.printer
     this.#joblog = joblog
     this.#onEnded = onEnded
+    this.#namedBy = namedBy
     if (joblog !== undefined) appendFileSync(joblog.fd, JOBLOG_HEAD)
   }
 
@@ -118,7 +127,7 @@ export class Collector {
     const endings = readEndings(await text('ends'))
     const programs = new Set(notes.has('programs') ? (await text('programs')).split('\n') : [])
     const byOthers = job.byOthers === true
-    const named = namedPaths(this.#outputs.doubts(byOthers) ? commands.flatMap(({ command }) => command.words) : [])
+    const named = new Set(this.#outputs.doubts(byOthers) ? commands.flatMap(({ args }) => this.#namedBy(args)) : [])
     for (const file of outputs) {
       const from = { writer: first.args.seq, isProgram: programs.has(file.path), byOthers, named }
       await this.#outputs.place(client, file, file.path, from, signal)

@@ -37,15 +37,6 @@ const EARLIER = 0
 /** No system has longer paths, and the time to follow one grows with the square of its length. */
 const MOST_PATH_CHARS = 4096
 
-const SHELL_WORD = /(?:'[^']*'|"[^"]*"|\\.|[^\s'"\\<>|&;()])+/g
-const QUOTING = /'([^']*)'|"([^"]*)"|\\(.)/g
-
-/** The paths that a command may name: as a word, as the value of an option, or in a line for a shell. */
-export function namedPaths(words: readonly string[]): ReadonlySet<string> {
-  const inLines = words.flatMap(word => word.match(SHELL_WORD) ?? []).map(word => word.replaceAll(QUOTING, '$1$2$3'))
-  return new Set([...words, ...inLines].flatMap(word => [word, word.slice(word.indexOf('=') + 1)]).map(normalize))
-}
-
 /** Writes what commands leave to the folder in which the user called them, and never outside of it. */
 export class OutputFiles {
   readonly #folder: string

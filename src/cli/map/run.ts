@@ -17,6 +17,7 @@ import { openJoblog } from './joblog.ts'
 import { isHalted, type MapCommand } from './options.ts'
 import { isInOthersImage, mapManifest, mayGoToOthers, programOf, provideImage } from './manifest.ts'
 import { MapJobs } from './jobs.ts'
+import { namedPaths } from './named-paths.ts'
 import { FROM_OTHERS, OutputFiles } from './output-files.ts'
 import { type MappedCommand, type MapWords, type PreparedMap, prepareMap } from './prepare.ts'
 import { Printer } from './printing.ts'
@@ -165,6 +166,7 @@ async function runCommands(call: Call): Promise<number> {
     { record, outputs, printer },
     {
       joblog,
+      namedBy: args => namedPaths(prepared.template, args, cwd),
       onEnded: isFailed => {
         progress.ended(isFailed)
         const { succeeded, failedCount: failed } = collector

@@ -18,7 +18,7 @@ it('a machine that writes endless notes loses its result, and fills no memory', 
       outputs: new OutputFiles(dir, await PlacedFiles.open(dir), { mayReplace: false }),
       printer: new Printer([1], { tag: false, isQuiet: true, isLive: false, beforeWrite: () => undefined })
     },
-    { onEnded: () => undefined }
+    { onEnded: () => undefined, namedBy: () => [] }
   )
   const notes = ['out', 'err', 'ends'].map(name => ({ path: `0/.nightshift/${name}`, size: 9, sha256: name }))
   let sent = 0

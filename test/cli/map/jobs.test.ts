@@ -81,7 +81,11 @@ it.each([
   const commands = new Map([['key', { command: { seq: 1, words: ['true'], files: [] }, args: { seq: 1, values: [] } }]])
   const printer = new Printer([1], { tag: false, isQuiet: true, isLive: false, beforeWrite: () => undefined })
   const outputs = new OutputFiles(dir, await PlacedFiles.open(dir), { mayReplace: false })
-  const collector = new Collector(commands, { record, outputs, printer }, { onEnded: () => undefined })
+  const collector = new Collector(
+    commands,
+    { record, outputs, printer },
+    { onEnded: () => undefined, namedBy: () => [] }
+  )
   const notes = (sha256: string) =>
     ['out', 'err', 'ends'].map(name => ({ path: `0/.nightshift/${name}`, size: 0, sha256 }))
   const view = { id: 'j-1', state: 'COMPLETED', chunks: { active: 0, done: 1 } }

@@ -8,7 +8,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { ApiClient } from '../../../src/api/client/api-client.ts'
-import { namedPaths, OutputFiles } from '../../../src/cli/map/output-files.ts'
+import { namedPaths } from '../../../src/cli/map/named-paths.ts'
+import { OutputFiles } from '../../../src/cli/map/output-files.ts'
 import { PlacedFiles } from '../../../src/cli/map/record.ts'
 
 let data: string
@@ -40,9 +41,10 @@ async function leave(paths: readonly string[], text: string, byOthers: boolean, 
   const sha256 = createHash('sha256').update(text).digest('hex')
   contents.set(sha256, text)
   const outputs = new OutputFiles(dir, await PlacedFiles.open(dir), { mayReplace: false })
+  const named = new Set(namedPaths({ words: ['tool', ...words] }, { seq: 1, values: [] }, dir))
   for (const path of paths) {
     const file = { path, size: text.length, sha256 }
-    const from = { writer: 1, isProgram: true, byOthers, named: namedPaths(words) }
+    const from = { writer: 1, isProgram: true, byOthers, named }
     await outputs.place(client, file, path, from, new AbortController().signal)
   }
   return outputs
@@ -159,7 +161,7 @@ it('of two commands none takes the place of what the other left, however it spel
   const outputs = await leave(['out.txt'], 'first', true)
   const sha256 = createHash('sha256').update('second').digest('hex')
   contents.set(sha256, 'second')
-  const from = { writer: 2, isProgram: false, byOthers: true, named: namedPaths(['out.txt']) }
+  const from = { writer: 2, isProgram: false, byOthers: true, named: new Set(['out.txt']) }
   await outputs.place(client, { path: '', size: 6, sha256 }, './out.txt', from, new AbortController().signal)
   expect((await readdir(dir)).sort()).toEqual(['out.txt', 'out_2.txt'])
   expect(await readFile(join(dir, 'out.txt'), 'utf8')).toBe('first')

@@ -1,0 +1,43 @@
+import { resolve } from 'node:path'
+import { expect, it } from 'vitest'
+import { namedPaths } from '../../../src/cli/map/named-paths.ts'
+
+const CWD = '/project'
+
+/** @param place where the input is, from the current folder */
+function named(words: readonly string[], path: string, place = path): readonly string[] {
+  const file = { path, hostPath: resolve(CWD, place), size: 0, modifiedMs: 0, isExecutable: false }
+  return namedPaths({ words }, { seq: 1, values: [{ text: path, file }] }, CWD)
+}
+
+const COMMANDS = [['wc', '{}', '{.}'], ['wc {} {.}'], ['sh', '-c', 'wc "{}" {.}']]
+
+it.each(['out/a=json.py', 'out/a json.py b', 'out/a;json.py.txt', 'out/a" json.py "', 'out/a\u00a0json.py'])(
+  'no part of the name %j, which others may have chosen, names another file',
+  path => {
+    for (const words of COMMANDS) {
+      expect(named(words, path)).toContain(path)
+      expect(named(words, path)).not.toContain('json.py')
+    }
+  }
+)
+
+it('an input from another folder names no file in this one', () => {
+  for (const words of [...COMMANDS, ['wc', './{}'], ['wc', '--file={}']])
+    expect(named(words, 'json.py', '../out/json.py')).not.toContain('json.py')
+})
+
+it.each(['', '../elsewhere/'])('what a command makes of the name of an input in %j is named', folder => {
+  const path = "in/it's 1=ä😀.jpg"
+  const outputs = ['{/}', '{.}.webp', 'small/{}', '{//}/list.txt', '--out={/.}.txt']
+  const paths = ["it's 1=ä😀.jpg", "in/it's 1=ä😀.webp", `small/${path}`, 'in/list.txt', "it's 1=ä😀.txt"]
+  for (const words of [['tool', ...outputs], [`tool ${outputs.join(' ')}`]])
+    expect(named(words, path, folder + path)).toEqual(expect.arrayContaining(paths))
+})
+
+it('a value that is no file may be an option, or a line for a shell', () => {
+  const values = [{ text: '--out=a.txt' }, { text: 'date >b.txt' }]
+  expect(namedPaths({ words: ['tool', '{}'] }, { seq: 1, values }, CWD)).toEqual(
+    expect.arrayContaining(['a.txt', 'b.txt'])
+  )
+})
