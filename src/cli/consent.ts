@@ -14,7 +14,7 @@ import type { Recipe } from '../images/recipes/recipe.ts'
 import { addressOf, isRemote } from '../model/address.ts'
 import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
-import { cacheFolder, clusterFile, configFolder } from '../util/paths.ts'
+import { cacheFolder, clusterFile, clusterFolder, configFolder, dataFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
 import { folderContains, isLedAway, openToOthers } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
@@ -314,9 +314,9 @@ export async function holdsTrusted(dir: string): Promise<boolean> {
 /** Tells files below a folder that commands and nodes obey without a question. All paths are real ones. */
 export async function obeyedByNightshift(folder: string): Promise<(file: string) => boolean> {
   const parts = await trustedParts(folder)
-  const own = await Promise.all(
-    [configFolder(), cacheFolder()].map(async path => await realpath(path).catch(() => resolve(path)))
-  )
+  // also those of nodes that have not run yet
+  const folders = [configFolder(), cacheFolder(), clusterFolder(), dataFolder('coordinator'), dataFolder('worker')]
+  const own = await Promise.all(folders.map(async path => await realpath(path).catch(() => resolve(path))))
   return file =>
     parts.some(part => folderContains(part, file) && OF_BLOCK.test(relative(part, file))) ||
     own.some(path => folderContains(path, file)) ||

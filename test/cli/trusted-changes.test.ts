@@ -20,6 +20,8 @@ beforeEach(async () => {
     'worker/identity.key': ''
   })
   vi.stubEnv('NIGHTSHIFT_CONFIG', join(project, 'config'))
+  vi.stubEnv('NIGHTSHIFT_DATA', join(project, 'data'))
+  vi.stubEnv('NIGHTSHIFT_CLUSTER', join(project, 'cluster'))
   vi.stubEnv('NIGHTSHIFT_CACHE', join(project, 'cache'))
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', join(project, 'named'))
   for (const name of ['mine', 'nightly.json']) await trustFolder(join(project, name))
@@ -42,6 +44,9 @@ it.each([
   'named/image.json',
   'nightly.json',
   'worker/owner.json',
+  'data/worker/owner.json',
+  'data/coordinator/api.json',
+  'cluster/coordinator/api.json',
   'config/api.json',
   'cache/examples/x/image.json'
 ])('a result brings no %s, which Nightshift would obey without a question', async path => {
@@ -57,10 +62,13 @@ it('nor where it has all other files of the folder too, as a coordinator may kno
   await expect(moveResult(made, files, app)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
-it.each(['mine/total.json', 'mine/result/manifest.json', 'other/requirements.txt'])('it may bring %s', async path => {
-  await bring(path)
-  expect(existsSync(join(project, path))).toBe(true)
-})
+it.each(['mine/total.json', 'mine/result/manifest.json', 'other/requirements.txt', 'data/total.json'])(
+  'it may bring %s',
+  async path => {
+    await bring(path)
+    expect(existsSync(join(project, path))).toBe(true)
+  }
+)
 
 it("a yes outlasts changes to its folder, but not the folder: a stranger's may get its name", async () => {
   const files = { 'template.json': { id: 'x', app: 'x', partitioner: './cut' }, 'cut/requirements.txt': '' }
