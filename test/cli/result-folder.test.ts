@@ -26,6 +26,7 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
   guessed: ['.bashrc', 'notes.txt', 'photos'],
   folders: ['.profile', 'notes.txt', 'notes.txt/x'],
   forged: ['.nightshift-result.json', 'total.txt'],
+  blocking: ['.nightshift-result.json/a', '.nightshift-result.json.new/a', 'total.txt'],
   opening: ['new/a', 'link/config'],
   unsorted: ['notes.txt.old', 'notes.txt'],
   broken: ['total.txt', 'x'.repeat(255)],
@@ -132,6 +133,11 @@ it('a result cannot have other files of its folder removed', async () => {
   forgedRecord = JSON.stringify({ job: 'x', files: [{ path: 'notes.txt', modifiedMs: mtimeMs }] })
   await saveResult(client, 'forged', dir)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'notes.txt', 'total.txt'])
+})
+
+it('a result cannot keep later ones out of its folder', async () => {
+  for (const job of ['blocking', 'parts']) await saveResult(client, job, dir)
+  expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head', 'tail'])
 })
 
 it('the result of a chunk, which any worker may have made, takes the place of no file of the user', async () => {

@@ -101,9 +101,9 @@ async function replaceResult(
 ): Promise<readonly FileRef[]> {
   const dir = withoutWayUp(named)
   const nameOf = resultNames(made)
-  // a result with a file of this name could have other files of the folder removed
+  // a result with a file of this name could have other files removed, and with a folder of it stop later results
   const files = made
-    .filter(({ path }) => posix.basename(path).toLowerCase() !== RESULT_RECORD)
+    .filter(({ path }) => !`/${path.toLowerCase()}`.includes(`/${RESULT_RECORD}`))
     // checks go by the spelling that is written
     .map(file => ({ ...file, path: nameOf(checkRelativePath(file.path)) }))
   await checkResultFolder(dir)
