@@ -40,6 +40,7 @@ interface PrintOptions {
 
 interface CopyTarget {
   readonly write: (bytes: Uint8Array) => Promise<void>
+  readonly tag: string | undefined
   /** a file that gets it too */
   readonly path: string | undefined
   readonly shown: ShownLines | undefined
@@ -93,7 +94,7 @@ export class Printer {
     const lines = shown[stream].add(text)
     if (lines === '') return
     this.#options.beforeWrite()
-    const tag = this.#tagOf(args)
+    const tag = this.#tagOf(args, stream)
     const shownLines = byOthers && process[stream].isTTY ? escapeControls(lines) : lines
     process[stream].write(tag === undefined ? shownLines : tagged(Buffer.from(shownLines), tag, true))
   }
@@ -141,6 +142,7 @@ export class Printer {
         const copy = async (reader: PrintedReader, name: 'stdout' | 'stderr'): Promise<string> =>
           await this.#copy(reader, ended, {
             write: writerTo(process[name], byOthers),
+            tag: this.#tagOf(ended.args, name),
             path: folder === undefined ? undefined : join(folder, name),
             shown: shown?.[name]
           })
@@ -153,18 +155,20 @@ export class Printer {
     }
   }
 
-  #tagOf({ values }: Arguments): string | undefined {
-    return this.#options.tag ? `${values.map(({ text }) => text).join(' ')}\t` : undefined
+  #tagOf({ values }: Arguments, stream: PrintedPart['stream']): string | undefined {
+    if (!this.#options.tag) return undefined
+    const tag = `${values.map(({ text }) => text).join(' ')}\t`
+    // others may have named the inputs
+    return process[stream].isTTY ? escapeControls(tag) : tag
   }
 
   /** Copies what the last try of a command printed, apart from what was shown before. Returns the end of it. */
   async #copy(
     reader: PrintedReader,
-    { tries, args }: EndedCommand,
-    { write, path, shown }: CopyTarget
+    { tries }: EndedCommand,
+    { write, tag, path, shown }: CopyTarget
   ): Promise<string> {
     const file = path === undefined ? undefined : await withHeldFolder(path, openNew)
-    const tag = this.#tagOf(args)
     let tail: Buffer = Buffer.alloc(0)
     let isLineStart = true
     const unseen = shown?.remover()

@@ -10,14 +10,19 @@ afterEach(() => {
 })
 
 /** What a terminal gets when a command prints this. */
-async function shown(printed: string, byOthers: boolean, endings = '1 0 1 0 0'): Promise<string> {
+async function shown(printed: string, byOthers: boolean, endings = '1 0 1 0 0', tag?: string): Promise<string> {
   let heard = ''
   hear('stdout', text => {
     heard += text
   })
   process.stdout.isTTY = true
-  const printer = new Printer([1], { tag: false, isQuiet: false, isLive: false, beforeWrite: () => undefined })
-  const args = { seq: 1, values: [] }
+  const printer = new Printer([1], {
+    tag: tag !== undefined,
+    isQuiet: false,
+    isLive: false,
+    beforeWrite: () => undefined
+  })
+  const args = { seq: 1, values: [{ text: tag ?? '' }] }
   const command = { seq: 1, words: [], files: [] }
   printer.add(1, {
     commands: readEndings(endings).map(ending => ({ ...ending, command, args })),
@@ -38,6 +43,10 @@ async function* parts(text: string): AsyncGenerator<Uint8Array> {
 it('what machines of others print cannot give orders to the terminal', async () => {
   const orders = 'ä\u001b]52;c;ZXZpbA==\u0007\u009b2J\n'
   expect(await shown(orders, true)).toBe('ä\\x1b]52;c;ZXZpbA==\\x07\\x9b2J\n')
+})
+
+it('nor can the name of an input', async () => {
+  expect(await shown('done\n', false, undefined, 'ä\u001b[2J')).toBe('ä\\x1b[2J\tdone\n')
 })
 
 it('a worker that claims endless tries does not hold up the others', async () => {
