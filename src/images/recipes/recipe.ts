@@ -117,7 +117,7 @@ export async function readRecipe(named: string): Promise<Recipe | undefined> {
   if (place === undefined) return undefined
   const dir = (await isLedAway(path, place)) ? path : place
   const file = join(dir, RECIPE)
-  const text = await readFile(file, 'utf8').catch(() => undefined)
+  const text = await plainText(file).catch(() => undefined)
   if (text !== undefined) return await completeRecipe(dir, parse(text, file))
   return (await stat(join(dir, REQUIREMENTS)).catch(() => undefined))?.isFile() === true
     ? await completeRecipe(dir, { python: REQUIREMENTS })
@@ -138,10 +138,16 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
   const names = [recipe.python, recipe.script?.run, recipe.script?.python].filter(name => name !== undefined)
   const texts: Record<string, string> = {}
   for (const name of names)
-    texts[name] = await readFile(join(dir, name), 'utf8').catch((cause: unknown) => {
+    texts[name] = await plainText(join(dir, name)).catch((cause: unknown) => {
       throw new NightshiftError('NS_E_IMAGE', `the recipe names ${name}, which cannot be read in ${dir}`, { cause })
     })
   return { ...recipe, dir: resolve(dir), texts }
+}
+
+/** A recipe is read before its folder is trusted, and a pipe or /dev/zero has no end. */
+async function plainText(file: string): Promise<string> {
+  if (!(await stat(file)).isFile()) throw new NightshiftError('NS_E_IMAGE', `${file} is not a file`)
+  return await readFile(file, 'utf8')
 }
 
 function parse(text: string, file: string): unknown {
