@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -38,6 +39,20 @@ it.runIf(process.getuid?.() === 0)('an earlier yes does not count where a group 
 it.each([0o777, 0o1777])('nor where all can add files to it', async mode => {
   await ask('y')
   await chmod(app, mode)
+  await expect(ask('n')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
+
+/** As "setfacl -m u:65534:rwx", which few machines have: owner, that user, group, mask and others. */
+const ADD_WRITER = `import os, struct, sys
+rights = [(1, 7, -1), (2, 7, 65534), (4, 5, -1), (16, 7, -1), (32, 5, -1)]
+entries = b''.join(struct.pack('<HHi', *entry) for entry in rights)
+os.setxattr(sys.argv[1], 'system.posix_acl_access', struct.pack('<I', 2) + entries)`
+
+it.for(['.', '..'])('nor where an access list lets another user write to %s', async (name, { skip }) => {
+  await chmod(join(app, name), 0o775)
+  await ask('y')
+  await ask('n')
+  if (spawnSync('python3', ['-c', ADD_WRITER, join(app, name)]).status !== 0) skip()
   await expect(ask('n')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 

@@ -1,3 +1,4 @@
+import { execFile } from 'node:child_process'
 import { constants, existsSync, fstatSync, readFileSync, type Stats } from 'node:fs'
 import {
   access,
@@ -13,6 +14,7 @@ import {
 } from 'node:fs/promises'
 import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
+import { promisify } from 'node:util'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 
 // Other users of the machine can swap what is theirs, or in a folder that they may write to, for a link at any time:
@@ -45,7 +47,22 @@ export async function checkOwner(path: string): Promise<void> {
 export async function openToOthers(place: string): Promise<string | undefined> {
   const { passed, end } = await wayAlong(resolve(place))
   // they cannot replace what is in it, but add to it
-  return passed[0]?.theirs ?? (isShared(await stat(end)) ? end : undefined)
+  return passed[0]?.theirs ?? (isShared(await stat(end)) ? end : await openByAccessList(end))
+}
+
+/**
+ * The nearest folder on a real path that `setfacl` has opened for writing. Linux shows that as a right of the group,
+ * also of one that has no other user. Node cannot read such lists, and `ls` marks them with a plus.
+ */
+async function openByAccessList(place: string): Promise<string | undefined> {
+  if (process.platform !== 'linux') return undefined
+  for (let at = place; at !== sep; at = dirname(at)) {
+    const info = await stat(at)
+    if (!info.isDirectory() || (info.mode & (STICKY | GROUP_WRITES)) !== GROUP_WRITES) continue
+    const listed = await promisify(execFile)('ls', ['-ldn', at], { cwd: sep }).catch(() => undefined)
+    if (/^d.{9}\+/.test(listed?.stdout ?? '')) return at
+  }
+  return undefined
 }
 
 /**
