@@ -150,6 +150,7 @@ class FolderBlobStore implements FolderStore {
           await file.write(bytes)
         }
         if (file === undefined && size > SMALL_BLOB_BYTES) {
+          await this.#reserve.admit(size + RECORD_BYTES)
           file = await this.#large.create()
           await file.write(head.takeAll())
         }

@@ -207,6 +207,17 @@ describe('a disk that is as good as full', () => {
       })
     expect(await filesOnDisk()).toEqual([])
   })
+
+  it('gets none that comes in one piece, or while the disk is looked at for other content', async () => {
+    await blobs.close()
+    blobs = await openBlobStore(dir, new DiskReserve(dir, Infinity))
+    const inOnePiece = async function* (): AsyncGenerator<Uint8Array> {
+      yield randomBytes(SMALL_BLOB_BYTES + 1)
+    }
+    await expect(blobs.put(inOnePiece())).rejects.toMatchObject({ code: 'NS_E_DISK' })
+    const together = await Promise.allSettled([1, 2, 3].map(async size => await blobs.put(randomBytes(size))))
+    expect(together.map(({ status }) => status)).toEqual(['rejected', 'rejected', 'rejected'])
+  })
 })
 
 describe('content of another store on this disk', () => {

@@ -55,10 +55,10 @@ export class DiskReserve {
   async admit(bytes: number, share = 1): Promise<void> {
     this.#unchecked += bytes
     if (this.#unchecked < CHECKED_BYTES) return
-    this.#unchecked = 0
-    if ((await freeBytes(this.#dir)) - bytes >= share * this.#bytes) return
-    this.#unchecked = CHECKED_BYTES
-    throw noSpace(this.#dir)
+    const left = (await freeBytes(this.#dir)) - bytes
+    // only now, and only with room for all: else others would pass a full disk during each look, or after it
+    if (left >= this.#bytes) this.#unchecked = 0
+    if (left < share * this.#bytes) throw noSpace(this.#dir)
   }
 
   /** What content may still take. */
