@@ -40,6 +40,16 @@ it('a chunk that cannot be stored while the next one is read fails the job, and 
   expect(unheard).not.toHaveBeenCalled()
 })
 
+it('makes no chunks of whole files on a full disk: they need no content there, but records', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const job = await bench.job('j-1', 'PARTITIONING')
+  job.record.spec = { ...job.record.spec, partitioner: { builtin: 'passthrough' }, source: [await bench.put('a line')] }
+  vi.spyOn(bench.io.reserve, 'admit').mockRejectedValue(noSpace('the coordinator'))
+  await expect(partitionJob(bench.io, job, 0, deadline(10_000))).rejects.toMatchObject({ code: 'NS_E_DISK' })
+  expect(bench.posted).toEqual([])
+})
+
 it('reads the input of few plans of one user at a time, and lets no other user wait for them', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())

@@ -1,13 +1,16 @@
+import { tmpdir } from 'node:os'
 import { Readable } from 'node:stream'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { viewChunk } from '../../src/coordinator/access/chunks.ts'
 import { ContentAccess } from '../../src/coordinator/access/content.ts'
+import { acceptedResults } from '../../src/coordinator/access/job-feeds.ts'
 import { eraseRemovedJobs, removeJobContent, tidyContent } from '../../src/coordinator/io/job-content.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
 import { noteShown } from '../../src/coordinator/io/user-content.ts'
 import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
-import { JOB_SPECS, SHOWN, SHOWN_LISTS, UPLOADS } from '../../src/coordinator/tables.ts'
+import { JOB_SPECS, RESULTS, SHOWN, SHOWN_LISTS, UPLOADS } from '../../src/coordinator/tables.ts'
 import type { FileRef } from '../../src/model/files.ts'
+import { DiskReserve, noSpace } from '../../src/util/files/disk-reserve.ts'
 import { Bench } from './support.ts'
 
 const never = new AbortController().signal
@@ -103,6 +106,31 @@ describe('the content of a member', () => {
     expect(await hasEve(output)).toBe(false)
     await eraseRemovedJobs(bench.io, never)
     expect(await recordCount()).toBe(0)
+  })
+
+  it('is not noted on a full disk, where what was noted before stays theirs', async () => {
+    const [output, piece] = [await bench.put('output'), await bench.put('piece')]
+    const { record } = await bench.job('j-eve', 'FAILED', piece)
+    Object.assign(record, { user: 'eve' })
+    await noteShown(bench.io, record, 'kept', [output])
+    const full = { ...bench.io, reserve: new DiskReserve(tmpdir(), Infinity) }
+    await noteShown(full, record, 'kept', [output])
+    await expect(noteShown(full, record, 'piece', [piece])).rejects.toMatchObject({ code: 'NS_E_DISK' })
+    await expect(new ContentAccess(full).reserve('eve', output.sha256)).rejects.toMatchObject({ code: 'NS_E_DISK' })
+    expect([await hasEve(output), await recordCount()]).toEqual([true, 2])
+  })
+
+  it('is told to the reader of its results once the disk has room again', async () => {
+    const piece = await bench.put('piece')
+    const job = await bench.job('j-eve', 'FAILED', piece)
+    Object.assign(job.record, { user: 'eve' })
+    Object.assign(job, { chunks: [{ index: 0, state: 'DECIDED', epoch: 1 }] })
+    await bench.io.store.batch([RESULTS.put(['j-eve', 0], [piece])])
+    vi.spyOn(bench.io.reserve, 'admit').mockRejectedValueOnce(noSpace('the coordinator'))
+    const room = vi.spyOn(bench.io.reserve, 'room').mockResolvedValue()
+    const told: number[] = []
+    for await (const { chunk } of acceptedResults(bench.io, job, never)) told.push(chunk)
+    expect([told, room.mock.calls.length, await hasEve(piece)]).toEqual([[0], 1, true])
   })
 
   it('does not grow by what a worker of theirs names as a result, and cannot send', async () => {

@@ -1,4 +1,5 @@
 import type { ChunkResult } from '../../model/block.ts'
+import { asNightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
 import { rest } from '../../util/breaks.ts'
@@ -64,8 +65,15 @@ export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: Abor
   /** the last attempt of each chunk when its result was given */
   const seen = new Map<number, number>()
   const shown = async (results: readonly ChunkResult[]): Promise<readonly ChunkResult[]> => {
-    await Promise.all(results.map(async ({ files }) => await noteShown(io, job.record, 'piece', files)))
-    return results
+    try {
+      await Promise.all(results.map(async ({ files }) => await noteShown(io, job.record, 'piece', files)))
+      return results
+    } catch (error) {
+      if (signal.aborted || asNightshiftError(error).code !== 'NS_E_DISK') throw error
+      // its job waits for room too, and goes on then
+      await io.reserve.room(signal)
+      return await shown(results)
+    }
   }
   try {
     while (!signal.aborted) {

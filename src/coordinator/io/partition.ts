@@ -159,6 +159,9 @@ async function* storedChunks(
   }
 }
 
+/** What the record of a chunk takes of the disk, with its copies. For other chunks their content counts it. */
+const CHUNK_RECORD_BYTES = 1024
+
 /** Input files that are chunks as they are. */
 async function* wholeFiles(
   io: CoordinatorIo,
@@ -168,6 +171,7 @@ async function* wholeFiles(
   for (const { path, sha256, size } of files) {
     if (!(await content.has(sha256)))
       throw new NightshiftError('NS_E_BLOB_MISSING', `the input file ${path} is not here any more`)
+    await io.reserve.admit(CHUNK_RECORD_BYTES)
     await io.blobs.copy(sha256)
     yield { sha256, size }
   }

@@ -14,6 +14,8 @@ import { LOCK_MS } from './job-locks.ts'
 export const LOOSE_MS = 24 * 3600_000
 /** Hashes in one write. */
 const HASHES_AT_ONCE = 1000
+/** What the records of one hash take of the disk, with their copies in the log and the mirror of the database. */
+const NOTE_BYTES = 1024
 
 /** How long a job has content: a `piece` until it is complete or aborted, what is `kept` until it is removed. */
 type Stay = 'piece' | 'kept'
@@ -51,8 +53,9 @@ export function isAmong(files: readonly Named[], sha256: string): boolean {
 }
 
 /** The content stays for a job or block of this user to name it, and is deleted if none does. Lock it first. */
-export async function noteUpload({ store, clock }: CoordinatorIo, user: string, sha256: string): Promise<void> {
-  await store.batch([LOOSE.put(sha256, clock.now()), UPLOADS.put([sha256, user, 'sent'], clock.now())])
+export async function noteUpload(io: CoordinatorIo, user: string, sha256: string): Promise<void> {
+  const notes = [LOOSE.put(sha256, io.clock.now()), UPLOADS.put([sha256, user, 'sent'], io.clock.now())]
+  await io.reserve.record(NOTE_BYTES, async () => await io.store.batch(notes))
 }
 
 /**
@@ -106,6 +109,7 @@ export async function forgetOldUploads({ store, clock, locks }: CoordinatorIo, s
 /**
  * Lets the user of a job have content that it made. To be awaited before they are told its hashes: the lists of their
  * jobs are too long to be searched for each request. A list that was noted before is not written again.
+ * @throws NS_E_DISK: a user can fill the disk first, and then ask for millions of hashes
  */
 export async function noteShown(
   io: CoordinatorIo,
@@ -118,6 +122,7 @@ export async function noteShown(
     const list = [id, stay, createHash('sha256').update(hashes.join()).digest('hex')]
     if ((await SHOWN_LISTS.get(io.store, list)) !== undefined) continue
     if (!stillHas(io, id, stay)) return
+    await io.reserve.admit(hashes.length * NOTE_BYTES)
     const entries = hashes.map(sha256 => SHOWN.put([sha256, user, id, stay], true))
     await io.store.batch([SHOWN_LISTS.put(list, { user, hashes }), ...entries])
     // the clean-up after its job may have passed meanwhile
