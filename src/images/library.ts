@@ -4,6 +4,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { type Image, imageBytes, type ImagePart } from '../model/machine.ts'
 import { comparePaths } from '../model/paths.ts'
 import type { DurableBlobStore, Store } from '../model/services.ts'
+import { BoundedMap } from '../util/bounded-map.ts'
 import { packArchive, readArchive } from './archive.ts'
 import { verifiedLayer } from './layers.ts'
 import { parseConfig } from './manifests.ts'
@@ -14,6 +15,8 @@ const PREFIX = 'image/'
 const AFTER = 'image0'
 /** So many images fill the quota however small they are, as their records are in memory. */
 const MOST_IMAGES = 1000
+/** Layers that are remembered; one that is forgotten is fetched again. */
+const MOST_FETCHED = 4096
 
 /** An image of this machine's container engine. */
 export interface LocalImage {
@@ -70,6 +73,8 @@ export class ImageLibrary {
   readonly #options: LibraryOptions
   /** by name; read once, so that many requests at a time have the same ones in memory */
   #records: Promise<Map<string, StoredImage>> | undefined
+  /** layers that registries have sent: a pull that broke off goes on with them */
+  readonly #fetched = new BoundedMap<string, true>(MOST_FETCHED)
 
   constructor(options: LibraryOptions) {
     this.#options = options
@@ -210,17 +215,14 @@ export class ImageLibrary {
     const parsed = parseConfig(bytes, full)
     await blobs.put(bytes, { expect: config.sha256 })
     const allowance = { bytes: maxBytes, signal: options.signal }
-    // the registry of a guest could name any content that is here as a layer, and their worker would then be sent it
-    const ofImages =
-      options.isForGuest === true
-        ? new Set((await this.list()).flatMap(({ image }) => image.layers.map(({ sha256 }) => sha256)))
-        : undefined
+    // a registry could name any content that is here as a layer, and a worker of its maker would then be sent it
+    const ofImages = new Set((await this.list()).flatMap(({ image }) => image.layers.map(({ sha256 }) => sha256)))
     let done = 0
     for (const [i, layer] of layers.entries()) {
       const before = done
       const tell = (bytes: number): void => options.onProgress?.(before + bytes, packed)
       done += layer.size
-      if ((ofImages?.has(layer.sha256) ?? true) && (await blobs.has(layer.sha256))) {
+      if ((ofImages.has(layer.sha256) || this.#fetched.has(layer.sha256)) && (await blobs.has(layer.sha256))) {
         requireSize(layer, await blobs.size(layer.sha256))
         continue
       }
@@ -229,7 +231,7 @@ export class ImageLibrary {
         expect: layer.sha256,
         signal: options.signal
       })
-      ofImages?.add(layer.sha256)
+      this.#fetched.set(layer.sha256, true)
     }
     const image: Image = {
       reference: full,

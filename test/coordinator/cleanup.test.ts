@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { gzipSync } from 'node:zlib'
 import { Readable } from 'node:stream'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { ContentAccess } from '../../src/coordinator/access/content.ts'
@@ -79,17 +80,19 @@ describe('cleaning up after a job', () => {
   })
 
   it('leaves content that an image only names as its layer, when that image has to go', async () => {
-    const [needed, other] = [await bench.put('input of a job that runs'), await bench.put('a layer')]
+    // a tar archive without files
+    const tar = Buffer.alloc(512)
+    const needed = await bench.put(tar.toString())
     await bench.job('j-new', 'RUNNING', needed)
-    const layerOf = (name: string): string => `sha256:${(name === 'first' ? needed : other).sha256}`
-    const configOf = (name: string): Buffer =>
-      Buffer.from(JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [layerOf(name)] } }))
     const digestOf = (bytes: Buffer): string => `sha256:${createHash('sha256').update(bytes).digest('hex')}`
+    const partOf = (bytes: Buffer): object => ({ digest: digestOf(bytes), size: bytes.length })
+    const rootfs = { diff_ids: [digestOf(tar)] }
     const registry = createServer(({ url = '' }, response) => {
-      const [, , name = '', kind] = url.split('/')
-      const config = { digest: digestOf(configOf(name)), size: configOf(name).length }
-      const layers = [{ digest: layerOf(name), size: (name === 'first' ? needed : other).size }]
-      response.end(kind === 'manifests' ? JSON.stringify({ config, layers }) : configOf(name))
+      const [, , name = '', kind, digest] = url.split('/')
+      const config = Buffer.from(JSON.stringify({ architecture: 'amd64', os: 'linux', author: name, rootfs }))
+      const layer = name === 'first' ? tar : gzipSync(tar)
+      if (kind === 'manifests') response.end(JSON.stringify({ config: partOf(config), layers: [partOf(layer)] }))
+      else response.end(digest === digestOf(config) ? config : layer)
     }).listen(0, '127.0.0.1')
     await once(registry, 'listening')
     try {

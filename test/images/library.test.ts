@@ -66,7 +66,7 @@ async function registryFor(bench: Bench, beforeAnswer = async (): Promise<unknow
   return `127.0.0.1:${(registry.address() as AddressInfo).port}`
 }
 
-it('the registry of a guest cannot make a layer of other content that is here', async () => {
+it.each([true, false])('a registry cannot make a layer of other content that is here; guest: %s', async isForGuest => {
   const bench = await Bench.open()
   onTestFinished(async () => {
     vi.unstubAllGlobals()
@@ -84,8 +84,31 @@ it('the registry of a guest cannot make a layer of other content that is here', 
   })
   const { signal } = new AbortController()
   const library = libraryOf(bench, () => 0)
-  await expect(library.ensure('1.1.1.1/app', { isForGuest: true, signal })).rejects.toThrow(sha256.slice(0, 12))
+  await expect(library.ensure('1.1.1.1/app', { isForGuest, signal })).rejects.toThrow(sha256.slice(0, 12))
   expect(await library.list()).toEqual([])
+})
+
+it('a pull that broke off goes on with the layers that it had, for a guest too', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => {
+    vi.unstubAllGlobals()
+    await bench.close()
+  })
+  const layers = [LAYER, Buffer.alloc(2048)]
+  const rootfs = { diff_ids: layers.map(digestOf) }
+  const config = Buffer.from(JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs }))
+  const partOf = (bytes: Buffer): object => ({ digest: digestOf(bytes), size: bytes.length })
+  let served = [config, LAYER]
+  vi.stubGlobal('fetch', async (url: URL | string) => {
+    if (!String(url).includes('/blobs/')) return Response.json({ config: partOf(config), layers: layers.map(partOf) })
+    const found = served.find(bytes => String(url).endsWith(digestOf(bytes)))
+    return found === undefined ? new Response(null, { status: 503 }) : new Response(found.toString())
+  })
+  const library = libraryOf(bench, () => 0)
+  const options = { isForGuest: true, signal: new AbortController().signal }
+  await expect(library.ensure('1.1.1.1/app', options)).rejects.toThrow('503')
+  served = [config, ...layers.slice(1)]
+  expect((await library.ensure('1.1.1.1/app', options)).layers).toHaveLength(2)
 })
 
 it('small images are not kept without end, and all who ask at a time have the same records in memory', async () => {
@@ -154,8 +177,8 @@ it.each([
     registry.close()
     await bench.close()
   })
-  await bench.io.blobs.put(LAYER)
   const library = libraryOf(bench, () => 0)
+  await library.import(ownArchive(new AbortController().signal), 'own', new AbortController().signal)
   const pulled = library.ensure(`127.0.0.1:${(registry.address() as AddressInfo).port}/app`, new AbortController())
   await expect(pulled).rejects.toThrow(/has not the \d+ bytes/)
 })
