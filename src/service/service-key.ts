@@ -49,7 +49,9 @@ export class ServiceKey {
   open(sealed: string, name: string): string {
     const bytes = Buffer.from(sealed, 'base64')
     try {
-      const cipher = createDecipheriv('aes-256-gcm', this.for('secrets'), bytes.subarray(0, NONCE_BYTES))
+      const nonce = bytes.subarray(0, NONCE_BYTES)
+      // else a short tag would do, which can be guessed
+      const cipher = createDecipheriv('aes-256-gcm', this.for('secrets'), nonce, { authTagLength: TAG_BYTES })
         .setAAD(Buffer.from(name))
         .setAuthTag(bytes.subarray(NONCE_BYTES, NONCE_BYTES + TAG_BYTES))
       return Buffer.concat([cipher.update(bytes.subarray(NONCE_BYTES + TAG_BYTES)), cipher.final()]).toString('utf8')
