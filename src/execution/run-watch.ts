@@ -93,6 +93,8 @@ export interface Watched {
   readonly folder: string
   /** Returns the limit that it has reached, if any. */
   check: () => Promise<Failure | undefined>
+  /** Holds it to the cores that are lent now. Returns why it has to end where that cannot be done. */
+  limitCores: () => Promise<Failure | undefined>
   setPaused: (isPaused: boolean) => Promise<void>
   kill: () => Promise<void> | void
 }
@@ -108,8 +110,7 @@ export class RunWatch {
     this.#stop(this.#signal.reason instanceof TaskFailure ? this.#signal.reason.failure : cancelledFailure())
   readonly #leaveGate: (() => void) | undefined
   #gateTurns: Promise<void> = Promise.resolve()
-  #nextCheck: NodeJS.Timeout | undefined
-  readonly #diskTimer: NodeJS.Timeout
+  readonly #lookTimers: NodeJS.Timeout[] = []
   #endTimer: NodeJS.Timeout | undefined
   #isOver = false
   #giveUp: () => void = () => undefined
@@ -131,14 +132,10 @@ export class RunWatch {
     this.#clock.restart(Math.max(1, limits.wallMs - spentMs))
     this.#leaveGate = gate?.onChange(() => this.#followGate())
     if (gate?.isOpen === false) this.#followGate()
-    this.#checkLater()
-    // apart from the checks, which an app can make long
-    this.#diskTimer = setInterval(() => {
-      isDiskLow(program.folder).then(
-        isLow => isLow && this.#stop(areaFull('disk', limits)),
-        (error: unknown) => this.#stop(sandboxFailure(errorMessage(error)))
-      )
-    }, CHECK_MS)
+    this.#repeat(async () => await fewChecks(async () => (this.#isOver ? undefined : await program.check())))
+    // apart from the checks, which an app can make take minutes
+    this.#repeat(async () => await program.limitCores())
+    this.#repeat(async () => ((await isDiskLow(program.folder)) ? areaFull('disk', limits) : undefined))
   }
 
   /** Pauses are left out. */
@@ -151,22 +148,23 @@ export class RunWatch {
     this.#isOver = true
     this.#clock.stop()
     this.#leaveGate?.()
-    clearTimeout(this.#nextCheck)
-    clearInterval(this.#diskTimer)
+    for (const timer of this.#lookTimers) clearTimeout(timer)
     clearTimeout(this.#endTimer)
     this.#signal.removeEventListener('abort', this.#onAbort)
   }
 
-  #checkLater(): void {
-    this.#nextCheck = setTimeout(() => {
-      fewChecks(async () => (this.#isOver ? undefined : await this.#program.check())).then(
+  /** Looks again and again, with a rest after each look, and ends the program at the first failure. */
+  #repeat(look: () => Promise<Failure | undefined>): void {
+    const timer = setTimeout(() => {
+      look().then(
         failure => {
           if (failure !== undefined) this.#stop(failure)
-          if (!this.#isOver) this.#checkLater()
+          if (!this.#isOver) timer.refresh()
         },
         (error: unknown) => this.#stop(sandboxFailure(errorMessage(error)))
       )
     }, CHECK_MS)
+    this.#lookTimers.push(timer)
   }
 
   #followGate(): void {

@@ -60,7 +60,7 @@ class SlowContainer {
   }
 }
 
-function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineInfo> = {}) {
+function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineInfo> = {}, look?: Promise<undefined>) {
   const listeners = new Set<() => void>()
   const gate = {
     isOpen: true,
@@ -74,7 +74,7 @@ function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineIn
   const ending = new AbortController()
   const ended = runContainer(container as unknown as Docker.Container, {
     limits: { wallMs: 10_000, memoryMiB: 64, outputBytes: 2 ** 40, outputFiles: 1, logBytes: 10 },
-    area: { path: tmpdir(), fullness: () => Promise.resolve(undefined) },
+    area: { path: tmpdir(), fullness: async () => await look },
     usage: { read: () => Promise.resolve(undefined) } as unknown as UsageReader,
     sockets: { around: async (_id, _bytes, start) => await start() },
     used: { cpuMs: 0 },
@@ -135,6 +135,21 @@ describe('a container that is held', () => {
     await until(() => container.isStarted)
     lent = 0.5
     await vi.waitFor(() => expect(container.asked).toEqual(['0.5 cores']), 10_000)
+    container.exits(0)
+    await ended
+  })
+
+  it('is held to them also while its folders keep a look waiting', async () => {
+    const container = new SlowContainer()
+    const look = Promise.withResolvers<undefined>()
+    onTestFinished(() => look.resolve(undefined))
+    let lent = 2
+    const { ended } = run(container, () => lent, {}, look.promise)
+    await until(() => container.isStarted)
+    for (const cores of [1, 0.5]) {
+      lent = cores
+      await vi.waitFor(() => expect(container.asked).toContain(`${cores} cores`), 5000)
+    }
     container.exits(0)
     await ended
   })

@@ -13,7 +13,8 @@ function watched(folder: string, signal: AbortSignal, gate?: RunGate): { watch: 
   const { promise, resolve } = Promise.withResolvers<undefined>()
   const never = async (): Promise<undefined> => await promise
   onTestFinished(() => resolve(undefined))
-  const watch = new RunWatch({ limits: LIMITS, signal, gate }, { folder, check: never, setPaused: never, kill })
+  const program = { folder, check: never, limitCores: never, setPaused: never, kill }
+  const watch = new RunWatch({ limits: LIMITS, signal, gate }, program)
   onTestFinished(() => watch.end())
   return { watch, kill }
 }
@@ -44,7 +45,7 @@ test('programs whose folders keep a look waiting leave the node threads for its 
   const { promise, resolve } = Promise.withResolvers<undefined>()
   const check = vi.fn(async () => await promise)
   const bounds = { limits: LIMITS, signal: new AbortController().signal, gate: undefined }
-  const program = { folder: tmpdir(), check, setPaused: check, kill: () => undefined }
+  const program = { folder: tmpdir(), check, limitCores: () => promise, setPaused: check, kill: () => undefined }
   const watches = Array.from({ length: 4 }, () => new RunWatch(bounds, program))
   onTestFinished(() => {
     for (const watch of watches) watch.end()

@@ -186,8 +186,6 @@ class RunningContainer implements Watched {
   }
 
   async check(): Promise<Failure | undefined> {
-    // the machine's owner comes first
-    if (!(await this.#limitCores())) return cancelledFailure()
     const [full] = await Promise.all([this.#fullness().catch(() => undefined), this.readUsage()])
     return full === undefined ? undefined : areaFull(full, this.#bounds.limits)
   }
@@ -224,19 +222,19 @@ class RunningContainer implements Watched {
     )
   }
 
-  /** @returns false where it keeps far more than is lent now: not all engines and runtimes can change a container */
-  async #limitCores(): Promise<boolean> {
+  /** It has to end where it keeps far more than is lent now: not all engines and runtimes can change a container */
+  async limitCores(): Promise<Failure | undefined> {
     const { engine } = this.#bounds
     const cores = this.#bounds.cores()
-    if (cores === this.#askedCores) return true
+    if (cores === this.#askedCores) return undefined
     this.#askedCores = cores
     try {
       await setCores(this.#container, engine.name, cores)
       this.#heldCores = cores
-      return true
+      return undefined
     } catch {
       // without control groups the next one would be held no better
-      return this.#heldCores <= cores * CORES_TOLERANCE || !engine.limitsMemory
+      return this.#heldCores <= cores * CORES_TOLERANCE || !engine.limitsMemory ? undefined : cancelledFailure()
     }
   }
 

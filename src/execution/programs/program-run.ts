@@ -229,13 +229,13 @@ class RunningProgram implements Watched {
   #peak: GroupUsage = { cpuMs: 0, peakBytes: 0 }
   /** processor time when it was paused from outside; unset while it runs */
   #pausedAtMs: number | undefined
-  #cores: number
+  /** unset at first: less may be lent by now than when its group was made */
+  #cores: number | undefined
 
   constructor(root: number | undefined, group: ControlGroup | undefined, bounds: ProgramBounds) {
     this.#bounds = bounds
     this.#group = group
     this.#root = root
-    this.#cores = bounds.cores()
     this.folder = bounds.areas[0].path
     this.#tree = new ProcessTree(root ?? 0)
     this.#deleted = new DeletedFiles(this.folder, bounds.limits.outputBytes)
@@ -243,9 +243,6 @@ class RunningProgram implements Watched {
 
   async check(): Promise<Failure | undefined> {
     const { areas, limits, processes } = this.#bounds
-    const cores = this.#bounds.cores()
-    if (cores !== this.#cores) await this.#group?.setCores(cores)
-    this.#cores = cores
     for (const area of areas) {
       const full = await area.fullness()
       if (full !== undefined) return areaFull(full, limits)
@@ -262,6 +259,12 @@ class RunningProgram implements Watched {
     if (now.processes > processes) return sandboxFailure(`the app started more than ${processes} processes`)
     const threads = THREADS_PER_PROCESS * processes
     return now.threads > threads ? sandboxFailure(`the app started more than ${threads} threads`) : undefined
+  }
+
+  async limitCores(): Promise<undefined> {
+    const cores = this.#bounds.cores()
+    if (cores !== this.#cores) await this.#group?.setCores(cores)
+    this.#cores = cores
   }
 
   async setPaused(isPaused: boolean): Promise<void> {
