@@ -101,9 +101,11 @@ async function measure(root: string, size: AreaSize, note: (bytes: number) => vo
 
 /** The room that each entry takes as a file. Names need not be text. */
 async function* entriesBelow(root: string): AsyncGenerator<number> {
-  const folders: Buffer[] = [Buffer.from(root)]
+  // in parts: whole paths of all that wait in one deep folder would take half a gigabyte
+  const folders: (readonly Buffer[])[] = [[Buffer.from(root)]]
   let top: Buffer | undefined
-  for (let folder = folders.pop(); folder !== undefined; folder = folders.pop()) {
+  for (let parts = folders.pop(); parts !== undefined; parts = folders.pop()) {
+    const folder = Buffer.concat(parts)
     const opened = await open(folder, FOLDER_ITSELF).catch(unlessHidden)
     if (opened === undefined) continue
     try {
@@ -116,7 +118,7 @@ async function* entriesBelow(root: string): AsyncGenerator<number> {
       const options = { bufferSize: 256, encoding: 'buffer' as BufferEncoding }
       for await (const entry of (await opendir(here, options).catch(unlessHidden)) ?? []) {
         const name = entry.name as unknown as Buffer
-        if (entry.isDirectory()) folders.push(Buffer.concat([place, name]))
+        if (entry.isDirectory()) folders.push([place, name])
         const file = entry.isFile() ? await lstat(Buffer.concat([here, SLASH, name])).catch(unlessHidden) : undefined
         yield (file?.blocks ?? 0) * 512
       }

@@ -40,10 +40,12 @@ export async function programOutcome(end: ProgramEnd, around: Surroundings): Pro
   const { collect, signal } = around.io
   const logs = around.logs.kept
   const fail = (failure: Failure): TaskOutcome => ({ ok: false, ...failure, usage: end.usage, logs })
+  // an app can make the look take minutes, and its slot with it
+  if (end.stopped !== undefined) return fail(end.stopped)
   const full = await around.area.fullness()
   const diskFreeMiB = Math.floor((await freeBytes(around.scratchDir)) / MIB)
   const fullFailure = full === undefined ? undefined : { ...areaFull(full, limits), exitCode: end.exitCode }
-  const failure = end.stopped ?? fullFailure ?? endFailure(end, diskFreeMiB, limits, logs)
+  const failure = fullFailure ?? endFailure(end, diskFreeMiB, limits, logs)
   if (failure !== undefined) return fail(failure)
   try {
     const collected = await collectResults(around.area.path, limits, collect, signal)
