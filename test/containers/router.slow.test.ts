@@ -78,6 +78,14 @@ describe.runIf(CAN_FENCE)('the public address of a router', () => {
     expect(next.log).toBe('server\n')
   }, 120_000)
 
+  it('is tested although liars keep naming others before it', async () => {
+    let lie = 20
+    const routers = new RouterAddresses(() => [...Array.from({ length: 4 }, () => `192.88.99.${lie++}`), ROUTER])
+    await routers.look()
+    await routers.look()
+    expect(routers.found).toEqual([ROUTER])
+  })
+
   it('is not taken from peers where a firewall refuses in the name of all addresses', async () => {
     const rule = (change: string): void => ip(`netns exec nstest-router iptables ${change} FORWARD -p udp -j REJECT`)
     rule('-A')

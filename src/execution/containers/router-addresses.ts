@@ -24,7 +24,8 @@ export class RouterAddresses {
   readonly #seenAt: () => readonly string[]
   /** they are not tried again, as an app can keep a router from answering */
   readonly #found = new Set<string>()
-  #tried = { addresses: '', atMs: -Infinity }
+  /** when the others were last tried, in the order of their turns: liars can outvote an address, and not pass it */
+  readonly #triedAtMs = new Map<string, number>()
 
   /** @param seenAt where peers say that they see this machine, the likeliest first */
   constructor(seenAt: () => readonly string[]) {
@@ -38,15 +39,27 @@ export class RouterAddresses {
   /** Tries what peers have named. It waits only where an address does not answer. */
   async look(): Promise<void> {
     const named = this.#seenAt()
-    const open = named.filter(address => !this.#found.has(address)).slice(0, TRIED_AT_ONCE)
-    const isDue = open.join() !== this.#tried.addresses || performance.now() - this.#tried.atMs >= AGAIN_MS
-    if (open.length === 0 || !isDue) return
-    this.#tried = { addresses: open.join(), atMs: performance.now() }
+    const open = this.#takeTurns(named.filter(address => !this.#found.has(address)))
+    if (open.length === 0) return
     const [areAllRefused, ...areNear] = await Promise.all([NO_MACHINE, ...open].map(isRefusedNearby))
     if (areAllRefused === true) return
     for (const address of open.filter((_, i) => areNear[i])) this.#found.add(address)
     for (const address of this.#found)
       if (this.#found.size > MOST_KEPT && !named.includes(address)) this.#found.delete(address)
+  }
+
+  /** Those that are to be tried now. They go to the end of the line. */
+  #takeTurns(addresses: readonly string[]): readonly string[] {
+    const [line, nowMs] = [this.#triedAtMs, performance.now()]
+    for (const address of line.keys()) if (!addresses.includes(address)) line.delete(address)
+    for (const address of addresses) if (!line.has(address)) line.set(address, -Infinity)
+    const due = [...line].flatMap(([address, atMs]) => (nowMs - atMs >= AGAIN_MS ? [address] : []))
+    const next = due.slice(0, TRIED_AT_ONCE)
+    for (const address of next) {
+      line.delete(address)
+      line.set(address, nowMs)
+    }
+    return next
   }
 }
 
