@@ -208,8 +208,9 @@ class LayerReader {
       case 'directory':
         return { kind: 'folder', path, mode: mode & MODE }
       case 'symlink':
-        if (Buffer.byteLength(linkname ?? '') > PATH_BYTES) throw malformed('has a link that is too long')
-        return { kind: 'link', path, to: linkname ?? '' }
+        if (!linkname) throw malformed('has a link that leads nowhere')
+        if (Buffer.byteLength(linkname) > PATH_BYTES) throw malformed('has a link that is too long')
+        return { kind: 'link', path, to: linkname }
       case 'link':
         return { kind: 'same', path, as: safePath(linkname ?? '') }
       case 'file':

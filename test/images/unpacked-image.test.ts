@@ -183,6 +183,7 @@ describe('an image that is unpacked into a folder', () => {
       ],
       /circles/
     ],
+    ['an empty link', [['a', { to: '' }]], /leads nowhere/],
     ['folders without end', [[`${'d/'.repeat(400)}x`, 'x']], /without end/],
     ['a name that is too long', [['n'.repeat(300), 'x']], /no file can have/]
   ] as const)('is refused for %s', async (_, entries, message) => {
