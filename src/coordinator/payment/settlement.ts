@@ -292,8 +292,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
 export function notePaid({ self }: CoordinatorState, job: Job, chunk: Chunk): void {
   const supporters = attemptsIn(chunk, 'SETTLED')
   if (!isAdaptive(job) || supporters.some(({ worker, own }) => worker === self || own === true)) return
-  const hosts = supporters.length === 1 ? supporters.flatMap(({ network }) => network ?? []) : []
-  for (const name of new Set([...supporters.map(({ worker }) => worker), ...hosts])) {
+  for (const name of new Set(supporters.flatMap(supporter => [supporter.worker, hostOf(supporter)]))) {
     const paid = job.paidChunks.get(name)
     if (paid === undefined) job.paidChunks.set(name, [chunk.index])
     else paid.push(chunk.index)

@@ -1,6 +1,6 @@
 import { peerAccount } from '../../ledger/accounts.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
-import { attemptIsLive } from '../../model/states.ts'
+import { attemptIsLive, jobFinal } from '../../model/states.ts'
 import { type Evidence, evidenceOf } from '../../verification/evidence.ts'
 import {
   hostName,
@@ -84,9 +84,11 @@ export function chargeHost(turn: Turn, { job, chunk: decided, attempt }: Found, 
   // keys that had results accepted answer for themselves: they may be honest neighbours
   const isMeant = (other: Attempt): boolean =>
     hostOf(other) === hostOf(attempt) && passesOf(reputationOf(state, other.worker), job.appClass, now) === 0
-  // a liar can tell that it is audited, and must not be rid of that for nothing
-  const inBatches = others.flatMap(openAttempts).filter(other => other.commitment?.batch !== undefined)
-  for (const other of new Map(inBatches.filter(isMeant).map(other => [other.worker, other])).values())
+  // a liar can tell which of its results will be contradicted, and must not be rid of these for nothing
+  const isChecked = (other: Attempt): boolean =>
+    (other.result !== undefined || other.commitment?.batch !== undefined) && restsOnRecord(turn, job, other)
+  const checked = others.flatMap(openAttempts).filter(other => other.state !== 'VERIFIED' && isChecked(other))
+  for (const other of new Map(checked.filter(isMeant).map(other => [other.worker, other])).values())
     doubtWorker(turn, { job, chunk: decided, attempt: other })
   recallUndecided(turn, job, others, isMeant, HOST_REFUSED[verdict])
 }
@@ -104,17 +106,33 @@ const HOST_REFUSED = {
 export function doubtWorker(turn: Turn, { job, chunk: audited, attempt }: Found): void {
   const { worker } = attempt
   if (!restsOnRecord(turn, job, attempt)) return
+  const { state, now } = turn
   const hosts = provenHostsOf(turn, job, worker)
-  turn.saveReputation(withoutPasses(reputationOf(turn.state, worker), job.appClass))
-  doubtHost(turn, job, { worker, hosts }, accuserIn(turn.state, job), audited.index)
-  for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
-    const own = supportOf(chunk, worker)
-    // once for each result is enough: an erratic app fails many audits, and those of all workers
-    if (own === undefined || attemptsIn(chunk, 'VERIFIED').some(({ isDoubted }) => isDoubted)) continue
-    reviewResult(turn, job, chunk, undefined)
-    if (own.state === 'REVEALED') own.isDoubted = true
+  const reputation = reputationOf(state, worker)
+  // once is enough for other jobs: they have accepted nothing on its record since
+  const jobs = passesOf(reputation, job.appClass, now) === 0 ? [job] : jobsLike(state, job)
+  turn.saveReputation(withoutPasses(reputation, job.appClass))
+  for (const each of jobs) {
+    doubtHost(turn, each, { worker, hosts }, accuserIn(state, job), each === job ? audited.index : undefined)
+    for (const chunk of chunksAt(each, [...each.unpaid, ...each.active]))
+      reviewOnce(turn, each, chunk, supportOf(chunk, worker))
+    doubtPaidResults(turn, each, worker)
   }
-  doubtPaidResults(turn, job, worker)
+}
+
+/** The jobs of the same user and app, also those that have failed and may be retried. */
+function jobsLike({ jobs }: CoordinatorState, { appClass, record }: Job): readonly Job[] {
+  return [...jobs.values()].filter(
+    job =>
+      job.appClass === appClass && job.record.user === record.user && isAdaptive(job) && !jobFinal(job.record.state)
+  )
+}
+
+/** Once for each result is enough: an erratic app fails many audits, and those of all workers. */
+function reviewOnce(turn: Turn, job: Job, chunk: Chunk, doubted: RevealedAttempt | undefined): void {
+  if (doubted === undefined || attemptsIn(chunk, 'VERIFIED').some(({ isDoubted }) => isDoubted)) return
+  reviewResult(turn, job, chunk, undefined)
+  if (doubted.state === 'REVEALED') doubted.isDoubted = true
 }
 
 /** True for a run of a worker that is proven, or was when it got it: a liar can be rid of its passes in another job. */
@@ -131,8 +149,8 @@ function provenHostsOf(turn: Turn, job: Job, worker: string): ReadonlySet<string
 }
 
 /**
- * Has the results checked that rest alone on other keys of a host, one of whose keys was caught while it was proven.
- * Else each key would lie until it got some results through, and leave the host to the next before it is caught.
+ * Has the results checked that rest on other keys of a host, one of whose keys was caught while it was proven.
+ * Else each key would lie until it got some results through, alone or with an accomplice, and then stop.
  * All keys of the host have to prove themselves again, and slowly.
  * @param caughtAt the chunk that is in the middle of its decision, if it is of this job
  */
@@ -146,10 +164,12 @@ function doubtHost(
   for (const host of hosts) {
     turn.saveReputation(withCatch(reputationOf(turn.state, hostName(host)), job.appClass, turn.now, accuser))
     for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
-      const other = onlySupporter(chunk)
-      if (other?.network !== host || other.worker === worker || chunk.index === caughtAt) continue
-      turn.saveReputation(withoutPasses(reputationOf(turn.state, other.worker), job.appClass))
-      reviewResult(turn, job, chunk, undefined)
+      const other = attemptsIn(chunk, 'VERIFIED').find(({ network }) => network === host)
+      if (other === undefined || other.worker === worker || chunk.state !== 'VERIFIED' || chunk.index === caughtAt)
+        continue
+      if (passesOf(reputationOf(turn.state, other.worker), job.appClass, turn.now) > 0)
+        turn.saveReputation(withoutPasses(reputationOf(turn.state, other.worker), job.appClass))
+      reviewOnce(turn, job, chunk, other)
     }
     doubtPaidResults(turn, job, host)
   }
@@ -157,12 +177,6 @@ function doubtHost(
 
 function supportOf(chunk: Chunk, worker: string): RevealedAttempt | undefined {
   return chunk.state === 'VERIFIED' ? attemptsIn(chunk, 'VERIFIED').find(own => own.worker === worker) : undefined
-}
-
-/** The attempt on whose word alone the result of a chunk was accepted. */
-function onlySupporter(chunk: Chunk): RevealedAttempt | undefined {
-  const [first, second] = attemptsIn(chunk, 'VERIFIED')
-  return chunk.state === 'VERIFIED' && second === undefined ? first : undefined
 }
 
 const ERRATIC = 'the app itself seems to give different results each time'
@@ -202,7 +216,10 @@ export function rejectAndStrike(
 export function strike(turn: Turn, incident: Incident): void {
   const { worker, jobId, chunk, evidence } = incident
   const accuser = accuserFor(turn.state, incident)
-  const hosts = new Map([...turn.state.openJobs].map(job => [job, provenHostsOf(turn, job, worker)]))
+  // by app, as other keys of its host may have lied in a job in which it has no run
+  const hosts = new Map<string, ReadonlySet<string>>()
+  for (const job of turn.state.openJobs)
+    hosts.set(job.appClass, new Set([...(hosts.get(job.appClass) ?? []), ...provenHostsOf(turn, job, worker)]))
   const reputation = withStrike(reputationOf(turn.state, worker), turn.now, accuser)
   turn.saveReputation(reputation)
   turn.saveIncident(incident)
@@ -217,7 +234,7 @@ export function strike(turn: Turn, incident: Incident): void {
       doubtHost(
         turn,
         job,
-        { worker, hosts: hosts.get(job) },
+        { worker, hosts: hosts.get(job.appClass) },
         accuser ?? accuserIn(turn.state, job),
         job.record.id === jobId ? chunk : undefined
       )
