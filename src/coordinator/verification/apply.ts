@@ -26,7 +26,8 @@ import { askForFiles, noteFilesHere } from './awaited-files.ts'
 import { checksEachResult, hasResultChecker } from './checker-verdicts.ts'
 import { decideAuditedResult, decideChunk, decideLateResults, isSuspect, type Plan } from './decide.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
-import { chargeHost, doubtWorker, rejectAndStrike, rejectWrongResult, revokeResult } from './strikes.ts'
+import { revokeResult } from './second-looks.ts'
+import { chargeHost, doubtWorker, rejectAndStrike, rejectWrongResult } from './strikes.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 

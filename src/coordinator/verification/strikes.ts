@@ -12,30 +12,20 @@ import {
   withoutPasses,
   withStrike
 } from '../../verification/worker-reputation.ts'
-import {
-  agreedFiles,
-  type Attempt,
-  attemptsIn,
-  become,
-  hostOf,
-  openAttempts,
-  type RevealedAttempt
-} from '../attempt.ts'
-import { removeUnpaid } from '../payment/settlement.ts'
-import { endAttempt, endUnneeded, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
+import { type Attempt, attemptsIn, hostOf, openAttempts, type RevealedAttempt } from '../attempt.ts'
+import { endAttempt, endUnneeded, exclude, requeue } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
 import { attestationOf } from '../scheduling/task.ts'
 import { accuserIn, canRunReference, isAdaptive, isProven, isTrusted, reputationOf } from '../scheduling/trust.ts'
-import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
+import { type Chunk, chunksAt, type Found, type Job } from '../job-state.ts'
 import type { CoordinatorState, Incident } from '../state.ts'
-import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
-import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { attemptsWanted, awardedWorkers, canBeTaken } from '../scheduling/eligibility.ts'
 import { noLeaseLeft, payForRefused } from '../scheduling/leases-in-vain.ts'
 import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
-import { type Blame, weighSupport } from './decide.ts'
+import type { Blame } from './decide.ts'
 import { doubtPaidResults } from './paid-results.ts'
+import { reviewOnce, reviewResults, supportOf } from './second-looks.ts'
 
 /**
  * Ends an attempt whose result differs from the accepted one. Its worker is shown why, and struck if it is to blame.
@@ -128,13 +118,6 @@ function jobsLike({ jobs }: CoordinatorState, { appClass, record }: Job): readon
   )
 }
 
-/** Once for each result is enough: an erratic app fails many audits, and those of all workers. */
-function reviewOnce(turn: Turn, job: Job, chunk: Chunk, doubted: RevealedAttempt | undefined): void {
-  if (doubted === undefined || attemptsIn(chunk, 'VERIFIED').some(({ isDoubted }) => isDoubted)) return
-  reviewResult(turn, job, chunk, undefined)
-  if (doubted.state === 'REVEALED') doubted.isDoubted = true
-}
-
 /** True for a run of a worker that is proven, or was when it got it: a liar can be rid of its passes in another job. */
 function restsOnRecord({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
   if (!isAdaptive(job) || attempt.trusted) return false
@@ -173,10 +156,6 @@ function doubtHost(
     }
     doubtPaidResults(turn, job, host)
   }
-}
-
-function supportOf(chunk: Chunk, worker: string): RevealedAttempt | undefined {
-  return chunk.state === 'VERIFIED' ? attemptsIn(chunk, 'VERIFIED').find(own => own.worker === worker) : undefined
 }
 
 const ERRATIC = 'the app itself seems to give different results each time'
@@ -267,78 +246,6 @@ function distrustLeases(turn: Turn, job: Job, worker: string): void {
       requeue(turn, job, chunk)
     }
   }
-}
-
-/**
- * Takes back the results of a struck worker that wait for an audit, and looks again at those that were accepted and are
- * not paid: the word of struck workers counts no more.
- * @param evidence of the result the worker was struck for
- */
-function reviewResults(turn: Turn, job: Job, worker: string, evidence: Evidence | undefined): void {
-  emptyOpenBatch(turn, job, worker)
-  const unchecked = uncheckedResults(job, worker)
-  // where the strike leaves paid results alone the audits go on: else a liar would get one to be rid of them
-  if (isStruckFor(reputationOf(turn.state, worker), turn.now, job.record.user))
-    for (const found of unchecked) revokeAttempt(turn, found, evidence)
-  for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
-    if (supportOf(chunk, worker) !== undefined) reviewResult(turn, job, chunk, evidence)
-  }
-}
-
-/** A supporter of an accepted result was caught. Unless it is sure enough all the same, the chunk is decided again. */
-function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | undefined): void {
-  const supporters = attemptsIn(chunk, 'VERIFIED')
-  const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
-  if (isEnough) {
-    if (chunk.storedAt !== undefined) job.record.risk += risk - (chunk.risk ?? 0)
-    chunk.risk = risk
-    turn.saveChunk(job, chunk)
-    return
-  }
-  const agreeing = supporters.filter(({ result }) => result.value === chunk.value)
-  const files = agreedFiles(agreeing)
-  // the list that was kept may be that of a struck worker
-  if (files !== undefined) for (const { result } of agreeing) result.files = files
-  revokeResult(turn, job, chunk)
-  for (const attempt of supporters) {
-    const found = { job, chunk, attempt }
-    // liars keep the results whose lots were lucky
-    delete attempt.isCheck
-    if (believed.includes(attempt)) become<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
-    else revokeAttempt(turn, found, evidence)
-  }
-  if (believed.length === 0) return
-  // another worker has to agree with those that are left
-  chunk.disputed = true
-  chunk.quorum = 1 + believed.length
-  requeue(turn, job, chunk)
-}
-
-function revokeAttempt(turn: Turn, found: Found, evidence: Evidence | undefined): void {
-  const { job, chunk, attempt } = found
-  job.record.checks.revoked++
-  exclude(chunk, attempt.worker)
-  chunk.quorum = 1
-  delete chunk.audit
-  const text =
-    'another result of this worker was wrong, so that this one, which no trusted run has checked, does not count'
-  endAttempt(turn, found, 'REVOKED', reason('REVOKED', text), { evidence })
-  requeue(turn, job, chunk)
-}
-
-/** The value of a chunk does not count any more, and no worker is owed anything for it. */
-export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
-  if (chunk.storedAt !== undefined) {
-    removeUnpaid(turn.state, job, chunk)
-    job.late.delete(chunk.index)
-    delete chunk.storedAt
-    job.record.verified--
-    job.record.risk -= chunk.risk ?? 0
-    turn.write(RESULTS.delete([job.record.id, chunk.index]))
-  }
-  delete chunk.value
-  delete chunk.risk
-  setChunkState(job, chunk, 'PENDING')
 }
 
 /** Where a worker is banned, its open results no longer count, and it keeps no lease. */

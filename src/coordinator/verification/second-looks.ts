@@ -1,0 +1,97 @@
+import { reason } from '../../model/reasons.ts'
+import type { Evidence } from '../../verification/evidence.ts'
+import { isStruckFor } from '../../verification/worker-reputation.ts'
+import { agreedFiles, attemptsIn, become, type RevealedAttempt } from '../attempt.ts'
+import { removeUnpaid } from '../payment/settlement.ts'
+import { endAttempt, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
+import { reputationOf } from '../scheduling/trust.ts'
+import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
+import { RESULTS } from '../tables.ts'
+import type { Turn } from '../turn.ts'
+import { emptyOpenBatch, uncheckedResults } from './audits.ts'
+import { weighSupport } from './decide.ts'
+
+// What becomes of results that are not paid yet when one of their workers is caught. Paid ones: paid-results.ts.
+
+/**
+ * Takes back the results of a struck worker that wait for an audit, and looks again at those that were accepted and are
+ * not paid: the word of struck workers counts no more.
+ * @param evidence of the result the worker was struck for
+ */
+export function reviewResults(turn: Turn, job: Job, worker: string, evidence: Evidence | undefined): void {
+  emptyOpenBatch(turn, job, worker)
+  const unchecked = uncheckedResults(job, worker)
+  // where the strike leaves paid results alone the audits go on: else a liar would get one to be rid of them
+  if (isStruckFor(reputationOf(turn.state, worker), turn.now, job.record.user))
+    for (const found of unchecked) revokeAttempt(turn, found, evidence)
+  for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
+    if (supportOf(chunk, worker) !== undefined) reviewResult(turn, job, chunk, evidence)
+  }
+}
+
+/** Once for each result is enough: an erratic app fails many audits, and those of all workers. */
+export function reviewOnce(turn: Turn, job: Job, chunk: Chunk, doubted: RevealedAttempt | undefined): void {
+  if (doubted === undefined || attemptsIn(chunk, 'VERIFIED').some(({ isDoubted }) => isDoubted)) return
+  reviewResult(turn, job, chunk, undefined)
+  if (doubted.state === 'REVEALED') doubted.isDoubted = true
+}
+
+export function supportOf(chunk: Chunk, worker: string): RevealedAttempt | undefined {
+  return chunk.state === 'VERIFIED' ? attemptsIn(chunk, 'VERIFIED').find(own => own.worker === worker) : undefined
+}
+
+/** A supporter of an accepted result was caught. Unless it is sure enough all the same, the chunk is decided again. */
+function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | undefined): void {
+  const supporters = attemptsIn(chunk, 'VERIFIED')
+  const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
+  if (isEnough) {
+    if (chunk.storedAt !== undefined) job.record.risk += risk - (chunk.risk ?? 0)
+    chunk.risk = risk
+    turn.saveChunk(job, chunk)
+    return
+  }
+  const agreeing = supporters.filter(({ result }) => result.value === chunk.value)
+  const files = agreedFiles(agreeing)
+  // the list that was kept may be that of a struck worker
+  if (files !== undefined) for (const { result } of agreeing) result.files = files
+  revokeResult(turn, job, chunk)
+  for (const attempt of supporters) {
+    const found = { job, chunk, attempt }
+    // liars keep the results whose lots were lucky
+    delete attempt.isCheck
+    if (believed.includes(attempt)) become<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
+    else revokeAttempt(turn, found, evidence)
+  }
+  if (believed.length === 0) return
+  // another worker has to agree with those that are left
+  chunk.disputed = true
+  chunk.quorum = 1 + believed.length
+  requeue(turn, job, chunk)
+}
+
+function revokeAttempt(turn: Turn, found: Found, evidence: Evidence | undefined): void {
+  const { job, chunk, attempt } = found
+  job.record.checks.revoked++
+  exclude(chunk, attempt.worker)
+  chunk.quorum = 1
+  delete chunk.audit
+  const text =
+    'another result of this worker was wrong, so that this one, which no trusted run has checked, does not count'
+  endAttempt(turn, found, 'REVOKED', reason('REVOKED', text), { evidence })
+  requeue(turn, job, chunk)
+}
+
+/** The value of a chunk does not count any more, and no worker is owed anything for it. */
+export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
+  if (chunk.storedAt !== undefined) {
+    removeUnpaid(turn.state, job, chunk)
+    job.late.delete(chunk.index)
+    delete chunk.storedAt
+    job.record.verified--
+    job.record.risk -= chunk.risk ?? 0
+    turn.write(RESULTS.delete([job.record.id, chunk.index]))
+  }
+  delete chunk.value
+  delete chunk.risk
+  setChunkState(job, chunk, 'PENDING')
+}
