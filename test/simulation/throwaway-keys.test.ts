@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
 import { STRANGER_SHARE } from '../../src/verification/worker-reputation.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -32,4 +33,26 @@ it('newcomers begin no more than their share of chunks that were given back', ()
 
 it('newcomers that are alone get to their checks behind many chunks that they may not begin yet', () => {
   expect(givenBack(0).state).toBe('COMPLETED')
+})
+
+it('a turn does not look at thousands of waiting chunks for each newcomer that may begin none', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
+  const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined }, 900_000_000_000n)
+  for (let i = 0; i < 3; i++) net.addWorker(`w${i}`, { taskMs: 50_000, slots: 1, network: `w${i}` })
+  proveAll(net, record)
+  for (let i = 0; i < 16; i++) net.addWorker(`key${i}`, { taskMs: 50_000, slots: 1, network: 'one' })
+  net.quiet(300)
+  net.submit(record, 5000)
+  net.quiet(100)
+  const job = net.coordinator.jobs.get(record.id) as Job
+  // as when a caught worker has given them back, or the job is retried
+  while (job.freshFrom < 5000) job.wanting.add(job.freshFrom++)
+  let looks = 0
+  const count = (chunks: Chunk[], key: string | symbol): unknown => {
+    looks++
+    return Reflect.get(chunks, key)
+  }
+  job.chunks = new Proxy(job.chunks, { get: count })
+  net.onCoordinator({ kind: 'tick' })
+  expect(looks).toBeLessThan(4 * 5000)
 })

@@ -66,10 +66,9 @@ export function nextChunk(
   const isStranger = isNewcomer(turn, job, worker)
   const hasPlace = !isFull(job)
   let looked = 0
-  for (const index of job.wanting) {
+  for (const index of isStranger ? waitingForNewcomer(turn, job, worker, proven) : job.wanting) {
     const chunk = job.chunks[index]
-    // not counted as looked at: the checks that let it begin more wait behind these
-    if (chunk === undefined || (isStranger && !mayBegin(turn, job, chunk, worker, proven))) continue
+    if (chunk === undefined) continue
     const isOpen = (begins || chunkNumericClass(chunk) !== undefined) && (hasPlace || job.active.has(index))
     if (isOpen && mayRun(job, chunk, worker, turn.now) && mayCheck(turn, job, chunk, worker)) {
       const byProven = wantsProven(turn, job, chunk, proven)
@@ -80,6 +79,23 @@ export function nextChunk(
   if (!begins || !hasPlace || (isStranger && strangersHaveTheirShare(turn, job, proven()))) return undefined
   if (!hasFresh(turn, job, worker) || (isStranger && !mayBeginAnother(turn, job, worker))) return undefined
   return job.chunks[job.freshFrom++]
+}
+
+/** Waiting chunks within a newcomer's limits. The checks that let it begin more may be behind thousands of others. */
+function* waitingForNewcomer(
+  turn: Turn,
+  job: Job,
+  worker: WorkerView,
+  proven: () => readonly WorkerView[]
+): Generator<number> {
+  let refused = 0
+  for (const index of job.wanting) {
+    if (mayBegin(turn, job, job.chunks[index] as Chunk, worker, proven)) yield index
+    else if (++refused >= LOOK_AHEAD) break
+  }
+  if (refused < LOOK_AHEAD) return
+  const waiting = (factsOf(turn, job).begunAndWaiting ??= [...job.active].filter(index => job.wanting.has(index)))
+  for (const index of waiting) if (job.wanting.has(index) && !wouldBegin(job.chunks[index] as Chunk)) yield index
 }
 
 export function isNewcomer({ state, now }: Turn, job: Job, { peer }: WorkerView): boolean {
@@ -187,6 +203,8 @@ interface Facts {
   affordsTooFew?: boolean
   /** see `strangersHaveTheirShare`; unset until it is asked for */
   isHalfProven?: boolean
+  /** see `waitingForNewcomer`; unset until it is asked for */
+  begunAndWaiting?: readonly number[]
 }
 const factsOfTurns = new WeakMap<Turn, Map<Job, Facts>>()
 
