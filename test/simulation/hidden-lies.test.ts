@@ -65,9 +65,12 @@ function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
       held.set(id.chunk, event)
       return handle({ ...event, message: { drain: {} } })
     }
-    if (!ACCOMPLICES.includes(peer) || !isCopy(id)) handle(event)
-    else if (message.reveal !== undefined)
+    const giveBack = (): void =>
       handle({ ...event, message: { decline: { attempt: id, reason: { code: 'NOT_AS_BID', text: '' } } } })
+    // without a copy it would be audited in a batch
+    if (isLiar(peer) && !copied.has(id.chunk)) giveBack()
+    else if (!ACCOMPLICES.includes(peer) || !isCopy(id)) handle(event)
+    else if (message.reveal !== undefined) giveBack()
     else if (isShown) handle(event)
     else copied.set(id.chunk, event)
     if (asksForPay) handle({ ...event, message: { settleRequest: {} } })
@@ -156,6 +159,16 @@ it('confirmed lies go when another key has those recalled that would be found', 
   net.coordinator.reputations.delete('liar0')
   isHeld = false
   for (const event of files) net.onCoordinator(event)
+  net.run(600_000)
+  expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+})
+
+it('confirmed lies go from a job that fails while the files of other lies are owed, and is retried', () => {
+  const { net, record } = withWaitingLies(false)
+  net.run(60_000)
+  net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
+  cut(net, ['liar0'])
+  net.onCoordinator({ kind: 'retry', jobId: ID })
   net.run(600_000)
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })

@@ -215,7 +215,7 @@ export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
 /** What a file gets of a slow line at home that sends four at a time. */
 const SLOW_BYTES_PER_MS = 100
 
-/** For each worker a result in a batch whose files a result checker has waited for longer than they can take. */
+/** For each worker a checked result whose files a result checker has waited for longer than they can take. */
 export function withheldResults({ state, now }: Turn, job: Job): readonly Found[] {
   const withheld = new Map<string, Found>()
   for (const chunk of chunksAt(job, job.resultChecksDue.keys())) {
@@ -225,10 +225,14 @@ export function withheldResults({ state, now }: Turn, job: Job): readonly Found[
     const since = now - QUIET_MS - bytes / SLOW_BYTES_PER_MS
     if (readyForFilesSince(state, now) > since) continue
     for (const attempt of results)
-      if (attempt.commitment?.batch !== undefined && owesFiles(state, attempt, since))
-        withheld.set(attempt.worker, { job, chunk, attempt })
+      if (isAudited(attempt) && owesFiles(state, attempt, since)) withheld.set(attempt.worker, { job, chunk, attempt })
   }
   return [...withheld.values()]
+}
+
+/** True for a result in a batch, and for one that a proven worker has shown outside of any, beside a copy. */
+function isAudited({ commitment, isCheck, ofNewcomer }: Attempt): boolean {
+  return commitment?.batch !== undefined || (isCheck !== true && ofNewcomer !== true)
 }
 
 function drawAll(members: readonly Member[]): readonly Member[] {
