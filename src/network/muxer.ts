@@ -6,7 +6,7 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
 import { HostRates, type Share } from './limits/host-rates.ts'
 import { keepFewPieces } from './limits/library-bounds.ts'
-import { checkMessages } from './limits/openings.ts'
+import { checkMessages, securedPeer } from './limits/openings.ts'
 import { PeerFault } from './peer-faults.ts'
 import { pace, toError } from './stream-io.ts'
 
@@ -55,13 +55,15 @@ interface Encrypted extends Gathering {
 /**
  * Puts many streams on one connection, also on those of strangers. The library alone would gather a frame for as long
  * as it says it is, and one unread byte of a stream would keep the whole packet that it came in.
- * @param options see `HostRates`
+ * @param options.local see `HostRates`
+ * @param options.isNamed whether the owner named a peer; default: none
  */
 export function boundedMuxer(
   init: Omit<YamuxMuxerInit, 'streamOptions'> = {},
-  options: { readonly local?: boolean } = {}
+  options: { readonly local?: boolean; readonly isNamed?: (peer: string) => boolean } = {}
 ): ReturnType<typeof yamux> {
-  const work = new HostRates(WORK, options)
+  // behind a relay or a proxy all have one address, where strangers can owe more time than a Hello may take
+  const [ofNamed, ofStrangers] = [new HostRates(WORK, options), new HostRates(WORK, options)]
   // initialStreamWindowSize must stay: it is not negotiated
   const streamOptions = { maxStreamWindowSize: WINDOW_BYTES, maxReadBufferLength: 2 * WINDOW_BYTES }
   const make = yamux({ ...init, streamOptions })
@@ -82,6 +84,7 @@ export function boundedMuxer(
         }
       }
       const encrypted = connection as unknown as Encrypted
+      const work = options.isNamed?.(securedPeer(encrypted.stream) ?? '') === true ? ofNamed : ofStrangers
       const spend = spender(encrypted, work.shareAt(encrypted.stream.remoteAddr), () => muxer.streams.some(isOfRelay))
       const onBytes = (count: number): void => spend(COST.readByte * count)
       const accept = muxer.onRemoteStream.bind(muxer)

@@ -59,6 +59,8 @@ interface NodeInit {
   readonly traffic: Traffic
   /** addresses that may be dialled; default all */
   readonly policy?: DialPolicy
+  /** whether the owner named a peer; default: none */
+  readonly isNamed?: (peer: string) => boolean
   /** see `dialToldApart`; default: for none */
   readonly hasNamedWay?: (peer: string) => boolean
   /** encryption layer of a private network; default none */
@@ -94,7 +96,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     },
     transports: [boundedTcp(local, init.policy, mayCome), relays.create],
     ...encryption(init.protector),
-    streamMuxers: [boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local })],
+    streamMuxers: [boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local, isNamed: init.isNamed })],
     connectionManager: {
       // more than all places of connection-places.ts together: beyond it libp2p refuses the owner's machines too
       maxConnections: 3000,

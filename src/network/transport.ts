@@ -108,6 +108,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     bans,
     traffic,
     policy,
+    isNamed: isNamedOrTold,
     hasNamedWay: (peer): boolean => dialer.hasNamedWay(peer),
     protector,
     dht: options.dht ?? !local,

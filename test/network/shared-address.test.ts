@@ -3,6 +3,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
 import { framed } from '../../src/network/stream-io.ts'
+import { carrier, FRAME, frameHead } from './support/carrier.ts'
 import { hello, startNode, type TestNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 
@@ -36,6 +37,22 @@ describe('a stranger at the address of others, as all are behind a relay or a pr
     await runUpDebt(a)
     await greet(known, a)
     await until(() => a.ups.some(({ peer }) => peer === known.peerId), 3000)
+  })
+
+  it('does not keep a machine of the owner out by the work that it has caused', async () => {
+    // time stands still, so the debt stays: a stranger does that by taking a little more than the rate
+    const time = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    onTestFinished(() => time.mockRestore())
+    const [own, stranger] = [await rawPeer(), await rawPeer()]
+    const a = await startNode({ role: 'coordinator', profile: 'open', isNamed: peer => peer === own.peerId })
+    await greet(stranger, a)
+    await until(() => a.ups.length === 1)
+    const SYN = 1
+    carrier(stranger).handlePing = () => undefined
+    carrier(stranger).maConn.send(Buffer.concat(Array.from({ length: 400 }, () => frameHead(0, 1, FRAME.ping, SYN))))
+    await until(() => a.downs.length === 1)
+    await greet(own, a)
+    await until(() => a.ups.some(({ peer }) => peer === own.peerId))
   })
 
   it('does not have a newcomer taken for silent while it waits', async () => {

@@ -16,7 +16,12 @@ const OPENING = Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n')
 const HANDSHAKE_BYTES = 8 * 1024
 /** The same for pieces, as each takes microseconds however short it is. Nodes send far fewer. */
 const HANDSHAKE_PIECES = 512
-const SECURED = new WeakSet<MessageStream>()
+const SECURED = new WeakMap<MessageStream, string>()
+
+/** The peer that has shown its key on a connection. libp2p does not tell a muxer. */
+export function securedPeer(connection: MessageStream): string | undefined {
+  return SECURED.get(connection)
+}
 
 /** How connections are encrypted; those that do not begin as nodes do are ended. */
 export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connectionProtector' | 'connectionEncrypters'> {
@@ -43,7 +48,7 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
             const secured = await secure(connection, options)
             // without it both would agree on one in the way that costs so much
             if (secured.streamMuxer === undefined) throw new PeerFault('MISBEHAVED', 'the peer names no multiplexer')
-            SECURED.add(connection)
+            SECURED.set(connection, secured.remotePeer.toString())
             return secured
           }
         }
