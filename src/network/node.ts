@@ -10,7 +10,7 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import { HANDSHAKES, shareHandshakes } from './limits/connection-places.ts'
 import { type DialPolicy, dialToldApart, isToldDial } from './limits/dial-policy.ts'
-import { hostNetwork, isRelayed, plainIp } from './addresses.ts'
+import { hostNetwork, isRelayed, peerOf, plainIp } from './addresses.ts'
 import { hostAt, HostRates } from './limits/host-rates.ts'
 import { identifyPushService, identifyService } from './identify.ts'
 import { isOfKey } from './limits/library-bounds.ts'
@@ -83,6 +83,9 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const dials = new HostRates(DIALS, { local })
   const mayCome = (host: string, now = performance.now()): boolean =>
     (local || hasPlaceFor(host)) && dials.of(host, now).tryTake(now)
+  // a relay says who comes. One that lies gets no more than a second rate
+  const relayedHost = (address: Multiaddr): string =>
+    `${init.isNamed?.(peerOf(address) ?? '') === true ? 'named ' : ''}${hostAt(address)}`
   const node: NetworkNode = await createLibp2p<NodeServices>({
     start: false,
     privateKey: init.privateKey,
@@ -111,7 +114,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     connectionGater: {
       denyDialMultiaddr: address => init.policy !== undefined && !init.policy.mayDial(address),
       denyDialPeer: peer => !isOfKey(peer) || bans.isBanned(peer.toString()),
-      denyInboundConnection: ({ remoteAddr }) => isRelayed(remoteAddr) && !mayCome(hostAt(remoteAddr)),
+      denyInboundConnection: ({ remoteAddr }) => isRelayed(remoteAddr) && !mayCome(relayedHost(remoteAddr)),
       denyInboundRelayedConnection: (_relay, peer) => !isOfKey(peer),
       denyOutboundRelayedConnection: (from, to) => init.mayRelay?.(from.toString(), to.toString()) === false,
       denyInboundEncryptedConnection: peer => bans.isBanned(peer.toString()),

@@ -1,6 +1,7 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
+import { TOLD } from '../../src/network/limits/dial-policy.ts'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
 import { framed } from '../../src/network/stream-io.ts'
 import { carrier, FRAME, frameHead } from './support/carrier.ts'
@@ -63,4 +64,19 @@ describe('a stranger at the address of others, as all are behind a relay or a pr
     await greet(newcomer, a)
     await until(() => greeted.mock.calls.some(([{ remotePeer }]) => remotePeer.equals(newcomer.node.peerId)), 3000)
   })
+})
+
+it('strangers do not use up the connections that a machine of the owner may open through a relay', async () => {
+  const [relay, own, stranger] = [await rawPeer({ serveRelay: true }), await rawPeer(), await rawPeer()]
+  const peers = relay.node.getMultiaddrs().map(String)
+  const isNamed = (peer: string): boolean => peer === own.peerId
+  const { transport } = await startNode({ role: 'coordinator', profile: 'open', listen: [], peers, isNamed })
+  await until(() => transport.addresses().length > 0)
+  const address = multiaddr(transport.addresses()[0])
+  const time = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+  onTestFinished(() => time.mockRestore())
+  // the stranger's own node must not hold it back
+  const told: object = { priority: TOLD }
+  for (let i = 0; i < 10; i++) await (await stranger.node.dial(address, told)).close()
+  expect((await own.node.dial(address)).status).toBe('open')
 })
