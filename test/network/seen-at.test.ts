@@ -18,14 +18,15 @@ it('lists where connected peers see a node: one public address of each site, and
   const connections: Connection[] = []
   const node = Object.assign(new EventTarget(), { getConnections: () => connections })
   const seenAt = watchSeenAt(node)
-  const tell = (from: string, seen: string): void => {
-    const connection = { remoteAddr: multiaddr(`/ip4/${from}/tcp/1`) } as Connection
+  const tell = (from: string, seen: string, through = ''): void => {
+    const connection = { remoteAddr: multiaddr(`/ip4/${from}/tcp/1${through}`) } as Connection
     connections.push(connection)
     node.dispatchEvent(new CustomEvent('peer:identify', { detail: { connection, observedAddr: multiaddr(seen) } }))
   }
   for (const lie of [1, 2, 2, 2]) tell('11.0.0.1', `/ip4/12.0.0.${lie}/tcp/1`)
   for (const from of ['11.0.0.2', '11.0.0.3']) tell(from, '/ip4/13.0.0.1/tcp/1')
   for (const other of ['/ip4/10.0.0.1/tcp/1', '/ip6/2a00::1/tcp/1', '/dns4/example.org/tcp/1']) tell('11.0.0.4', other)
+  tell('11.0.0.5', '/ip4/11.0.0.5/tcp/1', '/p2p-circuit')
   expect(seenAt()).toEqual(['13.0.0.1', '12.0.0.2'])
   connections.splice(0, 4)
   expect(seenAt()).toEqual(['13.0.0.1'])

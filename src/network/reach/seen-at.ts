@@ -1,6 +1,6 @@
 import { isIPv4 } from 'node:net'
 import type { Connection, Libp2p } from '@libp2p/interface'
-import { endpointOf, publicNetwork, scopeOf, sharedAddress } from '../addresses.ts'
+import { endpointOf, isRelayed, publicNetwork, scopeOf, sharedAddress } from '../addresses.ts'
 
 /**
  * Returns what lists the public IPv4 addresses at which connected peers say that they see this node: one of each site,
@@ -9,6 +9,8 @@ import { endpointOf, publicNetwork, scopeOf, sharedAddress } from '../addresses.
 export function watchSeenAt(node: Pick<Libp2p, 'addEventListener' | 'getConnections'>): () => readonly string[] {
   const told = new WeakMap<Connection, string>()
   node.addEventListener('peer:identify', ({ detail: { connection, observedAddr } }) => {
+    // an honest peer would name the relay, and a liar have a say through each
+    if (isRelayed(connection.remoteAddr)) return
     const ip = observedAddr === undefined ? undefined : endpointOf(observedAddr)?.ip
     if (ip !== undefined && isIPv4(ip) && scopeOf(ip) === 'public') told.set(connection, ip)
   })
