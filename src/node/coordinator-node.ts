@@ -24,6 +24,7 @@ import {
   NO_CONTAINERS
 } from '../execution/containers/owner-settings.ts'
 import { passesSelfTest } from '../execution/containers/engine-watch.ts'
+import { RouterAddresses } from '../execution/containers/router-addresses.ts'
 import { closeExecutors, openExecutors } from '../execution/executors.ts'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import { readHardware } from '../hardware/hardware.ts'
@@ -57,6 +58,8 @@ import { ResourceStack } from './resource-stack.ts'
 const TICK_MS = 250
 /** The disk is looked at this often, milliseconds. */
 const DISK_MS = 2000
+/** So often it asks whether peers have named a new address that may be the router's, milliseconds. */
+const ROUTERS_MS = 2000
 /** Steps of a start, as the log has them. */
 export const STARTED = {
   store: 'database and mirror agree',
@@ -210,12 +213,14 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
     )
     const networkKey =
       options.reach?.networkKey === undefined ? undefined : await readNetworkKey(options.reach.networkKey)
+    const routers: RouterAddresses = new RouterAddresses(() => transport.seenAt())
     const serviceOptions = {
       dataDir,
       store,
       clock: systemClock,
       random: systemRandom,
       allowInnerSources: options.allowInnerSources === true,
+      routers: () => routers.found,
       log,
       ...(networkKey === undefined ? {} : { networkKey })
     }
@@ -339,7 +344,8 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       }
       reserve.isUsed().then(tell, () => undefined)
     }, DISK_MS)
-    opened.onClose('tickers', () => [ticker, diskWatch].forEach(clearInterval))
+    const routerWatch = setInterval(() => void routers.look().catch(() => undefined), ROUTERS_MS)
+    opened.onClose('tickers', () => [ticker, diskWatch, routerWatch].forEach(clearInterval))
     const service = await openService(serviceOptions, parts, new CoordinatorAccess(io))
     opened.add('webhooks', service.webhooks)
     ready.service = service

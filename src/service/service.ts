@@ -26,6 +26,8 @@ export interface ServiceOptions {
   readonly random: Random
   /** users' data may come from addresses inside the coordinator's own network */
   readonly allowInnerSources: boolean
+  /** the public addresses of that network's routers, which count as inside; default: none */
+  readonly routers?: () => readonly string[]
   readonly log: Logger
   /** of the private network that this coordinator is in */
   readonly networkKey?: Uint8Array
@@ -46,13 +48,14 @@ export async function openServiceParts({
   dataDir,
   store,
   clock,
-  allowInnerSources
+  allowInnerSources,
+  routers
 }: ServiceOptions): Promise<ServiceParts> {
   const key = await loadServiceKey(dataDir)
   const records = sparingDisk(store, new DiskReserve(dataDir))
   const secrets = new Secrets(records, key, clock)
   const uploads = new Uploads(join(dataDir, 'uploads'))
-  const connections = openConnections(allowInnerSources)
+  const connections = openConnections(allowInnerSources, routers)
   return { key, secrets, uploads, connections, records, places: new Places({ secrets, key, uploads, connections }) }
 }
 

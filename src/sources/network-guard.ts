@@ -76,24 +76,31 @@ export function publicNetworks(): readonly { address: string; bits: number; fami
     .filter(({ address, family }) => !INNER.check(address, family))
 }
 
-function checkAddress(host: string, ip: string): void {
-  if (!isInnerAddress(ip)) return
-  // not where: any user could look up all names of that network
-  throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${host} is an address inside the coordinator's own network`, {
-    remedy: 'only its operator may open that: "coordinator --allow-inner-sources"'
-  })
-}
+/** Throws where a host has an address that is closed to users. */
+type CheckAddress = (host: string, ip: string) => void
 
-/** Looks a name up. Unless that is allowed, it is refused when any of its addresses is an inner one. */
+const refusingInner =
+  (routers: () => readonly string[]): CheckAddress =>
+  (host, ip) => {
+    const ofRouters = new BlockList()
+    for (const address of routers()) ofRouters.addAddress(address)
+    if (!isInnerAddress(ip) && !ofRouters.check(ip, isIPv6(ip) ? 'ipv6' : 'ipv4')) return
+    // not where: any user could look up all names of that network
+    throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${host} is an address inside the coordinator's own network`, {
+      remedy: 'only its operator may open that: "coordinator --allow-inner-sources"'
+    })
+  }
+
+/** Looks a name up. It is refused when any of its addresses is. */
 const guardedLookup =
-  (allowInner: boolean): LookupFunction =>
+  (check: CheckAddress): LookupFunction =>
   (host, options, done) => {
     addressesOfName(host, options)
       .catch((error: Error) => {
         throw Object.assign(error, { message: `the name ${host} could not be looked up` })
       })
       .then(found => {
-        if (!allowInner) for (const { address } of found) checkAddress(host, address)
+        for (const { address } of found) check(host, address)
         return found
       })
       .then(
@@ -103,9 +110,9 @@ const guardedLookup =
   }
 
 /** An address that is written as numbers is never looked up, so it is checked before the connection. */
-function checkNumbers(host: string): void {
+function checkNumbers(host: string, check: CheckAddress): void {
   const ip = host.replace(/^\[|\]$/g, '')
-  if (isIP(ip) !== 0) checkAddress(ip, ip)
+  if (isIP(ip) !== 0) check(ip, ip)
 }
 
 /**
@@ -137,9 +144,11 @@ export const IDLE_MS = 4_000
 /**
  * Opens connections for users' data.
  * @param allowInner whether they may lead into the coordinator's own network. If not, each redirect is checked, too.
+ * @param routers the public IPv4 addresses of that network's routers, which show their settings there to those inside
  */
-export function openConnections(allowInner: boolean): Connections {
-  const lookup = guardedLookup(allowInner)
+export function openConnections(allowInner: boolean, routers: () => readonly string[] = () => []): Connections {
+  const check = allowInner ? () => undefined : refusingInner(routers)
+  const lookup = guardedLookup(check)
   // users take turns elsewhere: in a line for sockets Node would keep requests that were stopped, with their data
   const options = { keepAlive: true, timeout: IDLE_MS, lookup }
   const dial = connectorInTurns({ lookup })
@@ -149,7 +158,7 @@ export function openConnections(allowInner: boolean): Connections {
     keepAliveMaxTimeout: IDLE_MS,
     connect: (target, done) => {
       try {
-        if (!allowInner) checkNumbers(target.hostname)
+        checkNumbers(target.hostname, check)
       } catch (refused) {
         done(refused as Error, null)
         return
@@ -164,7 +173,7 @@ export function openConnections(allowInner: boolean): Connections {
     checkAnswers(agent)
     requireIdleSilence(agent)
   }
-  if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent)
+  if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent, check)
   return {
     allowsEndpoints: allowInner,
     dispatcher,
@@ -186,11 +195,11 @@ function shakeHandsInTurns(agent: HttpsAgent, lookup: LookupFunction): void {
     )
 }
 
-function checkConnections(agent: HttpAgent): void {
+function checkConnections(agent: HttpAgent, check: CheckAddress): void {
   const dial = agent.createConnection.bind(agent)
   agent.createConnection = (options, done) => {
     try {
-      checkNumbers(options.host ?? '')
+      checkNumbers(options.host ?? '', check)
     } catch (refused) {
       // Node has begun a list of connections to it, and would keep that for good
       Reflect.deleteProperty(agent.sockets, agent.getName(options))
