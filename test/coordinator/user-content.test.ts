@@ -84,6 +84,15 @@ describe('the content of a member', () => {
     expect((await viewChunk(bench.io, older.record, 0)).input.isHere).toBe(false)
   })
 
+  it('goes a day later where it was sent again during the pass that would have deleted it', async () => {
+    const file = await upload('eve', 'again')
+    vi.spyOn(bench.io.images, 'list').mockImplementationOnce(async () => await upload('eve', 'again').then(() => []))
+    await after(25 * 60)
+    expect(await bench.has(file)).toBe(true)
+    await after(25 * 60)
+    expect(await bench.has(file)).toBe(false)
+  })
+
   it('is theirs for as long as their job needs it as input', async () => {
     const file = await upload('eve', 'input')
     await jobOf('eve', 'j-eve', 'FAILED', file)

@@ -168,7 +168,8 @@ async function deleteLooseContent(io: CoordinatorIo): Promise<void> {
   await withContentInUse(io, async used => {
     for (const sha256 of due) if (!used.has(sha256)) await io.locks.delete(sha256, io.blobs)
   })
-  await io.store.batch(due.map(sha256 => LOOSE.delete(sha256)))
+  // what was sent again meanwhile is loose again
+  await io.store.batch(due.filter(sha256 => !io.locks.isLocked(sha256)).map(sha256 => LOOSE.delete(sha256)))
 }
 
 /**
