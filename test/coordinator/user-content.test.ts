@@ -142,11 +142,15 @@ describe('the content of a member', () => {
     expect([told, room.mock.calls.length, await hasEve(piece)]).toEqual([[0], 1, true])
   })
 
-  it('does not grow by what a worker of theirs names as a result, and cannot send', async () => {
+  it.each([
+    ['in their job', 'eve', {}],
+    ['for a checker in a job of the owner', 'local', { unacceptedOf: 'host' }]
+  ])('does not grow by a result that their worker names %s, and cannot send', async (_, user, more) => {
     const secret = await bench.put('the salary of ada')
-    Object.assign((await bench.job('j-eve', 'RUNNING')).record, { user: 'eve' })
+    Object.assign((await bench.job('j-eve', 'RUNNING')).record, { user })
+    const result = { jobId: 'j-eve', chunk: 0, value: 'v', files: [secret], from: ['w'], ...more }
     const isStored = async (): Promise<unknown> => {
-      await fetchResultFiles(bench.io, { jobId: 'j-eve', chunk: 0, value: 'v', files: [secret], from: ['w'] }, never)
+      await fetchResultFiles(bench.io, result, never)
       return (bench.posted.at(-1) as { readonly stored?: boolean }).stored
     }
     let sent: string | undefined

@@ -59,8 +59,10 @@ export async function fetchResultFiles(
       if (!signal.aborted) io.post({ kind: 'results-held', jobId, chunk, from, isHeld })
     }
     const user = job?.record.user ?? io.state.config.user
-    // a member's own worker could name the content of others as its result, to have it put into the output
-    const isBelieved = io.hasAllContent(user) || from.some(peer => isNamed(io.state, peer))
+    // A member's own worker could name the content of others as its result: to have it put into their output, or read
+    // by a result checker of theirs, whose verdicts the worker is told.
+    const isHarmless = io.hasAllContent(user) && result.unacceptedOf === undefined
+    const isBelieved = isHarmless || from.some(peer => isNamed(io.state, peer))
     const wanted = { ...result, onHeld, ...(isBelieved ? {} : { onlyGivenFor: jobId }) }
     const stored = await fetchFiles(io, content, wanted, unavailableAt, signal)
     if (stored) await io.blobs.sync()
