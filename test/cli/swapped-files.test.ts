@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { promises as system } from 'node:fs'
 import { chmod, readFile, rm, stat, symlink } from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { afterEach, expect, it, vi } from 'vitest'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
@@ -31,7 +31,8 @@ function afterLook(look: 'stat' | 'lstat', file: string, act: () => Promise<void
   let isDone = false
   vi.spyOn(system, look).mockImplementation(async (...args) => {
     const info = await real(...args)
-    if (args[0] !== file || isDone) return info
+    // its folder may be held under another name
+    if (basename(String(args[0])) !== basename(file) || isDone) return info
     isDone = true
     await act()
     return info

@@ -30,6 +30,8 @@ const UNKNOWN = -1
 const ANYBODY: Rights = { uid: UNKNOWN, gid: UNKNOWN, mode: 0 }
 /** The type of the file system at /proc. */
 const PROC = 0x9fa0
+/** Opens a folder that may not be listed, too. Node has no name for it. */
+const O_PATH = 0o10000000
 /** How a shell names its pipes, to which no way leads that could be checked. */
 export const OF_SHELL = /^\/(dev|proc\/self)\/(std(in|out|err)|fd\/\d+)$/
 
@@ -59,10 +61,21 @@ async function openByAccessList(place: string): Promise<string | undefined> {
   for (let at = place; at !== sep; at = dirname(at)) {
     const info = await stat(at)
     if (!info.isDirectory() || (info.mode & (STICKY | GROUP_WRITES)) !== GROUP_WRITES) continue
-    const listed = await promisify(execFile)('ls', ['-ldn', at], { cwd: sep }).catch(() => undefined)
-    if (/^d.{9}\+/.test(listed?.stdout ?? '')) return at
+    if (await hasAccessList(at, info)) return at
   }
   return undefined
+}
+
+/** By folder, as all files of a result may pass it. A new list changes the folder's time. */
+const accessLists = new Map<string, { readonly stamp: string; readonly isThere: boolean }>()
+
+async function hasAccessList(folder: string, { ino, ctimeMs }: Stats): Promise<boolean> {
+  const [known, stamp] = [accessLists.get(folder), `${ino} ${ctimeMs}`]
+  if (known?.stamp === stamp) return known.isThere
+  const listed = await promisify(execFile)('ls', ['-ldn', folder], { cwd: sep }).catch(() => undefined)
+  const isThere = /^d.{9}\+/.test(listed?.stdout ?? '')
+  if (listed !== undefined) accessLists.set(folder, { stamp, isThere })
+  return isThere
 }
 
 /**
@@ -190,13 +203,18 @@ export async function checkWay(
 export async function withHeldFolder<T>(file: string, use: (file: string) => Promise<T>): Promise<T> {
   const path = resolve(file)
   const named = dirname(path)
-  if (process.platform !== 'linux' || (await wayAlong(named)).passed.length === 0) return await use(path)
-  const folder = await open(named, constants.O_DIRECTORY)
+  // also where the way looks like this user's alone: modes do not show all who may write
+  if (process.platform !== 'linux' || !existsSync('/proc/self/fd')) return await use(path)
+  const folder = await open(named, constants.O_DIRECTORY | O_PATH)
+  const held = `/proc/self/fd/${folder.fd}/`
   try {
     const place = await placeOf(folder, named)
-    if (await isLedAway(named, place)) throw ledAway(named, place)
-    // not by "self", as a program that `use` starts may get the name
-    return await use(join(await realpath('/proc/self/fd'), String(folder.fd), basename(path)))
+    if (place !== named && (await isLedAway(named, place))) throw ledAway(named, place)
+    return await use(held + basename(path))
+  } catch (error) {
+    if (error instanceof Error && error.message.includes(held))
+      error.message = error.message.split(held).join(join(named, sep))
+    throw error
   } finally {
     await folder.close()
   }
@@ -211,11 +229,7 @@ export async function makeFolders(named: string): Promise<void> {
   if ((await stat(path).catch(() => undefined))?.isDirectory() === true) return
   const missing = [path]
   for (let above = dirname(path); !existsSync(above); above = dirname(above)) missing.push(above)
-  const isOwn = (await wayAlong(dirname(missing.at(-1) ?? path))).passed.length === 0
-  if (isOwn) await mkdir(path, { recursive: true })
-  else
-    for (const next of missing.reverse())
-      await withHeldFolder(next, async held => await mkdir(held, { recursive: true }))
+  for (const next of missing.reverse()) await withHeldFolder(next, async held => await mkdir(held, { recursive: true }))
 }
 
 /** The real path of what was opened by a name. Only Linux tells; elsewhere it is where the name leads now. */
@@ -223,9 +237,10 @@ async function placeOf(file: FileHandle, named: string): Promise<string> {
   const place = await readlink(`/proc/self/fd/${file.fd}`).catch(() => undefined)
   if (place === undefined) return await realpath(named)
   // by /proc/PID/root a link leads among the mounts of another user, where they give any folder any path
-  if (!OF_SHELL.test(named) && !isMountedHere(file) && (await wayAlong(resolve(named))).passed.length > 0)
-    throw ledAway(named, 'the mounts of another process')
-  return place
+  if (OF_SHELL.test(named) || isMountedHere(file)) return place
+  const { passed, end } = await wayAlong(resolve(named))
+  if (passed.length === 0 && (await openByAccessList(end)) === undefined) return place
+  throw ledAway(named, 'the mounts of another process')
 }
 
 /** Each with its device, as the number of a mount is used again. */
@@ -312,6 +327,9 @@ async function wayAlong(path: string, { mayBeCut = false } = {}): Promise<Way> {
       if (++links > MOST_LINKS) throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} has links without end`)
       // such a link leads elsewhere for each process, and from one moment to the next, whatever its text says
       if ((await statfs(at)).type === PROC) passed.push({ theirs: next, owner: ANYBODY })
+      // a link of this user's may have come with what they committed, and they can move it
+      const listed = owner === undefined ? await openByAccessList(at) : undefined
+      if (listed !== undefined) passed.push({ theirs: listed, owner: ANYBODY })
       const target = await readlink(next)
       // bytes that are no UTF-8 are read as this sign: the system would go one way, and all checks another
       if ((next + target).includes('\uFFFD'))

@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { opendir, rm, rmdir, unlink } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, dirname, isAbsolute, join } from 'node:path'
 import { promisify } from 'node:util'
 
 const run = promisify(execFile)
@@ -42,15 +43,18 @@ export async function removeTree(path: string): Promise<void> {
   // Node follows a folder that an app swaps for a link meanwhile, and fails on names that are not text. The command
   // does neither. Windows has no such command, and no containers whose folders it sees.
   if (process.platform === 'win32') await rm(path, { recursive: true, force: true })
-  else {
-    // an empty part would name the current folder
-    const options = { timeout: REMOVE_MS, env: { PATH: `${process.env['PATH'] ?? '/usr/bin'}:/usr/bin:/bin` } }
+  else if (existsSync(dirname(path))) {
+    // any other part would name the folder that the command starts in
+    const searched = [...(process.env['PATH'] ?? '').split(':').filter(isAbsolute), '/usr/bin', '/bin']
+    // in the command's own process the name of a held folder means nothing
+    const options = { cwd: dirname(path), timeout: REMOVE_MS, env: { PATH: searched.join(':') } }
+    const name = basename(path)
     // the command of a Mac does not know this option
     const oneDisk = process.platform === 'linux' ? ['--one-file-system'] : []
-    const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneDisk, '--', path], options)
+    const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneDisk, '--', name], options)
     await remove().catch(async () => {
       // an app may have closed its folders, also to a node that is not root
-      await run('chmod', ['-R', 'u+rwX', '--', path], options)
+      await run('chmod', ['-R', 'u+rwX', '--', name], options)
       await remove()
     })
   }
