@@ -10,12 +10,13 @@ import type { BlockFolder } from '../blocks/block-folder.ts'
 import { readBlockTemplate } from '../blocks/template.ts'
 import { choosePlatform } from '../execution/platform-choice.ts'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
-import type { Recipe } from '../images/recipes/recipe.ts'
+import { readRecipe, type Recipe, runForRecipe } from '../images/recipes/recipe.ts'
 import { addressOf, isRemote } from '../model/address.ts'
 import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheFolder, clusterFile, clusterFolder, configFolder, dataFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
+import { futurePlace } from '../util/files/folder-files.ts'
 import { folderContains, isLedAway, openToOthers } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { printable, say } from './output.ts'
@@ -316,9 +317,15 @@ export async function obeyedByNightshift(folder: string): Promise<(file: string)
   const parts = await trustedParts(folder)
   // also those of nodes that have not run yet
   const folders = [configFolder(), cacheFolder(), clusterFolder(), dataFolder('coordinator'), dataFolder('worker')]
-  const own = await Promise.all(folders.map(async path => await realpath(path).catch(() => resolve(path))))
+  const own = await Promise.all(folders.map(futurePlace))
+  const ofRecipes: ((file: string) => boolean)[] = []
+  for (const part of parts) {
+    const recipe = await readRecipe(part).catch(() => undefined)
+    if (recipe !== undefined) ofRecipes.push(await runForRecipe(recipe))
+  }
   return file =>
     parts.some(part => folderContains(part, file) && OF_BLOCK.test(relative(part, file))) ||
+    ofRecipes.some(isRun => isRun(file)) ||
     own.some(path => folderContains(path, file)) ||
     // the settings of a worker can name a program
     existsSync(join(dirname(file), 'identity.key'))

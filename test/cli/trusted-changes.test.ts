@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { rename, rm, writeFile } from 'node:fs/promises'
+import { rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { requireTrustInPackages, trustFolder } from '../../src/cli/consent.ts'
@@ -15,6 +15,11 @@ beforeEach(async () => {
     'mine/template.json': { id: 'mine', app: 'mine', partitioner: './cut' },
     'mine/cut/manifest.json': {},
     'named/manifest.json': {},
+    'made/image.json': { python: 'deps.in', script: { run: 'tools/convert.py', python: '../shared.txt' } },
+    'made/deps.in': '-r deps/base.txt\n--find-links=wheels',
+    'made/deps/base.txt': '-c pins.txt\n-r ../deps.in',
+    'made/tools/convert.py': 'import json',
+    'shared.txt': '',
     'other/manifest.json': {},
     'nightly.json': {},
     'worker/identity.key': ''
@@ -24,7 +29,7 @@ beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_CLUSTER', join(project, 'cluster'))
   vi.stubEnv('NIGHTSHIFT_CACHE', join(project, 'cache'))
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', join(project, 'named'))
-  for (const name of ['mine', 'nightly.json']) await trustFolder(join(project, name))
+  for (const name of ['mine', 'made', 'nightly.json']) await trustFolder(join(project, name))
   hear('stderr', () => undefined)
 })
 afterEach(() => {
@@ -41,6 +46,14 @@ it.each([
   'mine/app/requirements.txt',
   'mine/json.py',
   'mine/cut/image.json',
+  'made/deps.in',
+  'made/deps/base.txt',
+  'made/deps/pins.txt',
+  'made/wheels/numpy-9-py3-none-any.whl',
+  'made/tools/convert.py',
+  'made/tools/json.pyc',
+  'made/tools/json/__init__.py',
+  'shared.txt',
   'named/image.json',
   'nightly.json',
   'worker/owner.json',
@@ -53,6 +66,13 @@ it.each([
   await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
+it('nor where a link leads to the folder that a node will make its own in', async () => {
+  const link = join(await folder(), 'home')
+  await symlink(project, link)
+  vi.stubEnv('NIGHTSHIFT_DATA', join(link, 'data'))
+  await expect(bring('data/worker/owner.json')).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+})
+
 it('nor where it has all other files of the folder too, as a coordinator may know them', async () => {
   const app = await folder({ 'manifest.json': {} })
   await trustFolder(app)
@@ -62,13 +82,16 @@ it('nor where it has all other files of the folder too, as a coordinator may kno
   await expect(moveResult(made, files, app)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
-it.each(['mine/total.json', 'mine/result/manifest.json', 'other/requirements.txt', 'data/total.json'])(
-  'it may bring %s',
-  async path => {
-    await bring(path)
-    expect(existsSync(join(project, path))).toBe(true)
-  }
-)
+it.each([
+  'mine/total.json',
+  'mine/result/manifest.json',
+  'other/requirements.txt',
+  'data/total.json',
+  'made/deps/total.txt'
+])('it may bring %s', async path => {
+  await bring(path)
+  expect(existsSync(join(project, path))).toBe(true)
+})
 
 it("a yes outlasts changes to its folder, but not the folder: a stranger's may get its name", async () => {
   const files = { 'template.json': { id: 'x', app: 'x', partitioner: './cut' }, 'cut/requirements.txt': '' }

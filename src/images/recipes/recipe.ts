@@ -1,10 +1,11 @@
 import { createHash } from 'node:crypto'
 import { readFile, realpath, stat } from 'node:fs/promises'
-import { join, resolve } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../model/errors.ts'
-import { isLedAway } from '../../util/files/other-users.ts'
+import { futurePlace } from '../../util/files/folder-files.ts'
+import { folderContains, isLedAway } from '../../util/files/other-users.ts'
 
 const Name = Type.String({ minLength: 1, maxLength: 256 })
 /** apt takes a name with a hyphen at its start for an option, and a path for a package that may have such a name. */
@@ -142,6 +143,31 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
       throw new NightshiftError('NS_E_IMAGE', `the recipe names ${name}, which cannot be read in ${dir}`, { cause })
     })
   return { ...recipe, dir: resolve(dir), texts }
+}
+
+/** The requirements, constraints or folders of packages that a line has pip read. */
+const NAMED_FOR_PIP = /^[ \t]*(?:-[rcf]|--(?:requirem|con|find)[\w-]*)[ \t=]*["']?([^\s"']+)/gm
+/** What pip finds in such a folder. */
+const PACKAGE = /\.(whl|zip|tar(\.\w+)?|t[bgxl]z|html?)$/i
+/** What Python imports. */
+const MODULE = /\.(pyc?|so)$/i
+
+/** Tells the files, by their real paths, that say what runs when the image of a recipe is made. */
+export async function runForRecipe({ dir, python, script }: Recipe): Promise<(file: string) => boolean> {
+  const lists = [python, script?.python].flatMap(name => (name === undefined ? [] : join(dir, name)))
+  const places = new Set<string>()
+  for (const list of lists) {
+    const place = await futurePlace(list)
+    if (places.has(place)) continue
+    places.add(place)
+    const text = await plainText(place).catch(() => '')
+    for (const [, name = ''] of text.matchAll(NAMED_FOR_PIP)) lists.push(resolve(dirname(list), name))
+  }
+  const run = script === undefined ? undefined : await futurePlace(join(dir, script.run))
+  return file =>
+    places.has(file) ||
+    (PACKAGE.test(file) && [...places].some(place => folderContains(place, file))) ||
+    (run !== undefined && (file === run || (folderContains(dirname(run), file) && MODULE.test(file))))
 }
 
 /** A recipe is read before its folder is trusted, and a pipe or /dev/zero has no end. */

@@ -117,6 +117,13 @@ export function existingPart(path: string): string {
   return existsSync(path) ? path : existingPart(dirname(path))
 }
 
+/** The real path of a file or folder, or the one that it will have when it is made. */
+export async function futurePlace(named: string): Promise<string> {
+  const path = resolve(named)
+  const there = existingPart(path)
+  return join(await realpath(there).catch(() => there), path.slice(there.length))
+}
+
 /** The same path without the links of the system: to the home, or at the top, as /tmp and /var are on a Mac. */
 async function withRealStart(named: string): Promise<string> {
   const path = resolve(named)
