@@ -1,4 +1,5 @@
 import { execFileSync } from 'node:child_process'
+import { truncate } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { expect, it } from 'vitest'
 import { completeRecipe, readRecipe } from '../../src/images/recipes/recipe.ts'
@@ -11,4 +12,12 @@ it("a stranger's recipe has no device or pipe read, which may have no end", asyn
   })
   execFileSync('mkfifo', [join(dir, 'image.json')])
   expect(await readRecipe(dir)).toBeUndefined()
+})
+
+it.runIf(process.platform === 'linux')('nor a file of /proc, or a huge one', async () => {
+  const dir = await folder({ huge: '' })
+  const python = relative(dir, '/proc/self/status')
+  expect((await completeRecipe(dir, { python })).texts).toEqual({ [python]: '' })
+  await truncate(join(dir, 'huge'), 17 * 1024 ** 2)
+  await expect(completeRecipe(dir, { python: 'huge' })).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
 })

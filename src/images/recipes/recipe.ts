@@ -170,10 +170,14 @@ export async function runForRecipe({ dir, python, script }: Recipe): Promise<(fi
     (run !== undefined && (file === run || (folderContains(dirname(run), file) && MODULE.test(file))))
 }
 
-/** A recipe is read before its folder is trusted, and a pipe or /dev/zero has no end. */
+const MOST_TEXT_BYTES = 16 * 1024 ** 2
+
+/** A recipe is read before its folder is trusted. Pipes have no end, nor have some files of /proc that seem empty. */
 async function plainText(file: string): Promise<string> {
-  if (!(await stat(file)).isFile()) throw new NightshiftError('NS_E_IMAGE', `${file} is not a file`)
-  return await readFile(file, 'utf8')
+  const info = await stat(file)
+  if (!info.isFile() || info.size > MOST_TEXT_BYTES)
+    throw new NightshiftError('NS_E_IMAGE', `${file} is not a file, or too large`)
+  return info.size === 0 ? '' : await readFile(file, 'utf8')
 }
 
 function parse(text: string, file: string): unknown {
