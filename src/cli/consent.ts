@@ -301,9 +301,12 @@ function namedAsTrusted(): readonly string[] {
 /** What says which programs run for a block, or is run for it. Nothing at all stands for a template. */
 const OF_BLOCK = /^(app[/\\].*|(manifest|template|image)\.json|[^/\\]*(requirements[^/\\]*\.txt|\.py)|)$/is
 
+async function namedPlaces(): Promise<readonly string[]> {
+  return (await Promise.all(namedAsTrusted().map(trustedPlace))).flat()
+}
+
 async function trustedParts(around: string): Promise<readonly string[]> {
-  const named = (await Promise.all(namedAsTrusted().map(trustedPlace))).flat()
-  return (await Promise.all([...named, ...(await trustedAround(around))].map(partsOf))).flat()
+  return (await Promise.all([...(await namedPlaces()), ...(await trustedAround(around))].map(partsOf))).flat()
 }
 
 /** Whether a folder is trusted, or has something below it that is. */
@@ -312,23 +315,33 @@ export async function holdsTrusted(dir: string): Promise<boolean> {
   return (await trustedParts(place)).some(part => folderContains(place, part))
 }
 
+/** Tells the files that say what runs for a trusted folder. */
+async function runFor(part: string): Promise<(file: string) => boolean> {
+  const recipe = await readRecipe(part).catch(() => undefined)
+  const isOfRecipe = recipe === undefined ? () => false : await runForRecipe(recipe)
+  return file => (folderContains(part, file) && OF_BLOCK.test(relative(part, file))) || isOfRecipe(file)
+}
+
 /** Tells files below a folder that commands and nodes obey without a question. All paths are real ones. */
-export async function obeyedByNightshift(folder: string): Promise<(file: string) => boolean> {
-  const parts = await trustedParts(folder)
+export async function obeyedByNightshift(folder: string): Promise<(file: string) => Promise<boolean>> {
+  const named = await namedPlaces()
+  const parts = new Map<string, (file: string) => boolean>()
+  for (const part of await trustedParts(folder)) parts.set(part, await runFor(part))
   // also those of nodes that have not run yet
   const folders = [configFolder(), cacheFolder(), clusterFolder(), dataFolder('coordinator'), dataFolder('worker')]
   const own = await Promise.all(folders.map(futurePlace))
-  const ofRecipes: ((file: string) => boolean)[] = []
-  for (const part of parts) {
-    const recipe = await readRecipe(part).catch(() => undefined)
-    if (recipe !== undefined) ofRecipes.push(await runForRecipe(recipe))
+  return async file => {
+    // a named folder counts for all blocks and recipes below it
+    for (let at = dirname(file); named.some(place => folderContains(place, at) && place !== at); at = dirname(at))
+      if (!parts.has(at) && ['app', 'image.json', 'requirements.txt'].some(name => existsSync(join(at, name))))
+        parts.set(at, await runFor(at))
+    return (
+      [...parts.values()].some(isRun => isRun(file)) ||
+      own.some(path => folderContains(path, file)) ||
+      // the settings of a worker can name a program
+      existsSync(join(dirname(file), 'identity.key'))
+    )
   }
-  return file =>
-    parts.some(part => folderContains(part, file) && OF_BLOCK.test(relative(part, file))) ||
-    ofRecipes.some(isRun => isRun(file)) ||
-    own.some(path => folderContains(path, file)) ||
-    // the settings of a worker can name a program
-    existsSync(join(dirname(file), 'identity.key'))
 }
 
 /** Whether a folder or file needs no question, and what decides how long a yes to it lasts. */

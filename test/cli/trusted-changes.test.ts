@@ -15,6 +15,10 @@ beforeEach(async () => {
     'mine/template.json': { id: 'mine', app: 'mine', partitioner: './cut' },
     'mine/cut/manifest.json': {},
     'named/manifest.json': {},
+    'named/apps/one/app/main.py': '',
+    'named/apps/one/manifest.json': {},
+    'named/tools/image.json': { python: 'deps.in' },
+    'named/tools/deps.in': '',
     'made/image.json': { python: 'deps.in', script: { run: 'tools/convert.py', python: '../shared.txt' } },
     'made/deps.in': '-r deps/base.txt\n--find-links=wheels',
     'made/deps/base.txt': '-c pins.txt\n-r ../deps.in',
@@ -55,6 +59,8 @@ it.each([
   'made/tools/json/__init__.py',
   'shared.txt',
   'named/image.json',
+  'named/apps/one/requirements.txt',
+  'named/tools/deps.in',
   'nightly.json',
   'worker/owner.json',
   'data/worker/owner.json',
@@ -87,7 +93,8 @@ it.each([
   'mine/result/manifest.json',
   'other/requirements.txt',
   'data/total.json',
-  'made/deps/total.txt'
+  'made/deps/total.txt',
+  'named/result/a.py'
 ])('it may bring %s', async path => {
   await bring(path)
   expect(existsSync(join(project, path))).toBe(true)

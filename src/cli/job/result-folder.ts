@@ -230,7 +230,7 @@ export async function obeyedIn(folder: string): Promise<(path: string) => Promis
     return (
       paths.some(path => isObeyed(path) || LIBRARIES.test(path) || (place === home && PROGRAMS_AT_HOME.test(path))) ||
       searched.includes(parent) ||
-      isObeyedByUs(join(parent, basename(given))) ||
+      (await isObeyedByUs(join(parent, basename(given)))) ||
       // an environment of Python joins the PATH when its user activates it
       (basename(parent) === 'bin' && existsSync(join(parent, 'activate')))
     )
