@@ -112,7 +112,7 @@ export interface TaskIo {
   readonly gate?: RunGate
   /** most cores that it may use at the moment; default: as many as it asks for */
   readonly cores?: () => number
-  /** told of the processor time that it takes, by sandboxes that cannot hold it to its cores */
+  /** told of the processor time that it takes, as no sandbox quite holds it to its cores */
   readonly onCpu?: (ms: number) => void
   /** called with new output, up to `limits.logBytes` for each stream */
   readonly onLog?: (stream: LogStream, text: string) => void

@@ -170,6 +170,17 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log.match(/^\d+/gm)).toEqual(['100000', '50000'])
   })
 
+  it('tells its processor time while it runs, as long system calls get past its control group', async () => {
+    const enough = new AbortController()
+    let toldMs = 0
+    const onCpu = (ms: number): void => {
+      if ((toldMs += ms) > 200) enough.abort()
+    }
+    const { outcome } = await rig.run(image, 'cat /dev/urandom > /dev/null', { signal: enough.signal, onCpu })
+    expect(outcome).toMatchObject({ code: 'CANCELLED' })
+    expect(toldMs).toBeLessThan(2 * outcome.usage.cpuMs)
+  })
+
   it.runIf(HAS_ENGINE)('is held to fewer cores than it was made with, and keeps its other limits then', async () => {
     let asked = 0
     const { log } = await rig.run(

@@ -5,7 +5,7 @@ import { finished } from 'node:stream/promises'
 import { promisify } from 'node:util'
 import type Docker from 'dockerode'
 import { errorMessage } from '../../model/errors.ts'
-import type { Limits, LogStream, RunGate } from '../../model/task.ts'
+import type { Limits, LogStream, RunGate, TaskIo } from '../../model/task.ts'
 import { deadline } from '../../util/deadline.ts'
 import { areaFull, cancelledFailure, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
@@ -36,6 +36,7 @@ interface RunBounds {
   readonly spentMs?: number
   /** most that it may use at the moment */
   readonly cores: () => number
+  readonly onCpu?: TaskIo['onCpu']
   /** those with which it was made, perhaps long before it has got a slot */
   readonly madeCores: number
 }
@@ -186,14 +187,16 @@ class RunningContainer implements Watched {
   }
 
   async check(): Promise<Failure | undefined> {
-    const [full] = await Promise.all([this.#fullness().catch(() => undefined), this.readUsage()])
+    const full = await this.#fullness().catch(() => undefined)
     return full === undefined ? undefined : areaFull(full, this.#bounds.limits)
   }
 
   async readUsage(): Promise<void> {
-    const { usage, used } = this.#bounds
+    const { usage, used, onCpu } = this.#bounds
     const sample = await usage.read(this.#container.id)
-    used.cpuMs += Math.max(0, (sample?.cpuMs ?? 0) - this.peak.cpuMs)
+    const cpuMs = Math.max(0, (sample?.cpuMs ?? 0) - this.peak.cpuMs)
+    used.cpuMs += cpuMs
+    onCpu?.(cpuMs)
     if (sample !== undefined)
       this.peak = {
         cpuMs: Math.max(this.peak.cpuMs, sample.cpuMs),
@@ -224,6 +227,7 @@ class RunningContainer implements Watched {
 
   /** It has to end where it keeps far more than is lent now: not all engines and runtimes can change a container */
   async limitCores(): Promise<Failure | undefined> {
+    await this.readUsage()
     const { engine } = this.#bounds
     const cores = this.#bounds.cores()
     if (cores === this.#askedCores) return undefined

@@ -187,6 +187,7 @@ export class DirectContainers {
           signal,
           groups: this.#groups,
           cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
+          onCpu: io.onCpu,
           niceness: niceness(),
           gate: io.gate,
           spentMs

@@ -147,6 +147,7 @@ class ContainerRun {
                 gate: io.gate,
                 spentMs,
                 cores: () => this.#cores(),
+                onCpu: io.onCpu,
                 madeCores
               })
           )

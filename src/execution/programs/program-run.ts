@@ -3,7 +3,7 @@ import { rm } from 'node:fs/promises'
 import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { Limits, LogStream, RunGate, Variables } from '../../model/task.ts'
+import type { Limits, LogStream, RunGate, TaskIo, Variables } from '../../model/task.ts'
 import { areaFull, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
 import { GIVE_WAY, isAlive, LOCKED_KIB, processMark, stepBack } from '../processes.ts'
@@ -49,6 +49,8 @@ interface ProgramBounds {
   readonly groups: ControlGroups | undefined
   /** most that it may use at the moment */
   readonly cores: () => number
+  /** told only where it has a control group */
+  readonly onCpu?: TaskIo['onCpu']
   /** scheduling priority, 0 to 19 */
   readonly niceness: number
 }
@@ -231,6 +233,7 @@ class RunningProgram implements Watched {
   #pausedAtMs: number | undefined
   /** unset at first: less may be lent by now than when its group was made */
   #cores: number | undefined
+  #toldCpuMs = 0
 
   constructor(root: number | undefined, group: ControlGroup | undefined, bounds: ProgramBounds) {
     this.#bounds = bounds
@@ -265,6 +268,7 @@ class RunningProgram implements Watched {
     const cores = this.#bounds.cores()
     if (cores !== this.#cores) await this.#group?.setCores(cores)
     this.#cores = cores
+    if (this.#group !== undefined && this.#bounds.onCpu !== undefined) await this.#readUsage(this.#group)
   }
 
   async setPaused(isPaused: boolean): Promise<void> {
@@ -291,7 +295,15 @@ class RunningProgram implements Watched {
   /** What the program used, once it has ended. */
   async used(): Promise<GroupUsage & { readonly oomKilled: boolean }> {
     if (this.#group === undefined) return { ...this.#peak, oomKilled: false }
-    return { ...(await this.#group.usage()), oomKilled: await this.#group.ranOutOfMemory() }
+    return { ...(await this.#readUsage(this.#group)), oomKilled: await this.#group.ranOutOfMemory() }
+  }
+
+  async #readUsage(group: ControlGroup): Promise<GroupUsage> {
+    const usage = await group.usage()
+    const cpuMs = Math.max(0, usage.cpuMs - this.#toldCpuMs)
+    this.#toldCpuMs += cpuMs
+    this.#bounds.onCpu?.(cpuMs)
+    return usage
   }
 }
 

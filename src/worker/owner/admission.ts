@@ -88,7 +88,8 @@ export class Admission {
   readonly #mostSuspendedMs: number
   readonly #entries = new Set<Entry>()
   readonly #partTime = new PartTime()
-  readonly #coreTime = new CoreTime(() => this.#runnerCores * this.runShare)
+  readonly #runnerTime = new CoreTime(() => this.#runnerCores * this.runShare)
+  readonly #containerTime = new CoreTime(() => this.#lentCores)
   #admitted: Admitted
   #inSlots: readonly Entry[] = []
   #countedAtMs = 0
@@ -114,10 +115,12 @@ export class Admission {
     const cameAtMs = performance.now()
     this.#decide()
     const gate = bothGates(entry, this.#partTime)
+    const time = RUNNERS.includes(needs.platform) ? this.#runnerTime : this.#containerTime
     return {
-      gate: RUNNERS.includes(needs.platform) ? bothGates(gate, this.#coreTime) : gate,
+      // programs of the machine are the owner's own, and tell no time
+      gate: needs.platform === 'host' ? gate : bothGates(gate, time),
       cores: () => this.#coresOf(needs),
-      onCpu: ms => this.#coreTime.take(ms),
+      onCpu: time.meter(),
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
       held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - cameAtMs - entry.slotMs }),

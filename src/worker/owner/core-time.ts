@@ -5,9 +5,9 @@ const TOLERANCE = 1.25
 const AHEAD_MS = 2000
 
 /**
- * A gate that closes while runners have taken more of the processor than is lent to them. No control group holds them,
- * and an app can keep four more threads of its runner busy with compiling. It is one for all tasks: else each short one
- * would begin with nothing to make up for.
+ * A gate that closes while tasks have taken more of the processor than is lent to them. No control group holds runners,
+ * and an app can keep four more threads of its runner busy with compiling. That of a container lets long system calls
+ * run to their end, on all cores. It is one for all tasks: else each short one would begin with nothing to make up for.
  */
 export class CoreTime implements RunGate {
   readonly #cores: () => number
@@ -16,7 +16,7 @@ export class CoreTime implements RunGate {
   #evenAtMs = 0
   #rest: NodeJS.Timeout | undefined
 
-  /** @param cores tells those that are lent to all runners at the moment */
+  /** @param cores tells those that are lent to all its tasks at the moment */
   constructor(cores: () => number) {
     this.#cores = cores
   }
@@ -30,9 +30,16 @@ export class CoreTime implements RunGate {
     return () => this.#listeners.delete(listener)
   }
 
-  take(cpuMs: number): void {
-    this.#evenAtMs = Math.max(this.#evenAtMs, performance.now()) + cpuMs / (this.#cores() * TOLERANCE)
-    if (this.isOpen) this.#decide()
+  /** Returns what one task tells of the processor time that it has taken since it last did. */
+  meter(): (cpuMs: number) => void {
+    let toldAtMs: number | undefined
+    return cpuMs => {
+      const nowMs = performance.now()
+      // a busy node is told late, and of much at once
+      this.#evenAtMs = Math.max(this.#evenAtMs, toldAtMs ?? nowMs) + cpuMs / (this.#cores() * TOLERANCE)
+      toldAtMs = nowMs
+      if (this.isOpen) this.#decide()
+    }
   }
 
   #decide(): void {

@@ -57,6 +57,7 @@ interface RunOptions {
   readonly container?: Partial<ContainerTask>
   readonly signal?: AbortSignal
   readonly onLog?: TaskIo['onLog']
+  readonly onCpu?: TaskIo['onCpu']
   readonly cores?: () => number
   readonly task?: Partial<Task>
   readonly collect?: TaskIo['collect']
@@ -128,6 +129,7 @@ async function runScript(
     {
       signal: more.signal ?? new AbortController().signal,
       imagePart: image.imagePart,
+      ...(more.onCpu === undefined ? {} : { onCpu: more.onCpu }),
       ...(more.cores === undefined ? {} : { cores: more.cores }),
       onLog: (stream, text) => {
         log += text

@@ -145,11 +145,11 @@ describe('what an owner admits', () => {
     })
 
     /** What a task gets on average that keeps so many threads busy whenever it may run. */
-    function coresTaken(admission: Admission, threads: number): number {
+    function coresTaken(admission: Admission, threads: number, platform = 'wasm'): number {
       let takenMs = 0
       // none of its short tasks takes much
       for (let ms = 0; ms < 200_000; ms += 100) {
-        const { gate, onCpu, leave } = admission.enter(wasm(1))
+        const { gate, onCpu, leave } = admission.enter({ platform, memoryMiB: 1 })
         const cpuMs = gate.isOpen ? threads * 100 : 0
         vi.advanceTimersByTime(100)
         onCpu(cpuMs)
@@ -167,8 +167,22 @@ describe('what an owner admits', () => {
       const shared = lending(4)
       const container = shared.enter({ platform: 'docker', memoryMiB: 1, cores: 2 })
       expect(coresTaken(shared, 5)).toBeCloseTo(2.5, 1)
-      container.onCpu(100_000)
       expect(container.gate.isOpen).toBe(true)
+    })
+
+    it('lets containers rest that get past their control groups, each with a new one', () => {
+      const lending = (): Admission => new Admission(4, { ...ALL, tasks: 1, cores: 2 })
+      expect(coresTaken(lending(), 16, 'docker')).toBeCloseTo(2.5, 1)
+      expect(coresTaken(lending(), 2, 'docker')).toBe(2)
+    })
+
+    it('lets none rest whose time a busy node has read late', () => {
+      const admission = new Admission(2, { ...ALL, tasks: 2, cores: 8 })
+      const passes = [1, 2].map(() => admission.enter({ platform: 'docker', memoryMiB: 1 }))
+      for (const { onCpu } of passes) onCpu(0)
+      vi.advanceTimersByTime(30_000)
+      for (const { onCpu } of passes) onCpu(4 * 30_000)
+      expect(passes.map(({ gate }) => gate.isOpen)).toEqual([true, true])
     })
 
     it('tells a runner when it has to rest, and when it may go on', () => {
