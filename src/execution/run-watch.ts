@@ -69,6 +69,11 @@ export class RunClock {
 const CHECK_MS = 100
 /** A program that runs for longer than this after it was ended is out of reach, milliseconds. */
 const MAX_END_MS = 30_000
+/**
+ * Processor time in one pause, milliseconds. The kernel lets some system calls run to their end first, and an app can
+ * make those take hours.
+ */
+const MOST_PAUSED_CPU_MS = 10_000
 
 /**
  * Node has four threads for all work with files, that of the database and the look at the disk among it. An app can
@@ -95,6 +100,8 @@ export interface Watched {
   check: () => Promise<Failure | undefined>
   /** Holds it to the cores that are lent now. Returns why it has to end where that cannot be done. */
   limitCores: () => Promise<Failure | undefined>
+  /** its processor time as `limitCores` last read it, milliseconds */
+  readonly cpuMs?: number
   setPaused: (isPaused: boolean) => Promise<void>
   kill: () => Promise<void> | void
 }
@@ -112,6 +119,8 @@ export class RunWatch {
   #gateTurns: Promise<void> = Promise.resolve()
   readonly #lookTimers: NodeJS.Timeout[] = []
   #endTimer: NodeJS.Timeout | undefined
+  /** the one that it is in, with the processor time that was first read in it */
+  #pause: { cpuMs?: number } | undefined
   #isOver = false
   #giveUp: () => void = () => undefined
   /** resolves when the program does not end though it was killed */
@@ -134,7 +143,7 @@ export class RunWatch {
     if (gate?.isOpen === false) this.#followGate()
     this.#repeat(async () => await fewChecks(async () => (this.#isOver ? undefined : await program.check())))
     // apart from the checks, which an app can make take minutes
-    this.#repeat(async () => await program.limitCores())
+    this.#repeat(async () => await this.#limitCores())
     this.#repeat(async () => ((await isDiskLow(program.folder)) ? areaFull('disk', limits) : undefined))
   }
 
@@ -167,6 +176,15 @@ export class RunWatch {
     this.#lookTimers.push(timer)
   }
 
+  async #limitCores(): Promise<Failure | undefined> {
+    const pause = this.#pause
+    const failure = await this.#program.limitCores()
+    if (failure !== undefined || pause === undefined || pause !== this.#pause) return failure
+    const { cpuMs = 0 } = this.#program
+    pause.cpuMs ??= cpuMs
+    return cpuMs - pause.cpuMs > MOST_PAUSED_CPU_MS ? cancelledFailure() : undefined
+  }
+
   #followGate(): void {
     this.#gateTurns = this.#gateTurns
       .then(async () => {
@@ -181,7 +199,9 @@ export class RunWatch {
   }
 
   async #setPaused(isPaused: boolean): Promise<void> {
+    this.#pause = undefined
     await this.#program.setPaused(isPaused)
+    if (isPaused) this.#pause = {}
     if (isPaused) this.#clock.pause()
     else this.#clock.resume()
   }

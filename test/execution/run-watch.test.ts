@@ -28,6 +28,21 @@ test('a program that keeps its node from pausing it is ended all the same', asyn
   expect(kill).toHaveBeenCalled()
 })
 
+test('a program that goes on computing in a pause is ended, and one that only finishes its calls is not', async () => {
+  const limitCores = vi.fn(() => Promise.resolve(undefined))
+  const program = { folder: tmpdir(), check: limitCores, limitCores, setPaused: limitCores, kill() {}, cpuMs: 60_000 }
+  const gate = { isOpen: false, onChange: () => () => undefined }
+  const watch = new RunWatch({ limits: LIMITS, signal: new AbortController().signal, gate }, program)
+  onTestFinished(() => watch.end())
+  for (const moreMs of [5000, 6000]) {
+    limitCores.mockClear()
+    await vi.waitFor(() => expect(limitCores.mock.calls.length).toBeGreaterThan(4), 10_000)
+    expect(watch.stopped).toBeUndefined()
+    program.cpuMs += moreMs
+  }
+  await vi.waitFor(() => expect(watch.stopped).toMatchObject({ code: 'CANCELLED' }), 5000)
+})
+
 // only root can mount one
 test.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
   'a disk that runs full is seen while a look at what the program has takes its time',

@@ -186,6 +186,10 @@ class RunningContainer implements Watched {
     this.#deleted = new DeletedFiles(this.folder, bounds.limits.outputBytes)
   }
 
+  get cpuMs(): number {
+    return this.peak.cpuMs
+  }
+
   async check(): Promise<Failure | undefined> {
     const full = await this.#fullness().catch(() => undefined)
     return full === undefined ? undefined : areaFull(full, this.#bounds.limits)

@@ -233,7 +233,7 @@ class RunningProgram implements Watched {
   #pausedAtMs: number | undefined
   /** unset at first: less may be lent by now than when its group was made */
   #cores: number | undefined
-  #toldCpuMs = 0
+  cpuMs = 0
 
   constructor(root: number | undefined, group: ControlGroup | undefined, bounds: ProgramBounds) {
     this.#bounds = bounds
@@ -300,8 +300,8 @@ class RunningProgram implements Watched {
 
   async #readUsage(group: ControlGroup): Promise<GroupUsage> {
     const usage = await group.usage()
-    const cpuMs = Math.max(0, usage.cpuMs - this.#toldCpuMs)
-    this.#toldCpuMs += cpuMs
+    const cpuMs = Math.max(0, usage.cpuMs - this.cpuMs)
+    this.cpuMs += cpuMs
     this.#bounds.onCpu?.(cpuMs)
     return usage
   }
