@@ -172,3 +172,17 @@ it('confirmed lies go from a job that fails while the files of other lies are ow
   net.run(600_000)
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })
+
+it('confirmed lies go from a job that has failed when another key of their host is struck before its retry', () => {
+  const { net, record } = withWaitingLies(false)
+  net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
+  cut(net, [...ACCOMPLICES, 'liar0'])
+  net.addWorker('twin', { taskMs: 1000, slots: 1, network: 'one', lies: true })
+  proveAll(net, record)
+  net.quiet(100)
+  net.submit(jobOf(OTHER_ID, WITH_COMPARATOR), 20)
+  net.run(600_000)
+  net.onCoordinator({ kind: 'retry', jobId: ID })
+  net.run(600_000)
+  expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+})

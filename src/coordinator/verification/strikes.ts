@@ -222,7 +222,7 @@ export function strike(turn: Turn, incident: Incident): void {
   // a job that has failed may be retried
   for (const job of turn.state.jobs.values())
     if (isStruckFor(reputation, turn.now, job.record.user) && (isNews || accuserIn(turn.state, job) === accuser))
-      doubtPaidResults(turn, job, worker)
+      for (const name of [worker, ...(hosts.get(job.appClass) ?? [])]) doubtPaidResults(turn, job, name)
   recallWhereBanned(turn, reputation)
 }
 
