@@ -273,6 +273,8 @@ export interface Job {
   readonly doubtedChunks: Set<number>
   /** some of them are being read from the store */
   isReadingDoubted?: true
+  /** its app asks for more memory than the coordinator has, and a reference run has shown that it needs it */
+  isTooLargeHere?: true
   /** chunks whose results wait for the app's result checker, and from when on it is called */
   readonly resultChecksDue: Map<number, number>
   /** why the last check could not be made */

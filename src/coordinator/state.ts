@@ -84,6 +84,10 @@ export interface CoordinatorConfig {
   readonly platforms: readonly string[]
   /** what it has for them; unset: none */
   readonly gpus?: readonly Gpu[]
+  /** the most that a run gets here, whatever its app asks for; unset: no limit */
+  readonly memoryMiB?: number
+  /** what its containers can be given; unset: neither */
+  readonly containers?: { readonly egress: boolean; readonly runtimes: readonly string[] }
   /** numeric class of its own results; unset: unknown */
   readonly numericClass?: string
   /** the operator's word that the receipts of workers are right where the ledger knows less; default false */

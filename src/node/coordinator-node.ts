@@ -190,7 +190,9 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       ...sandboxes,
       ...(works ? [[containers.platform, containers] as const] : [])
     ])
-    Object.assign(config, { platforms: [...executors.keys()], gpus: hardware.gpus })
+    const memoryMiB = Math.floor(hardware.memoryMiB * MEMORY_SHARE)
+    const { gpus } = hardware
+    Object.assign(config, { platforms: [...executors.keys()], gpus, memoryMiB, containers: containers.features })
     config.numericClass = await ownNumericClass(hardware)
     log.debug({ platforms: config.platforms }, STARTED.machine)
 
@@ -286,7 +288,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       blobs,
       transport: { ...transport, fetch: fetchBeside(transport.fetch, blobs, options.beside ?? []) },
       executors,
-      memoryMiB: Math.floor(hardware.memoryMiB * MEMORY_SHARE),
+      memoryMiB,
       images,
       blocks: new BlockRegistry(store, blobs, credentials, reserve),
       credentials,

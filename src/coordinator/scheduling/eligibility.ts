@@ -1,6 +1,6 @@
 import { MAX_COVERS } from '../../ledger/payment-receipt.ts'
 import { mismatches } from '../../market/pricing.ts'
-import { secretsOf } from '../../model/block.ts'
+import { resultCheckerOf, secretsOf } from '../../model/block.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsOpen } from '../../model/states.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
@@ -14,7 +14,7 @@ import type { Turn } from '../turn.ts'
 import { comparesByClass, isComparable, workerClass } from './comparability.ts'
 import { p90Ms, paceOf } from './estimates.ts'
 import { noLeaseLeft } from './leases-in-vain.ts'
-import { accuserIn, isProven, passesFor, reputationLevelOf, reputationOf } from './trust.ts'
+import { accuserIn, canRunReference, isProven, passesFor, reputationLevelOf, reputationOf } from './trust.ts'
 
 export const DISMISSAL = reason(
   'DISMISSED',
@@ -100,6 +100,12 @@ function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: n
         'name workers with "coordinator --trust <peer>"'
     )
   }
+  if (!isTrusted && lacksResultChecker(state, job))
+    return reason(
+      'NOT_TRUSTED',
+      'the app checks results with a script of its own, and this coordinator lacks what the app asks for, such as a ' +
+        'GPU or the internet: name workers with "coordinator --trust <peer>"'
+    )
   if (secretsOf(job.record.spec.app).length > 0 && !isTrusted)
     return reason('NOT_TRUSTED', 'the app is given secrets, which only trusted workers may read')
   switch (job.record.spec.config.trust) {
@@ -123,6 +129,17 @@ function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: n
     default:
       return undefined
   }
+}
+
+/**
+ * True where a wrong result would wait for good to be checked, and its worker would never be caught. Without the
+ * platform such a job is not accepted at all.
+ */
+function lacksResultChecker(state: CoordinatorState, job: Job): boolean {
+  const { app, config } = job.record.spec
+  const isBelieved = app.manifest.determinism === 'fuzzy' && config.replicas === 1
+  if (resultCheckerOf(app.manifest) === undefined || isBelieved) return false
+  return state.config.platforms.includes(job.needs.platform) && !canRunReference(state, job)
 }
 
 /** A machine whose owner takes it back before nine of ten chunks would be done there. */

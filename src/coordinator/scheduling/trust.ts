@@ -170,7 +170,9 @@ export function canRunReference(state: CoordinatorState, job: Job, numericClass?
   return (
     state.config.platforms.includes(job.needs.platform) &&
     (job.needs.platform !== 'host' || hasTools(state, job)) &&
+    (job.needs.platform !== 'docker' || hasContainers(state, job)) &&
     hasGpus(state, job) &&
+    job.isTooLargeHere !== true &&
     (numericClass === undefined || numericClass === coordinatorClass(state, job))
   )
 }
@@ -179,6 +181,12 @@ export function canRunReference(state: CoordinatorState, job: Job, numericClass?
 function hasGpus({ config: { gpus = [] } }: CoordinatorState, { needs }: Job): boolean {
   const wanted = needs.gpus.length > 0 ? needs.gpus : needs.gpuCount
   return wanted === 0 || pickGpus(gpus.filter(isLendable), wanted) !== undefined
+}
+
+/** The same goes for the internet, and for a container runtime that the app names. */
+function hasContainers({ config: { containers } }: CoordinatorState, { needs: { network, runtime } }: Job): boolean {
+  const hasRuntime = runtime === '' || containers?.runtimes.includes(runtime) === true
+  return hasRuntime && (network === 'none' || containers?.egress === true)
 }
 
 /** Whether this machine has the programs that the job's app calls. */

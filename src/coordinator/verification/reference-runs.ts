@@ -1,3 +1,4 @@
+import { type Reason, reason } from '../../model/reasons.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { signAttestation } from '../../verification/commitment.ts'
 import { type Attempt, attemptsIn, openAttempts, revealAttempt } from '../attempt.ts'
@@ -8,10 +9,11 @@ import { outOfCredit } from '../scheduling/credit.ts'
 import { awardedWorkers, mayRun } from '../scheduling/eligibility.ts'
 import { mayCheck } from '../scheduling/next-chunk.ts'
 import { attestationOf } from '../scheduling/task.ts'
-import { canRunReference, isAdaptive, mayRunReference, runsHere } from '../scheduling/trust.ts'
+import { canRunReference, isAdaptive, mayRunReference, plannedReplicas, runsHere } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { reviewChunk } from './apply.ts'
+import { hasResultChecker } from './checker-verdicts.ts'
 import { isAuditedHere } from './decide.ts'
 import { onFailed } from './failures.ts'
 import { askForReveals } from './reveal-requests.ts'
@@ -109,7 +111,10 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
   if (found === undefined) return
   const { job, chunk, attempt } = found
   if (!outcome.ok) {
-    if (isAuditedHere(chunk)) giveUpAudit(turn, found, outcome)
+    const isTooLarge = lackedMemory(turn, job, outcome.reason)
+    if (isAuditedHere(chunk)) giveUpAudit(turn, found, outcome.reason)
+    else if (isTooLarge && !hasResultChecker(job)) leaveToWorkers(turn, found, outcome.reason)
+    else if (isTooLarge && mayBeginAgain(found)) dropDispute(turn, found)
     else onFailed(turn, found, outcome)
     return
   }
@@ -121,12 +126,50 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
   reviewChunk(turn, job, chunk)
 }
 
+/** True when a run lacked memory that workers have. Many apps ask for more than they use, so it is tried first. */
+function lackedMemory({ state }: Turn, job: Job, why: Reason): boolean {
+  const hadLess = job.needs.minMemoryMiB > (state.config.memoryMiB ?? Infinity)
+  return why.code === 'MEMORY_EXCEEDED' && hadLess && !runsHere(state, job)
+}
+
+/** Runs of a chunk that begins again and again: its app may differ each time. */
+const MOST_RUNS = 64
+
+/** Not where reputation decides: a proven liar would be rid of its audit. */
+function mayBeginAgain({ job, chunk }: Found): boolean {
+  const isDisputed = chunk.state === 'ACTIVE' && chunk.disputed
+  return isDisputed && !isAdaptive(job) && attemptsIn(chunk, 'RECALLED').length < MOST_RUNS
+}
+
+/** A result checker compares all results with one, so votes cannot end a dispute. The chunk has new runs instead. */
+function dropDispute(turn: Turn, { job, chunk }: Found): void {
+  const why = reason('SUPERSEDED', 'the coordinator has too little memory to tell which result is right')
+  chunk.disputed = false
+  for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+  requeue(turn, job, chunk)
+}
+
+/** Workers decide on the job's chunks from now on. Else each wrong result would fail one, and catch no liar. */
+function leaveToWorkers(turn: Turn, found: Found, why: Reason): void {
+  const { job } = found
+  job.isTooLargeHere = true
+  endAttempt(turn, found, 'RECALLED', why)
+  turn.warn('the app needs more memory than there is here, so workers check each other', { job: job.record.id })
+  for (const chunk of chunksAt(job, job.active)) {
+    if (chunk.state !== 'ACTIVE' || chunk.audit !== 'trusted') continue
+    chunk.audit = 'any'
+    chunk.quorum = Math.max(chunk.quorum, plannedReplicas(job))
+    requeue(turn, job, chunk)
+    reviewChunk(turn, job, chunk)
+  }
+}
+
 /** The coordinator could not run a chunk to check a trusted peer, whose result therefore stands. */
-function giveUpAudit(turn: Turn, found: Found, { reason }: ReferenceOutcome & { readonly ok: false }): void {
+function giveUpAudit(turn: Turn, found: Found, why: Reason): void {
   const { job, chunk } = found
   delete chunk.audit
-  endAttempt(turn, found, 'FAILED', reason)
-  turn.warn(`a trusted worker's result could not be checked here: ${reason.text}`, {
+  endAttempt(turn, found, 'FAILED', why)
+  turn.warn(`a trusted worker's result could not be checked here: ${why.text}`, {
     job: job.record.id,
     chunk: chunk.index
   })

@@ -1,0 +1,84 @@
+import { expect, it } from 'vitest'
+import type { JobRecord } from '../../src/coordinator/job-state.ts'
+import { newJob } from '../../src/coordinator/jobs.ts'
+import { obstacles } from '../../src/coordinator/scheduling/eligibility.ts'
+import { canRunReference } from '../../src/coordinator/scheduling/trust.ts'
+import type { Manifest } from '../../src/model/block.ts'
+import { reason } from '../../src/model/reasons.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const LARGE = { device_requirements: { min_memory: 2 } }
+const WITH_INTERNET = { network: 'egress' } as const
+const NO_MEMORY = { failureClass: 'app', reason: reason('MEMORY_EXCEEDED', '') } as const
+
+const jobOf = (replicas: number | undefined, app: Partial<Manifest>): JobRecord =>
+  simulatedJob(ID, { replicas, estimate: 1 }, 400_000_000_000n, app)
+
+/** Six honest hosts and a liar, for a coordinator with 1 GiB at which each run lacks memory. */
+function run(record: JobRecord, areProven = false): SimulatedNetwork {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  Object.assign(net.coordinator.config, { memoryMiB: 1024 })
+  for (let i = 0; i < 6; i++) net.addWorker(`w${i}`, { taskMs: 1000, network: `w${i}` })
+  net.addWorker('liar', { taskMs: 300, network: 'liar', lies: true, garbles: true })
+  if (areProven) proveAll(net, record)
+  const handle = net.onCoordinator.bind(net)
+  const outcome = { ok: false, ...NO_MEMORY, exitCode: 0, stderrTail: '' } as const
+  net.onCoordinator = event => handle(event.kind === 'reference-done' ? { ...event, outcome } : event)
+  net.quiet(300)
+  net.submit(record, 40)
+  net.run(300_000)
+  return net
+}
+
+it.each([
+  [2, false],
+  [undefined, false],
+  [undefined, true]
+])('workers outvote a liar where the coordinator runs out of memory (replicas %s, proven: %s)', (replicas, proven) => {
+  const record = jobOf(replicas, LARGE)
+  const net = run(record, proven)
+  expect([record.state, record.referenceRuns, net.wrong(ID)]).toEqual(['COMPLETED', 1, []])
+  expect(new Set(net.coordinator.incidents.map(({ worker }) => worker))).toEqual(new Set(['liar']))
+})
+
+it.each([
+  { determinism: 'fuzzy', comparator: 'compare' },
+  { determinism: 'self-checked', checker: 'check' }
+] as const)('a result that cannot be read fails no chunk there, where the app is $determinism', app => {
+  const record = jobOf(2, { ...LARGE, ...app })
+  const net = run(record)
+  expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+})
+
+it('a chunk fails that needs more memory at the coordinator than its app asks for', () => {
+  const record = jobOf(2, {})
+  run(record)
+  expect(record.error?.message).toContain('MEMORY_EXCEEDED')
+})
+
+it.each([
+  [WITH_INTERNET, { egress: false, runtimes: ['runsc'] }, false],
+  [WITH_INTERNET, { egress: true, runtimes: [] }, true],
+  [{ runtime: 'runsc' }, { egress: true, runtimes: [] }, false],
+  [{ runtime: 'runsc' }, { egress: false, runtimes: ['runsc'] }, true],
+  [{}, undefined, true]
+])('an app that asks for %j runs at a coordinator with %j: %s', (platform_config, containers, runsIt) => {
+  const { coordinator } = new SimulatedNetwork(1, { platforms: ['docker'] })
+  Object.assign(coordinator.config, { containers })
+  expect(canRunReference(coordinator, newJob(jobOf(2, { platform: 'docker', platform_config })))).toBe(runsIt)
+})
+
+it.each([
+  [undefined, 'NOT_TRUSTED'],
+  [2, 'NOT_TRUSTED'],
+  [1, 'GPU_MISSING']
+])('strangers get no chunk that a comparator must look at, which lacks its GPU (replicas %s)', (replicas, code) => {
+  const net = new SimulatedNetwork(1, { trusted: ['named'] })
+  for (const name of ['named', 'stranger']) net.addWorker(name, { taskMs: 1000 })
+  net.quiet(300)
+  const job = newJob(jobOf(replicas, { determinism: 'fuzzy', comparator: 'compare', device_requirements: { gpu: 1 } }))
+  const whyNot = [...net.coordinator.workers.values()].map(worker => obstacles(net.coordinator, job, worker, net.now))
+  expect(whyNot.map(([first]) => first?.code)).toEqual(['GPU_MISSING', code])
+})
