@@ -338,14 +338,14 @@ function endLateResults(job: Job, chunk: Chunk): void {
 
 /**
  * The result is stored and no late one can contradict it. Its files are listed with the chunk, and need not be with
- * each of its attempts. One list stays until the result is paid, unless a trusted worker gave it: when supporters are
- * struck, the chunk is decided again. The files of other values are kept: only they name what was fetched of a result
- * that counts as another.
+ * each of its attempts. One list stays until the result is paid, unless it was made here or by trusted workers alone:
+ * when supporters are struck, the chunk is decided again with the others. The files of other values are kept: only they
+ * name what was fetched of a result that counts as another.
  */
 function forgetFiles(chunk: Chunk): void {
   const supporters = attemptsIn(chunk, 'VERIFIED').filter(({ result }) => result.value === chunk.value)
-  const kept = supporters.some(({ trusted }) => trusted)
-    ? undefined
-    : supporters.find(({ result }) => result.files !== undefined)
+  const isMadeHere = supporters.some(({ trusted, commitment }) => trusted && commitment === undefined)
+  const isFinal = isMadeHere || supporters.every(({ trusted }) => trusted)
+  const kept = isFinal ? undefined : supporters.find(({ result }) => result.files !== undefined)
   for (const attempt of supporters) if (attempt !== kept) delete attempt.result.files
 }
