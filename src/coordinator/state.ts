@@ -22,6 +22,8 @@ export interface WorkerView {
   connected: boolean
   /** its host network, where that tells strangers apart */
   network?: string
+  /** the same, also while the owner names it: it can be a stranger again without a new connection */
+  cameFrom?: string | undefined
   offer?: OfferView
   draining: boolean
   /** when it connected, milliseconds since the epoch */

@@ -27,9 +27,7 @@ export function slotsOf({ offer }: WorkerView): number {
   return Math.max(1, offer?.slotsTotal ?? 1)
 }
 
-/**
- * @param network its host network, if that is known. Machines that the operator named may well be behind one address
- */
+/** @param network its host network, if that is known */
 export function onWorkerUp({ state, now }: Turn, peer: string, network?: string): void {
   const worker = state.workers.get(peer) ?? newWorker(peer, true)
   state.workers.set(peer, worker)
@@ -38,8 +36,14 @@ export function onWorkerUp({ state, now }: Turn, peer: string, network?: string)
   worker.draining = false
   delete worker.greetedAt
   worker.warm.clear()
-  if (network === undefined || isNamed(state, peer)) delete worker.network
-  else worker.network = network
+  worker.cameFrom = network
+  setHost(state, worker)
+}
+
+/** Machines that the operator named may well be behind one address. */
+function setHost(state: CoordinatorState, worker: WorkerView): void {
+  if (worker.cameFrom === undefined || isNamed(state, worker.peer)) delete worker.network
+  else worker.network = worker.cameFrom
 }
 
 /** Its leases live on until they expire: a worker that comes back in time has lost nothing. */
@@ -67,9 +71,10 @@ export function onWorkerDown(turn: Turn, peer: string): void {
 export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: string): void {
   const { state, now } = turn
   if (name !== undefined) noteMachine(turn, peer, name)
-  if (isOwn) delete state.workers.get(peer)?.network
   if (isOwn) state.ownMachines.add(peer)
   else state.ownMachines.delete(peer)
+  const worker = state.workers.get(peer)
+  if (worker !== undefined) setHost(state, worker)
   turn.write(isOwn ? OWN_MACHINES.put(peer, { since: now }) : OWN_MACHINES.delete(peer))
   endAwards(state, peer)
 }

@@ -112,6 +112,18 @@ describe('machines of the owner', () => {
     expect(net.coordinator.jobs.get('j-bbbbbbbbbbbbbbbb')?.record.state).toBe('STALLED')
   })
 
+  it('count as keys of their host once they are taken out, though they stay connected', () => {
+    const keys = ['first', 'second']
+    const net = network([])
+    for (const peer of keys) net.onCoordinator({ kind: 'own-machine', peer, isOwn: true })
+    for (const peer of keys) net.addWorker(peer, { ...FAST, network: 'one host' })
+    net.quiet(100)
+    for (const peer of keys) net.onCoordinator({ kind: 'own-machine', peer, isOwn: false })
+    net.submit(simulatedJob(ID, { replicas: 2 }), 1)
+    net.run(10_000)
+    expect(keys.filter(peer => net.earned(peer) > 0n)).not.toEqual(keys)
+  })
+
   it('lose the price that they asked for an extra run when they are taken out, as it had no limit', () => {
     const net = network(['laptop'])
     const handle = net.onCoordinator.bind(net)
