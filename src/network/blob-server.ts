@@ -39,6 +39,8 @@ interface BlobServerInit {
   readonly authorize: Authorize
   /** see `HostRates` */
   readonly local: boolean
+  /** whether the owner named a peer */
+  readonly isNamed: (peer: string) => boolean
   readonly onFault: (peer: string, fault: PeerFault) => void
   readonly log: Logger
 }
@@ -48,14 +50,15 @@ export class BlobServer {
   readonly #init: BlobServerInit
   readonly #stop = new AbortController()
   readonly #memory = new ReadAheadMemory()
-  readonly #rates: HostRates
+  /** behind a relay or a proxy all have one address, and a new connection goes on with what an old one there owes */
+  readonly #rates: { readonly ofNamed: HostRates; readonly ofStrangers: HostRates }
   /** of all streams: with a turn for each, those of one host would keep all else waiting for most of a second */
   readonly #breaks = new Breaks()
   readonly #shares = new WeakMap<Connection, Share>()
 
   constructor(init: BlobServerInit) {
     this.#init = init
-    this.#rates = new HostRates(RATE, init)
+    this.#rates = { ofNamed: new HostRates(RATE, init), ofStrangers: new HostRates(RATE, init) }
   }
 
   async start(): Promise<void> {
@@ -99,7 +102,8 @@ export class BlobServer {
   #shareOf(connection: Connection): Share {
     const known = this.#shares.get(connection)
     if (known !== undefined) return known
-    const share = this.#rates.shareAt(connection.remoteAddr)
+    const isNamed = this.#init.isNamed(connection.remotePeer.toString())
+    const share = this.#rates[isNamed ? 'ofNamed' : 'ofStrangers'].shareAt(connection.remoteAddr)
     this.#shares.set(connection, share)
     if (connection.status === 'open') connection.addEventListener('close', share.end, { once: true })
     else share.end()

@@ -208,6 +208,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     node,
     log,
     local,
+    isNamed: isNamedOrTold,
     blobs: options.blobs,
     authorize: options.authorize,
     onFault: (peer, fault) => {

@@ -81,7 +81,7 @@ it('nor is a stream for content', async () => {
   const connection = await stranger.node.dial(node.getMultiaddrs())
   await until(() => node.getConnections().length === 1)
   const init = { node, blobs: memoryBlobs(), local: true, log: createLogger('silent') }
-  await new BlobServer({ ...init, authorize: () => false, onFault: () => undefined }).start()
+  await new BlobServer({ ...init, authorize: () => false, isNamed: () => false, onFault: () => undefined }).start()
   makeWait()
   const stream = await connection.newStream(BLOB_PROTOCOL)
   const reader = new StreamReader(stream)

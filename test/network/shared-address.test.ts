@@ -1,9 +1,11 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { LIMITS } from '../../src/model/limits.ts'
 import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
 import { TOLD } from '../../src/network/limits/dial-policy.ts'
-import { HostRates } from '../../src/network/limits/host-rates.ts'
+import { HostRates, type Share } from '../../src/network/limits/host-rates.ts'
 import { framed } from '../../src/network/stream-io.ts'
+import { deadline } from '../../src/util/deadline.ts'
 import { carrier, FRAME, frameHead } from './support/carrier.ts'
 import { hello, startNode, type TestNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
@@ -54,6 +56,24 @@ describe('a stranger at the address of others, as all are behind a relay or a pr
     await until(() => a.downs.length === 1)
     await greet(own, a)
     await until(() => a.ups.some(({ peer }) => peer === own.peerId))
+  })
+
+  it('does not keep content from a machine of the owner by the requests that it has made', async () => {
+    let ownId = ''
+    const a = await startNode({ role: 'coordinator', profile: 'open', isNamed: peer => peer === ownId })
+    const [own, stranger] = [await startNode({ peers: [a.address] }), await startNode({ peers: [a.address] })]
+    ownId = own.transport.self
+    await until(() => own.ups.length === 1 && stranger.ups.length === 1)
+    const ref = await a.blobs.put(new Uint8Array(2 * LIMITS.blobPieceBytes))
+    const shares = vi.spyOn(HostRates.prototype, 'shareAt')
+    onTestFinished(() => shares.mockRestore())
+    await stranger.transport.fetch(a.transport.self, ref, stranger.blobs, deadline(5000))
+    // a stranger runs that up by leaving its streams before it has to wait
+    const share = shares.mock.results[0]?.value as Share
+    share.take(1e9, performance.now())
+    await stranger.transport.close()
+    await until(() => a.downs.length === 1)
+    await own.transport.fetch(a.transport.self, ref, own.blobs, deadline(5000))
   })
 
   it('does not have a newcomer taken for silent while it waits', async () => {
