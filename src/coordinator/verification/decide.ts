@@ -2,7 +2,6 @@ import { CHECKER_EXIT, resultCheckerOf } from '../../model/block.ts'
 import type { ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import {
-  CERTAIN,
   decideByMajority,
   decideByQuorum,
   type Decision,
@@ -26,9 +25,6 @@ import {
   canRunReference,
   fixedReplicas,
   isAdaptive,
-  isProven,
-  isStruck,
-  isTrusted,
   mayRunReference,
   passesFor,
   weighedVote
@@ -355,7 +351,7 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
  * The chance that an agreed value is wrong after all, millionths.
  * @param votes results of the chunk that still count
  */
-function riskOf(
+export function riskOf(
   state: CoordinatorState,
   job: Job,
   votes: readonly RevealedAttempt[],
@@ -373,26 +369,6 @@ function riskOf(
   const draw = job.batches.get(only?.commitment?.batch?.id ?? '')?.draw
   if (draw !== undefined) return riskOfBatch({ passes: draw.passes, drawn: draw.drawn.length })
   return riskOfOne(only === undefined ? 0 : passesFor(state, job, only.worker, now))
-}
-
-/** What is left of the support for a chunk's value once one of its workers is caught. Struck ones are not believed. */
-export function weighSupport(
-  state: CoordinatorState,
-  job: Job,
-  { value = '' }: Chunk,
-  supporters: readonly RevealedAttempt[],
-  now: number
-): { readonly believed: readonly RevealedAttempt[]; readonly risk: number; readonly isEnough: boolean } {
-  const believed = supporters.filter(
-    ({ worker }) => !isStruck(state, worker, now) || isTrusted(state, worker, now, job.record.user)
-  )
-  const risk = believed.length === 0 ? CERTAIN : riskOf(state, job, believed, value, now)
-  // outside of a batch no lot could catch the others, however many: they may only confirm lies that are sure to count
-  const stands = believed.some(
-    ({ trusted, commitment, worker, network }) =>
-      trusted || (commitment?.batch !== undefined && isProven(state, job, worker, now, network))
-  )
-  return { believed, risk, isEnough: stands && risk <= job.policy.epsilon * CERTAIN }
 }
 
 /** Comparisons before disagreements say anything about the app. */

@@ -6,7 +6,7 @@ import { requeue, restarted, runHereInstead } from '../scheduling/attempts.ts'
 import { idOf, type Job } from '../job-state.ts'
 import { REJECTED, RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
-import { weighSupport } from './decide.ts'
+import { weighSupport } from './second-looks.ts'
 
 // A worker may ask for its pay at any time, so pay cannot make a result final: a liar would have each lie paid before
 // an audit catches the next. While a job runs, paid results of a caught worker are decided again. The pay stays with

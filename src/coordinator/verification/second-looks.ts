@@ -1,15 +1,17 @@
 import { reason } from '../../model/reasons.ts'
+import { CERTAIN } from '../../verification/credibility.ts'
 import type { Evidence } from '../../verification/evidence.ts'
 import { isStruckFor } from '../../verification/worker-reputation.ts'
 import { agreedFiles, attemptsIn, become, type RevealedAttempt } from '../attempt.ts'
 import { removeUnpaid } from '../payment/settlement.ts'
 import { endAttempt, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
-import { reputationOf } from '../scheduling/trust.ts'
+import { isProven, isStruck, isTrusted, reputationOf } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
+import type { CoordinatorState } from '../state.ts'
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
-import { weighSupport } from './decide.ts'
+import { riskOf } from './decide.ts'
 
 // What becomes of results that are not paid yet when one of their workers is caught. Paid ones: paid-results.ts.
 
@@ -94,4 +96,24 @@ export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
   delete chunk.value
   delete chunk.risk
   setChunkState(job, chunk, 'PENDING')
+}
+
+/** What is left of the support for a chunk's value once one of its workers is caught. Struck ones are not believed. */
+export function weighSupport(
+  state: CoordinatorState,
+  job: Job,
+  { value = '' }: Chunk,
+  supporters: readonly RevealedAttempt[],
+  now: number
+): { readonly believed: readonly RevealedAttempt[]; readonly risk: number; readonly isEnough: boolean } {
+  const believed = supporters.filter(
+    ({ worker }) => !isStruck(state, worker, now) || isTrusted(state, worker, now, job.record.user)
+  )
+  const risk = believed.length === 0 ? CERTAIN : riskOf(state, job, believed, value, now)
+  // outside of a batch no lot could catch the others, however many: they may only confirm lies that are sure to count
+  const stands = believed.some(
+    ({ trusted, commitment, worker, network }) =>
+      trusted || (commitment?.batch !== undefined && isProven(state, job, worker, now, network))
+  )
+  return { believed, risk, isEnough: stands && risk <= job.policy.epsilon * CERTAIN }
 }
