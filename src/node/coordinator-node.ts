@@ -14,6 +14,7 @@ import { SANDBOX_RUNS } from '../coordinator/io/run-block.ts'
 import { holdPrograms } from '../coordinator/io/run-engine.ts'
 import { contentOfLeases, secretsOfLeases } from '../coordinator/io/served-content.ts'
 import { StepProgress } from '../coordinator/io/step-progress.ts'
+import { superseded } from '../coordinator/payment/takeover.ts'
 import { loadCoordinator, openingTransfer } from '../coordinator/restore.ts'
 import { LEASE_TTL_MS } from '../coordinator/scheduling/live-leases.ts'
 import { isNamed } from '../coordinator/scheduling/trust.ts'
@@ -30,7 +31,7 @@ import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import { readHardware } from '../hardware/hardware.ts'
 import { ImageLibrary } from '../images/library.ts'
 import { parseByc } from '../model/bytechip.ts'
-import { errorView, NightshiftError } from '../model/errors.ts'
+import { errorView } from '../model/errors.ts'
 import { imageArchitecture } from '../model/machine.ts'
 import type { Executor } from '../model/task.ts'
 import { loadIdentity } from '../network/identity.ts'
@@ -46,7 +47,7 @@ import { lentFolder } from '../util/paths.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import { BorrowedContent } from './borrowed-content.ts'
-import { openNodeStore, tellingOfDamage } from './data-folder.ts'
+import { openNodeStore, tellingOfDamage, wrongLedger } from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop, type TurnHook } from './event-loop.ts'
 import { type Beside, type OwnCluster } from './own-cluster.ts'
@@ -346,7 +347,9 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       }
       reserve.isUsed().then(tell, () => undefined)
     }, DISK_MS)
-    const routerWatch = setInterval(() => void routers.look().catch(() => undefined), ROUTERS_MS)
+    const routerWatch = setInterval(() => {
+      routers.look().catch((err: unknown) => log.warn({ err }, "the router's public address could not be tested"))
+    }, ROUTERS_MS)
     opened.onClose('tickers', () => [ticker, diskWatch, routerWatch].forEach(clearInterval))
     const service = await openService(serviceOptions, parts, new CoordinatorAccess(io))
     opened.add('webhooks', service.webhooks)
@@ -364,18 +367,6 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
   }
 }
 
-/** A ledger that is wrong in a whole database is as wrong in its mirror: a repair would bring it back as it is. */
-function wrongLedger(error: unknown, dataDir: string): unknown {
-  if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_CORRUPT') return error
-  return new NightshiftError('NS_E_DATA_CORRUPT', error.message, {
-    remedy:
-      `"nightshift ledger verify --data ${dataDir}" says what is whole. ` +
-      'A repair would not help, because the mirror has the same ledger: keep this folder, ' +
-      'put a backup in its place and start with --adopt-receipts, which books what workers hold receipts for',
-    cause: error
-  })
-}
-
 /** What this machine is, and the sandboxes that have worked on it. */
 async function tryMachine({ dataDir, allowProcessIsolation, log }: CoordinatorOptions, signal: AbortSignal) {
   const [isolation, hardware] = await Promise.all([detectIsolation(), readHardware(dataDir)])
@@ -390,20 +381,4 @@ async function tryMachine({ dataDir, allowProcessIsolation, log }: CoordinatorOp
   // each run may use all cores
   const [slots, cores] = [SANDBOX_RUNS, SANDBOX_RUNS * hardware.cores]
   return { hardware, sandboxes: await openExecutors({ isolation, slots, cores, ready: 0, dataDir, signal, log }) }
-}
-
-function superseded(
-  incarnation: number,
-  newer: { readonly incarnation: number; readonly worker: string }
-): NightshiftError {
-  return new NightshiftError(
-    'NS_E_SUPERSEDED',
-    `this is start ${incarnation} of this coordinator, and worker ${newer.worker} has ` +
-      `obeyed its start ${newer.incarnation}: a later process runs, or ran, with this identity`,
-    {
-      remedy:
-        'keep the other process, its ledger is newer. If there is none (its disk is lost, ' +
-        'or this folder is a backup put back), start this one with --adopt-receipts'
-    }
-  )
 }

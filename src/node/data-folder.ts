@@ -97,3 +97,15 @@ export function tellingOfDamage(store: Store, tell: (error: NightshiftError) => 
     close: async () => await store.close()
   }
 }
+
+/** A ledger that is wrong in a whole database is as wrong in its mirror: a repair would bring it back as it is. */
+export function wrongLedger(error: unknown, dataDir: string): unknown {
+  if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_CORRUPT') return error
+  return new NightshiftError('NS_E_DATA_CORRUPT', error.message, {
+    remedy:
+      `"nightshift ledger verify --data ${dataDir}" says what is whole. ` +
+      'A repair would not help, because the mirror has the same ledger: keep this folder, ' +
+      'put a backup in its place and start with --adopt-receipts, which books what workers hold receipts for',
+    cause: error
+  })
+}

@@ -260,3 +260,20 @@ export function requestCheckpoint(turn: Turn): void {
   if (behind !== undefined) throw new NightshiftError('NS_E_BEHIND', behind.text)
   turn.checkpoint()
 }
+
+/** Why a coordinator ends when a worker has obeyed a later start of it. */
+export function superseded(
+  incarnation: number,
+  newer: { readonly incarnation: number; readonly worker: string }
+): NightshiftError {
+  return new NightshiftError(
+    'NS_E_SUPERSEDED',
+    `this is start ${incarnation} of this coordinator, and worker ${newer.worker} has ` +
+      `obeyed its start ${newer.incarnation}: a later process runs, or ran, with this identity`,
+    {
+      remedy:
+        'keep the other process, its ledger is newer. If there is none (its disk is lost, ' +
+        'or this folder is a backup put back), start this one with --adopt-receipts'
+    }
+  )
+}
