@@ -2,14 +2,12 @@ import { expect, it } from 'vitest'
 import { attemptsIn, holdersOf, openAttempts } from '../../src/coordinator/attempt.ts'
 import type { CoordinatorEvent, ResultsStored } from '../../src/coordinator/events.ts'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
-import { resultHash } from '../../src/model/files.ts'
 import type { AttemptId } from '../../src/model/task.ts'
+import { ACCOMPLICES, declined, lieOf, submitToLiars } from './accomplices.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
-import { fileOf } from './simulated-worker.ts'
 
 const [ID, OTHER_ID] = ['j-aaaaaaaaaaaaaaaa', 'j-bbbbbbbbbbbbbbbb']
-const ACCOMPLICES = ['x1', 'x2']
 const WITH_COMPARATOR = { determinism: 'fuzzy', comparator: 'compare' } as const
 
 const jobOf = (id: string, app = {}): JobRecord =>
@@ -65,8 +63,7 @@ function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
       held.set(id.chunk, event)
       return handle({ ...event, message: { drain: {} } })
     }
-    const giveBack = (): void =>
-      handle({ ...event, message: { decline: { attempt: id, reason: { code: 'NOT_AS_BID', text: '' } } } })
+    const giveBack = (): void => handle(declined(peer, id))
     // without a copy it would be audited in a batch
     if (isLiar(peer) && !copied.has(id.chunk)) giveBack()
     else if (!ACCOMPLICES.includes(peer) || !isCopy(id)) handle(event)
@@ -82,18 +79,9 @@ function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
   return { net, show }
 }
 
-const lieOf = (chunk: number): string => resultHash({ exitCode: 0, files: [fileOf(chunk, true, 'x')] })
-
 /** Runs the job until the liars have most chunks, and their accomplices copies of them. */
 function start(net: SimulatedNetwork, record: JobRecord, chunkCount: number): void {
-  net.quiet(300)
-  for (const name of ACCOMPLICES) Object.assign(net.coordinator.workers.get(name)?.offer ?? {}, { slotsTotal: 1 })
-  net.submit(record, chunkCount)
-  net.quiet(100)
-  for (const name of ACCOMPLICES) {
-    net.onCoordinator({ kind: 'peer-down', peer: name })
-    net.reconnect(name)
-  }
+  submitToLiars(net, record, chunkCount)
   net.run(4000)
 }
 

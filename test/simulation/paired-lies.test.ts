@@ -1,15 +1,13 @@
 import { expect, it } from 'vitest'
 import { openAttempts } from '../../src/coordinator/attempt.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
-import { resultHash } from '../../src/model/files.ts'
 import type { AttemptId } from '../../src/model/task.ts'
+import { ACCOMPLICES, declined, lieOf, submitToLiars } from './accomplices.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
-import { fileOf } from './simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const CHUNK_COUNT = 200
-const ACCOMPLICES = ['x1', 'x2']
 
 interface Plot {
   /** the app has a comparator, and the files of a lie stay away when that asks for them */
@@ -46,11 +44,10 @@ function pairedLies({
   const held = new Map<number, CoordinatorEvent>()
   const isCopy = ({ chunk, epoch }: AttemptId): boolean =>
     hasLiar({ chunk }) && chunkAt(chunk).attempts.find(attempt => attempt.epoch === epoch)?.isCheck !== true
-  const giveBack = (peer: string, attempt: AttemptId): void =>
-    handle({ kind: 'message', peer, message: { decline: { attempt, reason: { code: 'NOT_AS_BID', text: '' } } } })
+  const giveBack = (peer: string, attempt: AttemptId): void => handle(declined(peer, attempt))
   net.onCoordinator = event => {
     if (event.kind === 'results-stored' && withholds) {
-      const isLie = event.value === resultHash({ exitCode: 0, files: [fileOf(event.chunk, true, 'x')] })
+      const isLie = event.value === lieOf(event.chunk)
       const isCompared = openAttempts(chunkAt(event.chunk)).every(({ state }) => state !== 'VERIFIED')
       const unavailableAt = areThree ? ['liar', 'x1'] : ['liar']
       if (isLie && isCompared && areUnproven) for (const name of unavailableAt) net.coordinator.reputations.delete(name)
@@ -67,16 +64,7 @@ function pairedLies({
     else giveBack(peer, shown)
     if (asksForPay) handle({ ...event, message: { settleRequest: {} } })
   }
-  net.quiet(300)
-  // the liar is first, and takes most of the job
-  const slots = ACCOMPLICES.map(name => net.coordinator.workers.get(name)?.offer ?? { slotsTotal: 0 })
-  for (const offer of slots) Object.assign(offer, { slotsTotal: 1 })
-  net.submit(record, CHUNK_COUNT)
-  net.quiet(100)
-  for (const name of ACCOMPLICES) {
-    net.onCoordinator({ kind: 'peer-down', peer: name })
-    net.reconnect(name)
-  }
+  submitToLiars(net, record, CHUNK_COUNT)
   net.run(3_000_000)
   expect(record.state).toBe('COMPLETED')
   return net

@@ -3,6 +3,7 @@ import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import type { Chunk } from '../../src/coordinator/job-state.ts'
 import type { AttemptId } from '../../src/model/task.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { declined } from './accomplices.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -50,7 +51,7 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
   const held = new Map<string, CoordinatorEvent>()
   const tries = new Set<number>()
   const giveBack = (peer: string, attempt: AttemptId): void => {
-    handle({ kind: 'message', peer, message: { decline: { attempt, reason: { code: 'NOT_AS_BID', text: '' } } } })
+    handle(declined(peer, attempt))
     net.deliver(peer, { recall: { attempt, reason: { code: 'SUPERSEDED', text: '' } } })
   }
   let showAt = Infinity
