@@ -10,7 +10,7 @@ import type { BlockFolder } from '../blocks/block-folder.ts'
 import { readBlockTemplate } from '../blocks/template.ts'
 import { choosePlatform } from '../execution/platform-choice.ts'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
-import { readRecipe, type Recipe, runForRecipe } from '../images/recipes/recipe.ts'
+import type { Recipe } from '../images/recipes/recipe.ts'
 import { addressOf, isRemote } from '../model/address.ts'
 import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
@@ -305,18 +305,20 @@ async function namedPlaces(): Promise<readonly string[]> {
   return (await Promise.all(namedAsTrusted().map(trustedPlace))).flat()
 }
 
-async function trustedParts(around: string): Promise<readonly string[]> {
-  return (await Promise.all([...(await namedPlaces()), ...(await trustedAround(around))].map(partsOf))).flat()
+async function trustedParts(around: string, named: readonly string[]): Promise<readonly string[]> {
+  return (await Promise.all([...named, ...(await trustedAround(around))].map(partsOf))).flat()
 }
 
 /** Whether a folder is trusted, or has something below it that is. */
 export async function holdsTrusted(dir: string): Promise<boolean> {
   const place = await realpath(dir)
-  return (await trustedParts(place)).some(part => folderContains(place, part))
+  return (await trustedParts(place, await namedPlaces())).some(part => folderContains(place, part))
 }
 
 /** Tells the files that say what runs for a trusted folder. */
 async function runFor(part: string): Promise<(file: string) => boolean> {
+  // loaded here, as most commands that write a result meet no trusted folder
+  const { readRecipe, runForRecipe } = await import('../images/recipes/recipe.ts')
   const recipe = await readRecipe(part).catch(() => undefined)
   const isOfRecipe = recipe === undefined ? () => false : await runForRecipe(recipe)
   return file => (folderContains(part, file) && OF_BLOCK.test(relative(part, file))) || isOfRecipe(file)
@@ -326,7 +328,7 @@ async function runFor(part: string): Promise<(file: string) => boolean> {
 export async function obeyedByNightshift(folder: string): Promise<(file: string) => Promise<boolean>> {
   const named = await namedPlaces()
   const parts = new Map<string, (file: string) => boolean>()
-  for (const part of await trustedParts(folder)) parts.set(part, await runFor(part))
+  for (const part of await trustedParts(folder, named)) parts.set(part, await runFor(part))
   // also those of nodes that have not run yet
   const folders = [configFolder(), cacheFolder(), clusterFolder(), dataFolder('coordinator'), dataFolder('worker')]
   const own = await Promise.all(folders.map(futurePlace))

@@ -1,6 +1,6 @@
 import { MAX_COVERS } from '../../ledger/payment-receipt.ts'
 import { mismatches } from '../../market/pricing.ts'
-import { resultCheckerOf, secretsOf } from '../../model/block.ts'
+import { secretsOf } from '../../model/block.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsOpen } from '../../model/states.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
@@ -11,6 +11,7 @@ import { behindReason } from '../payment/takeover.ts'
 import type { Chunk, Expiries, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { hasResultChecker } from '../verification/checker-verdicts.ts'
 import { comparesByClass, isComparable, workerClass } from './comparability.ts'
 import { p90Ms, paceOf } from './estimates.ts'
 import { noLeaseLeft } from './leases-in-vain.ts'
@@ -138,7 +139,7 @@ function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: n
 function lacksResultChecker(state: CoordinatorState, job: Job): boolean {
   const { app, config } = job.record.spec
   const isBelieved = app.manifest.determinism === 'fuzzy' && config.replicas === 1
-  if (resultCheckerOf(app.manifest) === undefined || isBelieved) return false
+  if (!hasResultChecker(job) || isBelieved) return false
   return state.config.platforms.includes(job.needs.platform) && !canRunReference(state, job)
 }
 
