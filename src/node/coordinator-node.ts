@@ -25,7 +25,7 @@ import {
   NO_CONTAINERS
 } from '../execution/containers/owner-settings.ts'
 import { passesSelfTest } from '../execution/containers/engine-watch.ts'
-import { RouterAddresses } from '../execution/containers/router-addresses.ts'
+import { RouterAddresses } from '../sources/router-addresses.ts'
 import { closeExecutors, openExecutors } from '../execution/executors.ts'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import { readHardware } from '../hardware/hardware.ts'

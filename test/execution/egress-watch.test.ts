@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { EgressWatch } from '../../src/execution/containers/egress-watch.ts'
+import { EgressWatch } from '../../src/execution/containers/egress/egress-watch.ts'
 
 it.runIf(process.platform === 'linux')(
   'logs once that connections cannot be trimmed, until it has worked',

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
-import { errorMessage } from '../../model/errors.ts'
+import { errorMessage } from '../../../model/errors.ts'
 import type { ConnectionTable } from './connection-table.ts'
-import { interfaceBytes } from './usage.ts'
+import { interfaceBytes } from '../usage.ts'
 
 const LOOK_MS = 1000
 const RAISE_MS = 5000

@@ -2,8 +2,8 @@ import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
-import { errorMessage } from '../../model/errors.ts'
-import { countsOf } from '../../util/counts.ts'
+import { errorMessage } from '../../../model/errors.ts'
+import { countsOf } from '../../../util/counts.ts'
 
 const run = promisify(execFile)
 const OPTIONS = { timeout: 60_000, maxBuffer: 128 * 1024 * 1024 }

@@ -1,6 +1,6 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { deadline } from '../../util/deadline.ts'
+import { deadline } from '../util/deadline.ts'
 
 /** Many homes have a router of their own behind that of their provider. */
 const HOPS = 2
