@@ -55,7 +55,7 @@ export function dialTrouble(error: unknown, inPrivate: boolean, seconds: number)
       remedy: 'ask its owner for the address again: "nightshift status" prints it on its machine'
     }
   }
-  if (code === 'ECONNRESET' || (name !== undefined && BROKE_OFF.includes(name))) {
+  if (brokeOff(error)) {
     return {
       why: `it answered and broke off before the two knew each other (${errorMessage(error)})`,
       remedy: inPrivate
@@ -65,4 +65,10 @@ export function dialTrouble(error: unknown, inPrivate: boolean, seconds: number)
   }
   const known = code === undefined ? undefined : BY_CODE[code]
   return known === undefined ? { why: errorMessage(error) } : { ...known, why: `${known.why} (${code})` }
+}
+
+/** True where the other end took the connection, and it ended before the two knew each other. */
+export function brokeOff(error: unknown): boolean {
+  const { code, name = '' } = error as { code?: string; name?: string }
+  return code === 'ECONNRESET' || BROKE_OFF.includes(name)
 }

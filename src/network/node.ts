@@ -1,5 +1,5 @@
 import './polyfill.ts'
-import type { Server, Socket } from 'node:net'
+import type { Server } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Identify } from '@libp2p/identify'
 import type { Libp2p, Listener, PeerInfo, PrivateKey, Upgrader } from '@libp2p/interface'
@@ -10,7 +10,8 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import { HANDSHAKES, shareHandshakes } from './limits/connection-places.ts'
 import { type DialPolicy, dialToldApart, isToldDial } from './limits/dial-policy.ts'
-import { hostNetwork, isRelayed, peerOf, plainIp } from './addresses.ts'
+import { dialWithTicket, guardEntrance, Tickets } from './limits/entrance.ts'
+import { isRelayed, peerOf } from './addresses.ts'
 import { hostAt, HostRates } from './limits/host-rates.ts'
 import { identifyPushService, identifyService } from './identify.ts'
 import { isOfKey } from './limits/library-bounds.ts'
@@ -97,7 +98,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
       appendAnnounce: [...init.announce],
       announceFilter: addresses => node.services.own.announced(addresses)
     },
-    transports: [boundedTcp(local, init.policy, mayCome), relays.create],
+    transports: [boundedTcp(local, init.policy, mayCome, new Tickets(init.privateKey, init.isNamed)), relays.create],
     ...encryption(init.protector),
     streamMuxers: [boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local, isNamed: init.isNamed })],
     connectionManager: {
@@ -151,35 +152,26 @@ async function countDial(policy: DialPolicy | undefined, address: Multiaddr, opt
 function boundedTcp(
   local: boolean,
   policy: DialPolicy | undefined,
-  mayCome: (host: string) => boolean
+  mayCome: (host: string) => boolean,
+  tickets: Tickets
 ): ReturnType<typeof tcp> {
   return components => {
     const transport = tcp({ maxConnections: local ? 4000 : 2000, backlog: local ? 1024 : 128 })(components)
     const dial = transport.dial.bind(transport)
     transport.dial = async (address, options) => {
       await countDial(policy, address, options)
-      return await dial(address, options)
+      const peer = peerOf(address)
+      if (peer === undefined || !isToldDial(options)) return await dial(address, options)
+      const makeTicket = (): Uint8Array | undefined => tickets.make(peer)
+      return await dialWithTicket(async how => await dial(address, how), options, makeTicket)
     }
     const createListener = transport.createListener.bind(transport)
     transport.createListener = options => {
       // libp2p's class has this property, its type does not
       const listener = createListener(options) as Listener & { readonly server: Server }
-      refuseEarly(listener.server, mayCome)
+      guardEntrance(listener.server, mayCome, tickets)
       return listener
     }
     return transport
   }
-}
-
-/** libp2p takes most of a millisecond to refuse a connection, and one host can open thousands a second. */
-function refuseEarly(server: Server, mayCome: (host: string) => boolean): void {
-  const [accept] = server.listeners('connection') as [(socket: Socket) => void]
-  server.removeAllListeners('connection').on('connection', socket => {
-    // none for one that is gone already
-    const ip = socket.remoteAddress
-    if (mayCome(ip === undefined ? '' : hostNetwork(plainIp(ip)))) return accept(socket)
-    socket.on('error', () => undefined)
-    if (ip === undefined) socket.destroy()
-    else socket.resetAndDestroy()
-  })
 }

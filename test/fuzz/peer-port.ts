@@ -2,11 +2,13 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import type { Connection, MessageStream } from '@libp2p/interface'
+import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import type { Dice } from '../../src/cluster/chaos/dice.ts'
 import { endpointOf } from '../../src/network/addresses.ts'
 import { APP_SECRETS } from '../../src/network/app-secrets.ts'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
+import { Tickets } from '../../src/network/limits/entrance.ts'
 import { JOINING, serveJoins } from '../../src/network/joining.ts'
 import { createNode, type NetworkNode } from '../../src/network/node.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
@@ -36,6 +38,21 @@ export function joinsAndSecrets(): Target {
     feed: dice => {
       const [schema, sample] = dice.pick(samples)
       return takes(() => parseMessage(mutateText(dice, sample), schema), PeerFault)
+    }
+  }
+}
+
+export async function tickets(): Promise<Target> {
+  const [own, other] = [await generateKeyPair('Ed25519'), await generateKeyPair('Ed25519')]
+  const right = Buffer.from(new Tickets(other).make(peerIdFromPrivateKey(own).toString(), 1) ?? [])
+  return {
+    name: 'tickets',
+    every: 100,
+    feed: dice => {
+      const ticket = dice.chance(0.1) ? right : Buffer.from(mutateBytes(dice, right))
+      const isTaken = new Tickets(own, () => true).take(ticket)
+      if (isTaken !== ticket.equals(right)) throw new Error(`a ticket was ${isTaken ? 'taken' : 'refused'} wrongly`)
+      return isTaken
     }
   }
 }

@@ -6,7 +6,7 @@ import { blockFolders, endpoints, identities, journals, mirrors } from './files.
 import { workerHttp } from './http-worker.ts'
 import { http, rawHttp } from './http.ts'
 import { peerAnswers } from './peer-answers.ts'
-import { joinsAndSecrets, peerPort } from './peer-port.ts'
+import { joinsAndSecrets, peerPort, tickets } from './peer-port.ts'
 import { evidence, jobReceipts, joinCodes, layers, workerReceipts } from './received-files.ts'
 import type { Target } from './run.ts'
 import {
@@ -44,6 +44,7 @@ export const targets: readonly Listed[] = [
   listed('packets of the local network', localPackets),
   listed('answers of a router', routers),
   listed('joins and secrets', joinsAndSecrets),
+  listed('tickets', tickets),
   listed('bytes to the port for peers', peerPort),
   listed('answers of relays and the directory', peerAnswers),
   listed('receipts', receipts),

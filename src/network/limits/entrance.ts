@@ -1,0 +1,138 @@
+import { createHmac, timingSafeEqual } from 'node:crypto'
+import type { Server, Socket } from 'node:net'
+import { publicKeyFromRaw } from '@libp2p/crypto/keys'
+import type { Connection, DialTransportOptions, PrivateKey, Upgrader } from '@libp2p/interface'
+import { peerIdFromPublicKey, peerIdFromString } from '@libp2p/peer-id'
+import { ed25519, x25519 } from '@noble/curves/ed25519.js'
+import { BoundedMap } from '../../util/bounded-map.ts'
+import { TokenBucket } from '../../util/token-bucket.ts'
+import { hostNetwork, plainIp } from '../addresses.ts'
+import { brokeOff } from '../dial-trouble.ts'
+import { toError } from '../stream-io.ts'
+
+// A host's connections are counted before a handshake shows whose they are, as the handshake is what costs. So a
+// stranger behind the same router or proxy can use up those of the owner's machines. A node that is refused dials once
+// more and begins with a ticket, which takes microseconds to check.
+
+const MARK = Buffer.from('nsticket')
+/** Where the parts of a ticket begin: the dialler's public key, its time, and a code that only its ends can make. */
+const AT = { key: MARK.length, time: MARK.length + 32, code: MARK.length + 38, end: MARK.length + 70 } as const
+const TICKETS = { perSecond: 1, atOnce: 4 } as const
+const REMEMBERED_PEERS = 1024
+/** Connections that wait for their first bytes. Those follow at once, so the oldest can go. */
+const WAITING = { most: 128, ms: 1000 } as const
+
+interface Pair {
+  readonly secret: Uint8Array
+  readonly rate: TokenBucket
+  /** the time on the last ticket that was taken, by the peer's own clock */
+  lastMs: number
+}
+
+/** Makes the tickets of this node, and checks those of peers that its owner named. */
+export class Tickets {
+  readonly #key: PrivateKey
+  readonly #isNamed: (peer: string) => boolean
+  readonly #pairs = new BoundedMap<string, Pair>(REMEMBERED_PEERS)
+
+  constructor(key: PrivateKey, isNamed: (peer: string) => boolean = () => false) {
+    this.#key = key
+    this.#isNamed = isNamed
+  }
+
+  /** Undefined for an id that is not of a node. */
+  make(peer: string, nowMs = Date.now()): Uint8Array | undefined {
+    const pair = this.#pairWith(peer)
+    if (pair === undefined) return undefined
+    const text = Buffer.concat([MARK, this.#key.publicKey.raw], AT.code)
+    text.writeUIntBE(nowMs, AT.time, AT.code - AT.time)
+    return Buffer.concat([text, codeOf(pair, text)])
+  }
+
+  /** Each ticket counts once: a neighbour may overhear it. */
+  take(ticket: Buffer): boolean {
+    if (ticket.length !== AT.end || !MARK.equals(ticket.subarray(0, AT.key))) return false
+    const peer = peerIdFromPublicKey(publicKeyFromRaw(ticket.subarray(AT.key, AT.time))).toString()
+    const pair = this.#isNamed(peer) ? this.#pairWith(peer) : undefined
+    const atMs = ticket.readUIntBE(AT.time, AT.code - AT.time)
+    if (pair === undefined || atMs <= pair.lastMs) return false
+    if (!timingSafeEqual(codeOf(pair, ticket.subarray(0, AT.code)), ticket.subarray(AT.code))) return false
+    pair.lastMs = atMs
+    return pair.rate.tryTake(performance.now())
+  }
+
+  #pairWith(peer: string): Pair | undefined {
+    const known = this.#pairs.get(peer)
+    if (known !== undefined) return known
+    const secret = sharedSecret(this.#key, peer)
+    if (secret === undefined) return undefined
+    const pair = { secret, rate: new TokenBucket(TICKETS.perSecond, TICKETS.atOnce, performance.now()), lastMs: 0 }
+    this.#pairs.set(peer, pair)
+    return pair
+  }
+}
+
+function sharedSecret(own: PrivateKey, peer: string): Uint8Array | undefined {
+  try {
+    const other = ed25519.utils.toMontgomery(peerIdFromString(peer).publicKey?.raw ?? new Uint8Array())
+    return x25519.getSharedSecret(ed25519.utils.toMontgomerySecret(own.raw.subarray(0, 32)), other)
+  } catch {
+    // no node has such a key
+    return undefined
+  }
+}
+
+function codeOf({ secret }: Pair, text: Uint8Array): Buffer {
+  return createHmac('sha256', secret).update(text).digest()
+}
+
+/** Dials, and once more with a ticket where the other end answers and breaks off. It fails as the first dial did. */
+export async function dialWithTicket<Options extends Pick<DialTransportOptions, 'signal' | 'upgrader'>>(
+  dial: (options: Options) => Promise<Connection>,
+  options: Options,
+  makeTicket: () => Uint8Array | undefined
+): Promise<Connection> {
+  try {
+    return await dial(options)
+  } catch (error) {
+    const ticket = brokeOff(error) && !options.signal.aborted ? makeTicket() : undefined
+    if (ticket === undefined) throw error
+    const upgradeOutbound: Upgrader['upgradeOutbound'] = async (connection, how) => {
+      connection.send(ticket)
+      return await options.upgrader.upgradeOutbound(connection, how)
+    }
+    // a node that has room by now reads no ticket, and takes the next dial
+    return await dial({ ...options, upgrader: { upgradeOutbound } }).catch(() => Promise.reject(toError(error)))
+  }
+}
+
+/** libp2p takes most of a millisecond to refuse a connection, and one host can open thousands a second. */
+export function guardEntrance(server: Server, mayCome: (host: string) => boolean, tickets: Tickets): void {
+  const [accept] = server.listeners('connection') as [(socket: Socket) => void]
+  const waiting = new Map<Socket, NodeJS.Timeout>()
+  const endWait = (socket: Socket): void => {
+    clearTimeout(waiting.get(socket))
+    waiting.delete(socket)
+  }
+  const refuse = (socket: Socket): void => {
+    endWait(socket)
+    // a reset leaves nothing in the system, but fails on a socket that is ending
+    if (socket.writable) socket.resetAndDestroy()
+    else socket.destroy()
+  }
+  server.removeAllListeners('connection').on('connection', socket => {
+    // none for one that is gone already
+    const ip = socket.remoteAddress
+    if (ip === undefined) return void socket.destroy()
+    if (mayCome(hostNetwork(plainIp(ip)))) return accept(socket)
+    if (waiting.size >= WAITING.most) refuse(waiting.keys().next().value as Socket)
+    waiting.set(socket, setTimeout(refuse, WAITING.ms, socket))
+    socket.on('error', () => endWait(socket))
+    socket.once('data', (first: Buffer) => {
+      if (!server.listening || !tickets.take(first.subarray(0, AT.end))) return refuse(socket)
+      endWait(socket)
+      accept(socket)
+      socket.unshift(first.subarray(AT.end))
+    })
+  })
+}
