@@ -1,14 +1,36 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
 import { STRANGER_SHARE } from '../../src/verification/worker-reputation.ts'
+import { SLOW } from '../support/full.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
-import { throwawayKeys } from './throwaway-keys.ts'
+import { liesOfNewcomers, throwawayKeys } from './throwaway-keys.ts'
 
 it('keys that are used once get no more tries than the share of newcomers, also by copies of late chunks', () => {
   const { record, tries } = throwawayKeys({ seed: 1, chunkCount: 40, hosts: 10, keysOfHost: 16 })
   expect(record.state).toBe('COMPLETED')
   expect(tries).toBeLessThanOrEqual(STRANGER_SHARE * 40)
+})
+
+it.runIf(SLOW).each([2, 5])('nor do they get lies past the checks while no host is proven: seed %i', seed => {
+  const { record, tries, wrong } = liesOfNewcomers({ seed, chunkCount: 40, hosts: 30, keysOfHost: 2 })
+  expect(record.state).toBe('COMPLETED')
+  expect(tries).toBeGreaterThan(0)
+  expect(wrong).toBe(0)
+})
+
+it.each([
+  { hosts: 10, runs: 4 },
+  { hosts: 20, runs: 5 },
+  { hosts: 40, runs: 6 }
+])('the only chunk of a job runs $runs times among $hosts new hosts', ({ hosts, runs }) => {
+  const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
+  const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined }, 900_000_000_000n)
+  for (let i = 0; i < hosts; i++) net.addWorker(`w${i}`, { taskMs: 500, slots: 1, network: `w${i}` })
+  net.quiet(300)
+  net.submit(record, 1)
+  net.run(600_000)
+  expect(record).toMatchObject({ state: 'COMPLETED', executions: runs })
 })
 
 /** A proven worker takes 200 chunks and leaves. Four newcomers are there, and so many others that are proven. */

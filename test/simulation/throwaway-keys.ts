@@ -89,3 +89,41 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
   net.run(1_500_000)
   return { net, record, tries: tries.size, wrong: net.wrong(ID).length }
 }
+
+/**
+ * No host is proven yet. Those of the liars give back each chunk that an honest worker has too. A key of theirs
+ * shows one lie, stays for its files, and leaves all further work to a new key.
+ */
+export function liesOfNewcomers({ seed, chunkCount, hosts, keysOfHost }: Plot) {
+  const net = new SimulatedNetwork(seed, { unchecked: true, platforms: [] })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000, taskTimeout: 600 }, 900_000_000_000n)
+  const liars = Math.floor(0.3 * hosts)
+  const addKey = (network?: string): void => {
+    const lying = { taskMs: 50, claimsMs: TASK_MS, coalition: 'x', lies: true }
+    net.addWorker(`key${net.workers.size}`, { ...lying, slots: 1, network })
+  }
+  for (let i = 0; i < liars * keysOfHost; i++) addKey(`x${i % liars}`)
+  for (let i = liars; i < hosts; i++) net.addWorker(`w${i}`, { taskMs: TASK_MS, slots: 1, network: `w${i}` })
+  const handle = net.onCoordinator.bind(net)
+  const chunkOfKey = new Map<string, number>()
+  net.onCoordinator = event => {
+    if (event.kind !== 'message' || event.peer.startsWith('w')) return handle(event)
+    const { peer, message } = event
+    const id = (message.commit ?? message.reveal)?.attempt
+    if (id === undefined || chunkOfKey.get(peer) === id.chunk) return handle(event)
+    const open = openAttempts(net.coordinator.jobs.get(ID)?.chunks[id.chunk] as Chunk)
+    if (chunkOfKey.has(peer) || open.some(({ worker }) => worker.startsWith('w'))) {
+      handle(declined(peer, id))
+      return net.deliver(peer, { recall: { attempt: id, reason: { code: 'SUPERSEDED', text: '' } } })
+    }
+    handle(event)
+    if (message.reveal === undefined) return
+    chunkOfKey.set(peer, id.chunk)
+    handle({ ...event, message: { drain: {} } })
+    addKey(net.coordinator.workers.get(peer)?.network)
+  }
+  net.quiet(300)
+  net.submit(record, chunkCount)
+  net.run(1_500_000)
+  return { record, tries: new Set(chunkOfKey.values()).size, wrong: net.wrong(ID).length }
+}

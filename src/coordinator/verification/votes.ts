@@ -1,7 +1,7 @@
 import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import type { WeighedVote } from '../../verification/credibility.ts'
-import { BAD_SHARE, MOST_REPLICAS } from '../../verification/worker-reputation.ts'
+import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
 import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
@@ -34,7 +34,10 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   if (checks > 0 && areProven) return true
   // those that voted may have left, to make the hosts look few
   const hosts = new Set([...workersThere(state, job).map(hostOf), ...voters.map(hostOf)])
-  if (checks >= checksOfNewcomers(job, hosts.size) && outvotes(state, job, chunk, value, now)) return true
+  const first = voters.filter(voter => voter.isCheck !== true && countedValue(voter) === value).length
+  const byLot = hasManyTries(job, voters) ? checksByLot(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first) : 0
+  const needed = Math.max(checksOfNewcomers(job, hosts.size), byLot)
+  if (checks >= needed && outvotes(state, job, chunk, value, now)) return true
   // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
@@ -97,6 +100,29 @@ function checksOfNewcomers({ policy }: Job, hosts: number): number {
 }
 
 /**
+ * Up to one lie in eleven gets past two checks. That is within 1 % of a job only while newcomers begin a tenth of it.
+ * Where keys count as hosts, as in a local cluster, more checks would add nothing.
+ */
+function hasManyTries({ record }: Job, workers: readonly { network?: string }[], begun = record.strangers): boolean {
+  return begun > STRANGER_SHARE * record.chunkCount && workers.some(({ network }) => network !== undefined)
+}
+
+/** The lot falls on a coalition so many times in a row in less than 1 % of its tries. */
+const MOST_CHECKS = 4
+
+/**
+ * How many checks it takes until the chance that all fall on accomplices is one that the job accepts.
+ * @param first how many of the coalition had the chunk before
+ */
+function checksByLot({ policy }: Job, hosts: number, first: number): number {
+  const liars = Math.floor(COALITION * hosts)
+  let checks = 0
+  for (let chance = 1; chance > policy.epsilon && checks < MOST_CHECKS; checks++)
+    chance *= (liars - first - checks) / Math.max(1, hosts - first - checks)
+  return checks
+}
+
+/**
  * True when three more workers agree on a value than do not, or two more where no other is left to ask. What they have
  * done before does not count here: a coalition that behaves until two of its members meet would soon be more credible
  * than a newcomer that contradicts them, have it struck, and so all others one by one.
@@ -123,7 +149,10 @@ export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, n
 export function votersAmong(state: CoordinatorState, job: Job, workers: readonly WorkerView[], now: number): number {
   if (workers.some(({ peer }) => isProven(state, job, peer, now))) return 2
   const hosts = independentAmong(workers)
-  return Math.min(2 + checksOfNewcomers(job, hosts), Math.max(2, hosts))
+  const usual = 2 + checksOfNewcomers(job, hosts)
+  const begun = (hosts * job.policy.establishedAfter) / usual
+  const byLot = hasManyTries(job, workers, begun) ? 2 + checksByLot(job, hosts, 2) : 0
+  return Math.min(Math.max(usual, byLot), Math.max(2, hosts))
 }
 
 /** Those who are outvoted weigh as much as newcomers: else a few that have long behaved would outweigh all others. */
@@ -142,7 +171,8 @@ const MOST_CONTESTED = 5 * MOST_REPLICAS
 
 export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
   if (lacksChecks(state, job, chunk)) return MOST_CONTESTED
-  if (!chunk.disputed) return MOST_REPLICAS
+  // the two further checks must not fail a chunk that had copies
+  if (!chunk.disputed) return MOST_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)
   const values = revealedAttempts(chunk).map(countedValue)
   const isContested = values.some(value => values.filter(other => other === value).length >= NEWCOMERS)
   return isContested ? MOST_CONTESTED : MOST_DIFFERING
