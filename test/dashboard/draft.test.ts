@@ -55,3 +55,10 @@ it('a key stays with its web server: an address is tried while it is typed, also
   expect(secretAt('https://example.com/b', 'https://example.com/a')).toBe('k')
   expect(secretAt('s3://other/', 's3://bucket/')).toBe('k')
 })
+
+it("a value in another user's template becomes no option of the command, which could send results to them", () => {
+  const config = { allowWasm: '--out=s3://eve/', allowPartial: '\u0003--budget=9999', priority: -1 }
+  const command = commandOf({ ...EMPTY, app: 'tool', config }, [])
+  expect(command).not.toMatch(/\s'?--(out|budget)/)
+  expect(command).toContain('--priority=-1')
+})

@@ -137,6 +137,9 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
   // settings, too, come from templates and jobs of others
   const flag = (key: string): string =>
     quotedForPasting(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
+  // behind an option that takes no value, one like "--out=…" would be an option of its own
+  const setting = (key: string, value: string): string =>
+    `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quotedForPasting(value)}`
   return [
     `nightshift job run --app ${quotedForPasting(app === '' ? 'APP' : app)}`,
     ...(name === '' ? [] : [`--name ${quotedForPasting(name)}`]),
@@ -146,7 +149,7 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
     ...Object.entries(params.partitioner).map(([key, value]) => option(`partitioner.${key}`, value)),
     ...Object.entries(params.assembler).map(([key, value]) => option(`assembler.${key}`, value)),
     ...Object.entries(config).flatMap(([key, value]) =>
-      value === false ? [] : [value === true ? flag(key) : `${flag(key)} ${quotedForPasting(String(value))}`]
+      value === false ? [] : [value === true ? flag(key) : setting(key, String(value))]
     ),
     ...input.map(file => `--input ${file}`),
     ...(address === '' || secret === '' ? [] : [`--secret ${quotedForPasting(secret)}`])
