@@ -331,9 +331,9 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
   const differing = late.filter(attempt => countedValue(attempt) !== value)
   const canReopen =
     comparesBytes(job) &&
-    canRunReference(state, job, chunkNumericClass(chunk)) &&
+    differing.some(({ worker }) => worker !== state.self) &&
     !attemptsIn(chunk, 'VERIFIED').some(({ worker }) => worker === state.self)
-  if (canReopen && differing.some(({ worker }) => worker !== state.self)) return { kind: 'reopen' }
+  if (canReopen && mayTurnOutWrong(state, job, chunk, differing, now)) return { kind: 'reopen' }
   const wrong = differing.map(attempt => ({
     attempt,
     // where right results may differ, a late one cannot be checked any more
@@ -345,6 +345,14 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
   const votes = without(revealedAttempts(chunk), wrong)
   const isSurer = risk !== undefined && late.length > wrong.length && votes.length > 1
   return { kind: 'accept-late', risk: isSurer ? Math.min(risk, riskOf(state, job, votes, value, now)) : risk, wrong }
+}
+
+/** Being first decides nothing: a liar is quick, and would keep its lie and have the honest worker doubted. */
+function mayTurnOutWrong(state: CoordinatorState, job: Job, chunk: Chunk, against: Attempt[], now: number): boolean {
+  if (canRunReference(state, job, chunkNumericClass(chunk))) return true
+  if (attemptsIn(chunk, 'VERIFIED').some(({ trusted }) => trusted)) return false
+  if (against.some(({ trusted }) => trusted)) return true
+  return isAdaptive(job) && !isCertain(state, job, chunk, chunk.value ?? '', now)
 }
 
 /**
