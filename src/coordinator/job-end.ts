@@ -77,6 +77,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.deliveredAt.clear()
   job.hostMs.clear()
   job.paidPaces.clear()
+  job.paidTimes.clear()
   job.earnedLeases.clear()
   job.unearnedLeases.clear()
   job.logRoom.clear()

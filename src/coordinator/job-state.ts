@@ -245,6 +245,8 @@ export interface Job {
   readonly hostMs: Map<string, number>
   /** by host: the pace of its accepted results, in the order in which their pay was set */
   readonly paidPaces: Map<string, number>
+  /** by host: how long those results took on average, and how many they are */
+  readonly paidTimes: Map<string, { readonly meanMs: number; readonly count: number }>
   /** durations of earlier jobs of its app */
   earlier?: { readonly jobs: number; readonly durations: Median }
   /** times of the last stored chunks, for the rate */

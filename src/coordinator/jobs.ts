@@ -222,6 +222,7 @@ export function newJob(record: JobRecord): Job {
     durations: new Median(31, record.runMs),
     hostMs: new BoundedMap(MOST_HOSTS),
     paidPaces: new BoundedMap(MOST_HOSTS),
+    paidTimes: new BoundedMap(MOST_HOSTS),
     recentDone: []
   }
 }

@@ -67,10 +67,12 @@ const MOST_MEDIANS = 4
  */
 export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   const accepted = attemptsIn(chunk, 'VERIFIED').filter(({ own, holdId }) => own === true || holdId !== '')
-  const times = accepted.map(attempt => Math.max(ranMs(attempt), leastMs(attempt))).sort((a, b) => a - b)
+  const times = accepted.map(shownMs).sort((a, b) => a - b)
+  // before these runs count for their hosts: one chunk may well be long
+  const vouched = Math.max(0, ...accepted.map(attempt => vouchedMs(turn.state, job, attempt)))
   for (const attempt of accepted) if (attempt.mostMs !== undefined) notePace(job, attempt)
   const [only] = accepted
-  const half = times[Math.floor((times.length - 1) / 2)] ?? 0
+  const half = Math.min(vouched, times[Math.floor((times.length - 1) / 2)] ?? 0)
   const mostMs = MOST_MEDIANS * (accepted.length === 1 && only !== undefined ? usualMs(turn.state, job, only) : half)
   const released: Transfer[] = []
   for (const attempt of accepted) {
@@ -117,10 +119,29 @@ function usualMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
   return tookMs * Math.min(1, usual / pace)
 }
 
+/**
+ * The time for which a run vouches: less where its host takes far longer than others on average. Else two hosts could
+ * sleep on the same chunks, and each be paid by the time of the other.
+ */
+function vouchedMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
+  const meanAt = (host: string): number => job.paidTimes.get(host)?.meanMs ?? job.durations.value
+  const mean = meanAt(hostOf(attempt))
+  if (mean <= MOST_MEDIANS * job.durations.value) return shownMs(attempt)
+  const means = [...new Set(workersThere(state, job).map(hostOf))].map(meanAt).sort((a, b) => a - b)
+  const usual = means[Math.floor(means.length / 2)] ?? mean
+  return shownMs(attempt) * Math.min(1, usual / mean)
+}
+
+function shownMs(attempt: Attempt): number {
+  return Math.max(ranMs(attempt), leastMs(attempt))
+}
+
 /** A worker chooses when its files come, and could have quick results mend its own pace before slow ones are paid. */
-function notePace({ paidPaces, durations }: Job, attempt: Attempt): void {
+function notePace({ paidPaces, paidTimes, durations }: Job, attempt: Attempt): void {
   const before = paidPaces.get(hostOf(attempt)) ?? 1
   paidPaces.set(hostOf(attempt), smoothedPace(before, { ranMs: ranMs(attempt), medianMs: durations.value }))
+  const { meanMs = 0, count = 0 } = paidTimes.get(hostOf(attempt)) ?? {}
+  paidTimes.set(hostOf(attempt), { meanMs: (meanMs * count + shownMs(attempt)) / (count + 1), count: count + 1 })
 }
 
 /**
