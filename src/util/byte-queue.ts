@@ -6,7 +6,7 @@ const BLOCK_BYTES = 4096
 
 /** Bytes in order of arrival, kept in the pieces they came in: taking from the front never moves the rest. */
 export class ByteQueue {
-  #pieces: Uint8Array[] = []
+  #pieces: (Uint8Array | undefined)[] = []
   #first = 0
   #offset = 0
   #length = 0
@@ -96,7 +96,8 @@ export class ByteQueue {
 
   #dropFirst(): void {
     this.#offset = 0
-    this.#first++
+    // what was taken counts in no limit, and one byte that stays would keep megabytes of it
+    this.#pieces[this.#first++] = undefined
     if (this.#first < 64 && this.#first < this.#pieces.length) return
     this.#pieces = this.#pieces.slice(this.#first)
     this.#first = 0

@@ -1,0 +1,40 @@
+import { setImmediate } from 'node:timers/promises'
+import type { Connection } from '@libp2p/interface'
+import { expect, it } from 'vitest'
+import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
+import { framed, StreamReader } from '../../src/network/stream-io.ts'
+import { BlobRequest } from '../../src/protocol/blob.ts'
+import { collectGarbage } from '../support/memory.ts'
+import { startNode } from './support/nodes.ts'
+import { greet, rawPeer } from './support/raw-peer.ts'
+import { field } from './support/wire.ts'
+
+const [PIECES, REQUESTS] = [40, 240]
+
+async function bufferBytes(): Promise<number> {
+  // buffers are freed a moment after they were found to be garbage
+  for (let i = 0; i < 3; i++) {
+    await setImmediate()
+    collectGarbage()
+  }
+  return process.memoryUsage().external
+}
+
+it('what was read of a stream does not stay in memory for one byte that is not', async () => {
+  const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open', authorize: () => false }), await rawPeer()]
+  await greet(peer, a)
+  const [connection] = peer.node.getConnections() as [Connection]
+  const asked = BlobRequest.encode({ sha256: new Uint8Array(32).fill(1), offset: 0, length: 1 })
+  const request = framed(Buffer.concat([asked, ...field(15, new Uint8Array(210))])).subarray()
+  // each piece ends with the first byte of the next request
+  const piece = Buffer.alloc(REQUESTS * request.length + 1, request).subarray(1)
+  const before = await bufferBytes()
+  const stream = await connection.newStream(BLOB_PROTOCOL)
+  const answers = new StreamReader(stream)
+  stream.send(request.subarray(0, 1))
+  for (let i = 0; i < PIECES; i++) {
+    stream.send(piece)
+    for (let j = 0; j < REQUESTS; j++) expect(await answers.readMessage(256)).toBeDefined()
+  }
+  expect((await bufferBytes()) - before).toBeLessThan((PIECES * piece.length) / 2)
+})
