@@ -5,11 +5,18 @@ import { type Attempt, attemptsIn, openAttempts, revealAttempt } from '../attemp
 import type { ReferenceOutcome } from '../events.ts'
 import { endAttempt, findAttempt, requeue } from '../scheduling/attempts.ts'
 import { comparesByClass, isComparable, coordinatorClass } from '../scheduling/comparability.ts'
-import { outOfCredit } from '../scheduling/credit.ts'
+import { hostsThere, outOfCredit } from '../scheduling/credit.ts'
 import { awardedWorkers, mayRun } from '../scheduling/eligibility.ts'
 import { mayCheck } from '../scheduling/next-chunk.ts'
 import { attestationOf } from '../scheduling/task.ts'
-import { canRunReference, isAdaptive, mayRunReference, plannedReplicas, runsHere } from '../scheduling/trust.ts'
+import {
+  canRunReference,
+  COALITION,
+  isAdaptive,
+  mayRunReference,
+  plannedReplicas,
+  runsHere
+} from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { reviewChunk } from './apply.ts'
@@ -28,7 +35,10 @@ export function startReferenceRuns(turn: Turn, job: Job): void {
   for (const chunk of active)
     if (mayRunReference(turn.state, job) && lacksChecks(turn.state, job, chunk)) startReferenceRun(turn, job, chunk)
   if (runsHere(turn.state, job)) runNextChunk(turn, job)
-  else if (isAdaptive(job)) standIn(turn, job)
+  else if (isAdaptive(job)) {
+    standIn(turn, job)
+    runOverdueCheck(turn, job, active)
+  }
 }
 
 /** Runs the next chunk that no worker has had, or that failed where it was. */
@@ -67,6 +77,35 @@ function standIn(turn: Turn, job: Job): void {
     )
       continue
     startReferenceRun(turn, job, chunk)
+  }
+}
+
+/** A check is overdue after so many times as long as the results before it took, and no sooner than this. */
+const OVERDUE = { times: 8, leastMs: 30_000 } as const
+/** When a result was first seen to lack a check: one that is audited has waited for its batch before. */
+const lackedSince = new WeakMap<Attempt, number>()
+
+/**
+ * Among few hosts one stranger may be all that is left for a check, and can seem about to give it for good: its keys
+ * keep a round open, or take the chunk in turns. Among many, checks wait in line, and the lot finds others.
+ */
+function runOverdueCheck(turn: Turn, job: Job, active: readonly Chunk[]): void {
+  const { state, now } = turn
+  let hosts: number | undefined
+  for (const chunk of active) {
+    if (chunk.state !== 'ACTIVE' || now - (chunk.attempts[0]?.leasedAt ?? now) < OVERDUE.leastMs) continue
+    const done = attemptsIn(chunk, 'COMMITTED', 'REVEALED')
+    if (done.length === 0 || done.length >= chunk.quorum) continue
+    hosts ??= hostsThere(state, job)
+    if (hosts === 0 || done.length <= COALITION * hosts) continue
+    // a worker that runs it has the time of a task
+    const runMs = openAttempts(chunk).length > done.length ? job.record.spec.config.taskTimeout * 1000 : 0
+    const first = done[0] as Attempt
+    const since = Math.max(lackedSince.get(first) ?? now, state.heardSince)
+    lackedSince.set(first, since)
+    const hasWaited = ({ leasedAt, commitment }: Attempt): boolean =>
+      now - since > Math.max(OVERDUE.leastMs, OVERDUE.times * ((commitment?.at ?? now) - leasedAt), runMs)
+    if (done.every(attempt => !attempt.trusted && hasWaited(attempt))) startReferenceRun(turn, job, chunk)
   }
 }
 
