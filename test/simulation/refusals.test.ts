@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { attemptsIn } from '../../src/coordinator/attempt.ts'
-import { simulatedJob } from './jobs.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -25,4 +25,23 @@ it('the reason that a stranger gives for not bidding has no results of others ta
   net.onWorker('w0', { kind: 'drain' })
   net.quiet(30_000)
   expect(results()).not.toEqual([])
+})
+
+it.each(['offer', 'refusal'])('strangers that a job is not for do not stop it by asking for pay: %s', kind => {
+  const net = new SimulatedNetwork(1, { platforms: [] })
+  const onCoordinator = net.onCoordinator.bind(net)
+  const reason = { code: 'CREDIT_LIMIT', text: 'it waits for its pay' }
+  net.onCoordinator = event => {
+    if (event.kind !== 'message' || !event.peer.startsWith('s') || event.message.offer === undefined)
+      return onCoordinator(event)
+    const offer = { ...event.message.offer, suspended: reason }
+    onCoordinator({ ...event, message: kind === 'offer' ? { offer } : { refusal: { reason } } })
+  }
+  for (const name of ['w0', 'w1', 'w2']) net.addWorker(name, { taskMs: 1000, slots: 1, network: name })
+  proveAll(net)
+  for (const name of ['s0', 's1', 's2']) net.addWorker(name, { taskMs: 1000, slots: 1, network: name })
+  net.quiet(500)
+  net.submit(simulatedJob(ID, { replicas: undefined, trust: 'verified' }), 20)
+  net.run(120_000)
+  expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
 })

@@ -81,8 +81,9 @@ export function onRejected(turn: Turn, worker: string, refusal: Refusal): void {
   view.rejection = reasonFromWire(refusal.reason)
   delete view.offer
   for (const job of turn.state.openJobs) {
+    // the next round says why of the others: the job may not be for them at all
+    if (job.awards.has(worker)) job.explanations.set(worker, [view.rejection])
     job.awards.delete(worker)
-    job.explanations.set(worker, [view.rejection])
   }
   turn.warn(`a worker rejected this coordinator: ${view.rejection.text}`, { worker, code: view.rejection.code })
   if (refusal.seen !== undefined && mayGreet(turn, worker)) onLaterStart(turn, worker, refusal.seen)

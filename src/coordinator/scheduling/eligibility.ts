@@ -37,12 +37,14 @@ export function obstacles(state: CoordinatorState, job: Job, worker: WorkerView,
   const closed = whyClosed(state)
   if (closed !== undefined) return [closed]
   if (state.dismissed.has(worker.peer)) return [DISMISSAL]
-  if (worker.rejection !== undefined) return [worker.rejection]
+  // who says that it waits for its pay counts among the hosts of the job, which one that it is not for must not
+  const ownWord = (why: Reason): Reason => trustObstacle(state, job, worker.peer, now) ?? why
+  if (worker.rejection !== undefined) return [ownWord(worker.rejection)]
   if (worker.offer === undefined) return [reason('NO_ANSWER', 'has not sent an offer yet')]
   // each payment writes down again all that is in no receipt yet
   if ((state.channels.get(worker.peer)?.owed.length ?? 0) >= MAX_COVERS)
     return [reason('NO_ANSWER', 'has not acknowledged its receipts')]
-  if (worker.offer.suspended !== undefined) return [worker.offer.suspended]
+  if (worker.offer.suspended !== undefined) return [ownWord(worker.offer.suspended)]
   if (worker.offer.slotsTotal < 1) return [reason('BUSY', 'offers no slot')]
   if (worker.draining) return [reason('DRAINING', 'takes no new work: it is shutting down')]
   if (worker.offer.validUntil < now) return [reason('OFFER_EXPIRED', 'its offer was not renewed')]
