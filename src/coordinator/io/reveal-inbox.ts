@@ -8,7 +8,7 @@ import type { BlobRef, BlobStore } from '../../model/services.ts'
 import { jobFinal } from '../../model/states.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { refFromWire, refToWire } from '../../protocol/codec.ts'
-import type { Message, Ref, Reveal } from '../../protocol/control.ts'
+import { type Message, type Ref, Reveal } from '../../protocol/control.ts'
 import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { rest } from '../../util/breaks.ts'
 import { deadline } from '../../util/deadline.ts'
@@ -64,7 +64,11 @@ export class RevealInbox {
   receive(frame: ReceivedFrame): void {
     for (const message of frame.messages) {
       const reveal = message.reveal
-      if (reveal !== undefined && (isListAbove(TINY_LIST, reveal) || carriesContent(reveal)))
+      if (reveal?.fileList !== undefined) {
+        // thousands can wait for their lists, and each hash keeps all of the message that it came in, padding too
+        const bare = Reveal.decode(new Uint8Array(Reveal.encode(reveal)))
+        this.#accept(frame.peer, { reveal: bare }, bare)
+      } else if (reveal !== undefined && (isListAbove(TINY_LIST, reveal) || carriesContent(reveal)))
         this.#accept(frame.peer, message, reveal)
       else this.#io.post({ kind: 'message', peer: frame.peer, message })
     }
