@@ -37,10 +37,24 @@ export function signalProcess(pid: number, signal: NodeJS.Signals): boolean {
 }
 
 /**
- * What a shell does before it becomes a process that runs an app: where memory runs out the kernel ends that one first,
- * and where it crashes nothing of its memory goes to the disk.
+ * The limit for dumps of an app's memory. At any other, also at 0, each crash has Linux start the machine's handler for
+ * them, such as apport: as root, and outside of all limits of the app.
  */
-export const GIVE_WAY = 'echo 500 2> /dev/null > /proc/self/oom_score_adj; ulimit -c 0'
+export const DUMP_BYTES = 1
+
+/** That limit, or 0 where this user may have no more. */
+export function dumpBytesOfUser(): number {
+  const limits = process.platform === 'linux' ? readFileSync('/proc/self/limits', 'utf8') : ''
+  return /^Max core file size +0 +0 /m.test(limits) ? 0 : DUMP_BYTES
+}
+
+/**
+ * What a shell does before it becomes a process that runs an app: where memory runs out the kernel ends that one first,
+ * and where it crashes nothing of its memory goes to the disk. A shell itself counts that limit in blocks.
+ */
+export const GIVE_WAY =
+  'echo 500 2> /dev/null > /proc/self/oom_score_adj; ' +
+  `PATH=/usr/bin:/bin:$PATH prlimit --pid=$$ --core=${DUMP_BYTES} 2> /dev/null || ulimit -c 0`
 
 /** What each process of a program may lock in memory. The files that it was given count for its node. */
 export const LOCKED_KIB = 64

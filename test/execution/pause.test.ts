@@ -308,7 +308,7 @@ describe('an executor that rests', () => {
             // where memory runs out, and where one crashes, the owner's programs and disk come first
             for (const pid of interpreters()) {
               expect(read(String(pid), 'oom_score_adj')).toBe('500\n')
-              expect(read(String(pid), 'limits')).toMatch(/^Max core file size +0 /m)
+              expect(read(String(pid), 'limits')).toMatch(/^Max core file size +1 /m)
             }
             // the priority of its session, where the kernel has one: it comes first
             for (const pid of interpreters()) expect(read(String(pid), 'autogroup') || 'nice 7').toContain('nice 7')

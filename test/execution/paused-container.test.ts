@@ -181,7 +181,7 @@ describe.runIf(process.platform === 'linux')('a container whose engine may have 
 
   // the mounts of a container name its id, as those of any process name /proc
   it.each([
-    ['has it before it starts', '/proc', () => ['0', '0']],
+    ['has it before it starts', '/proc', () => ['1', '1']],
     ['leaves a process of this machine alone that only has the same number', 'c0ffee'.repeat(10), limitsOf]
   ])('%s', async (_, id, expected) => {
     const first = spawn('cat')

@@ -60,6 +60,6 @@ describe('the filter of system calls that an engine gets', () => {
   })
 
   it('is short, as an engine translates it for each container, and gVisor starts none with 600 comparisons', () => {
-    expect(syscalls.flatMap(({ args }) => args).length).toBeLessThan(130)
+    expect(syscalls.flatMap(({ args }) => args).length).toBeLessThan(143)
   })
 })

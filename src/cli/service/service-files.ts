@@ -61,7 +61,8 @@ export function systemdUnit({
       `MemoryMax=${memoryMax}`,
       'TasksMax=8192',
       'LimitNOFILE=65536',
-      'LimitCORE=0',
+      // no dump fits, and with 0 the node could not give its apps their `DUMP_BYTES`
+      'LimitCORE=1',
       ...(worker
         ? ['Nice=10', 'CPUWeight=20', 'IOSchedulingClass=best-effort', 'IOSchedulingPriority=7', 'OOMScoreAdjust=300']
         : ['IOSchedulingClass=best-effort', 'IOSchedulingPriority=4']),

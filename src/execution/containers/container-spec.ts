@@ -1,7 +1,7 @@
 import { posix } from 'node:path'
 import type { ContainerCreateOptions } from 'dockerode'
 import type { ContainerTask, Task } from '../../model/task.ts'
-import { LOCKED_KIB, processorShares } from '../processes.ts'
+import { DUMP_BYTES, dumpBytesOfUser, LOCKED_KIB, processorShares } from '../processes.ts'
 import type { Mount } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
 import type { EngineInfo } from './engine.ts'
@@ -71,6 +71,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
   const { task, container } = plan
   const memory = task.limits.memoryMiB * MIB
   const tmpMiB = Math.max(16, Math.min(MAX_TMP_MIB, Math.floor(task.limits.memoryMiB / 2)))
+  const dumpBytes = engine.rootless ? dumpBytesOfUser() : DUMP_BYTES
   const [program = '', ...args] = plan.command
   // it takes such a first process for the system's own, and lets it write control groups
   if (engine.name === 'podman' && !plan.init && posix.basename(program) === 'systemd')
@@ -115,7 +116,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
       Ulimits: [
         { Name: 'nofile', Soft: MAX_OPEN_FILES, Hard: MAX_OPEN_FILES },
         { Name: 'memlock', Soft: LOCKED_KIB * 1024, Hard: LOCKED_KIB * 1024 },
-        { Name: 'core', Soft: 0, Hard: 0 },
+        { Name: 'core', Soft: dumpBytes, Hard: dumpBytes },
         // Without a value Podman sets one that it may not set.
         ...(engine.name === 'podman' ? [{ Name: 'nproc', Soft: MAX_PROCESSES, Hard: MAX_PROCESSES }] : []),
         { Name: 'fsize', Soft: fileBytes(plan), Hard: fileBytes(plan) }

@@ -9,7 +9,7 @@ import type { Limits, LogStream, RunGate, TaskIo } from '../../model/task.ts'
 import { deadline } from '../../util/deadline.ts'
 import { areaFull, cancelledFailure, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
-import { processFile } from '../processes.ts'
+import { dumpBytesOfUser, processFile } from '../processes.ts'
 import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
@@ -114,11 +114,10 @@ async function forbidDumps(container: Docker.Container): Promise<void> {
   const { Pid } = (await container.inspect()).State
   // an engine in a virtual machine has other processes than this node
   if ((await processFile(Pid, 'mountinfo'))?.includes(container.id) !== true) return
-  await promisify(execFile)('prlimit', [`--pid=${Pid}`, '--core=0'], { timeout: COMMAND_MS }).catch(
-    (error: unknown) => {
-      throw new TaskFailure(sandboxFailure(`it needs prlimit of the package "util-linux": ${errorMessage(error)}`))
-    }
-  )
+  const args = [`--pid=${Pid}`, `--core=${dumpBytesOfUser()}`]
+  await promisify(execFile)('prlimit', args, { timeout: COMMAND_MS }).catch((error: unknown) => {
+    throw new TaskFailure(sandboxFailure(`it needs prlimit of the package "util-linux": ${errorMessage(error)}`))
+  })
 }
 
 const NO_PROGRAM =

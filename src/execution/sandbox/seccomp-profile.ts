@@ -16,14 +16,14 @@ const ALLOWED = `
   mbind membarrier migrate_pages mincore mkdir mkdirat mknod mknodat modify_ldt move_pages mprotect mq_getsetattr
   mq_notify mq_open mq_timedreceive mq_timedsend mq_unlink mremap mseal msgctl msgget msgrcv msgsnd msync munlock
   munlockall munmap nanosleep newfstatat open openat openat2 pause pidfd_open pidfd_send_signal pipe pipe2 pkey_alloc
-  pkey_free pkey_mprotect poll ppoll pread64 preadv preadv2 prlimit64 process_madvise process_mrelease
+  pkey_free pkey_mprotect poll ppoll pread64 preadv preadv2 process_madvise process_mrelease
   process_vm_readv process_vm_writev pselect6 pwrite64 pwritev pwritev2 read readahead readlink readlinkat readv
   recvfrom recvmmsg recvmsg remap_file_pages removexattr rename renameat renameat2 restart_syscall rmdir rseq
   rt_sigaction rt_sigpending rt_sigprocmask rt_sigqueueinfo rt_sigreturn rt_sigsuspend rt_sigtimedwait
   rt_tgsigqueueinfo sched_get_priority_max sched_get_priority_min sched_getaffinity sched_getattr sched_getparam
   sched_getscheduler sched_rr_get_interval sched_setaffinity sched_setparam sched_yield select semctl semget
   semop semtimedop sendmmsg sendmsg sendto set_mempolicy set_mempolicy_home_node set_robust_list set_thread_area
-  set_tid_address setfsgid setfsuid setgid setgroups setitimer setpgid setregid setresgid setresuid setreuid setrlimit
+  set_tid_address setfsgid setfsuid setgid setgroups setitimer setpgid setregid setresgid setresuid setreuid
   setsid setuid setxattr shmat shmctl shmdt shmget shutdown sigaltstack signalfd signalfd4 stat statfs statmount statx
   symlink symlinkat sync sync_file_range syncfs sysfs sysinfo tee tgkill time timer_create timer_delete
   timer_getoverrun timer_gettime timer_settime timerfd_create timerfd_gettime timerfd_settime times tkill truncate
@@ -62,6 +62,8 @@ export function seccompProfile(): string {
 }
 
 function comparisonOf(condition: Condition): object {
+  if ('isGiven' in condition)
+    return { index: condition.at, value: 0, op: condition.isGiven ? 'SCMP_CMP_NE' : 'SCMP_CMP_EQ' }
   return 'above' in condition
     ? { index: condition.at, value: condition.above, op: 'SCMP_CMP_GT' }
     : { index: condition.at, value: condition.bits, valueTwo: condition.are, op: 'SCMP_CMP_MASKED_EQ' }
@@ -84,6 +86,8 @@ const IN_USE: Readonly<Record<string, readonly (readonly Condition[])[]>> = {
   fcntl: [[is(1, 0, ALL_BITS - 63)], [is(1, 1024, ALL_BITS - 31)]],
   // the rules for these also fit the three options whose numbers spell a name
   prctl: [[is(0, 0, ALL_BITS - 127)]],
+  prlimit64: [[is(1, 0, ALL_BITS - 15)]],
+  setrlimit: [[is(0, 0, ALL_BITS - 15)]],
   setsockopt: LEVELS.map(level => [is(1, level), is(2, 0, ALL_BITS - 127)])
 }
 
@@ -92,7 +96,9 @@ const IN_USE: Readonly<Record<string, readonly (readonly Condition[])[]>> = {
  * them again for each container, and 160 made its start a fifth longer.
  */
 function unrefused(name: string): readonly (readonly Condition[])[] {
-  const holes = REFUSALS.flatMap(([[call], , ...when]) => (call === name ? patternsOf(when) : []))
+  const refused = REFUSALS.flatMap(([[call], , ...when]) => (call === name ? [when] : []))
+  const addresses = refused.flat().flatMap(condition => ('isGiven' in condition ? [condition.at] : []))
+  const holes = refused.flatMap(patternsOf)
   const wanted = (IN_USE[name] ?? [[]]).flatMap(patternsOf).flatMap(whole => rest(whole, holes))
   const rules = new Set(wanted.map(piece => widened(piece, holes)))
   for (const rule of [...rules].reverse()) {
@@ -100,7 +106,9 @@ function unrefused(name: string): readonly (readonly Condition[])[] {
     if (wanted.some(piece => overlap(piece, rule) && rest(piece, [...rules]).length > 0)) rules.add(rule)
   }
   return [...rules].map(({ bits, are }) =>
-    ARGUMENTS.map(at => is(at, partOf(are, at), partOf(bits, at))).filter(({ at }) => partOf(bits, at) !== 0)
+    ARGUMENTS.filter(at => partOf(bits, at) !== 0).map(at =>
+      addresses.includes(at) ? { at, isGiven: partOf(are, at) === 1 } : is(at, partOf(are, at), partOf(bits, at))
+    )
   )
 }
 
@@ -138,6 +146,8 @@ function shiftOf(at: number): bigint {
 /** One of them fits where all conditions hold. */
 function patternsOf([first, ...others]: readonly Condition[]): readonly Pattern[] {
   if (first === undefined) return [ANY]
+  // one bit stands for a whole address
+  if ('isGiven' in first) return patternsOf([is(first.at, Number(first.isGiven), 1), ...others])
   const own =
     'above' in first
       ? without(ANY, { bits: BigInt(ALL_BITS), are: BigInt(first.above) }).filter(({ are }) => are > first.above)

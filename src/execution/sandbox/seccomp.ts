@@ -154,6 +154,9 @@ const STEPPING_BACK: readonly SystemCall[] = [
   ['setpriority', 141, 140]
 ]
 
+/** An app keeps its `DUMP_BYTES`. The limit is said to be set, as programs with secrets give up otherwise. */
+const RLIMIT_CORE = 4
+
 /**
  * Kinds of `ioctl` that file systems answer. Some take room as `fallocate` does, and with those of Btrfs an app could
  * copy everything into its folder that is on the same disk.
@@ -256,10 +259,11 @@ const EOPNOTSUPP = 95
 /** Calls that are newer than these lists count as missing for programs; see `seccompProfile` for engines. */
 const NEWEST = 463
 
-/** Of an argument, by its place: these of its bits have a value, or it is above one. */
+/** Of an argument, by its place: these of its bits have a value, it is above one, or it is an address or none. */
 export type Condition = { readonly at: number } & (
   | { readonly bits: number; readonly are: number }
   | { readonly above: number }
+  | { readonly isGiven: boolean }
 )
 
 /** A call is not made, and gets this answer, where all conditions hold. */
@@ -299,6 +303,8 @@ export const REFUSALS: readonly Refusal[] = [
     EOPNOTSUPP,
     is(1, kind, REQUEST_KIND)
   ]),
+  [['setrlimit', 160, 164], NO_ERROR, is(0, RLIMIT_CORE)],
+  [['prlimit64', 302, 261], NO_ERROR, is(1, RLIMIT_CORE), { at: 2, isGiven: true }],
   [['seccomp', 317, 277], ENOSYS],
   [['prctl', 157, 167], EINVAL, is(0, SET_SECCOMP)],
   [CLONE, EPERM, is(0, CLONE_NEWUSER, CLONE_NEWUSER)],
@@ -339,17 +345,18 @@ export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architectu
 
 function instructionsOf([call, errno, ...when]: Refusal, { place }: Architecture): Instruction[] {
   let rest: Instruction[] = [[RETURN, 0, 0, ERROR | errno]]
-  for (const condition of when) {
-    const test: Instruction[] =
-      'above' in condition
-        ? [[IF_ABOVE, 0, rest.length, condition.above]]
-        : [
-            [AND, 0, 0, condition.bits],
-            [IF_EQUAL, 0, rest.length, condition.are]
-          ]
-    rest = [[LOAD, 0, 0, FIRST_ARGUMENT + condition.at * ARGUMENT_BYTES], ...test, ...rest]
-  }
+  for (const condition of when) rest = [...testOf(condition, rest.length), ...rest]
   return [[LOAD, 0, 0, NUMBER], [IF_EQUAL, 0, rest.length, call[place]], ...rest]
+}
+
+/** @param skip instructions after it that are left out where the condition does not hold */
+function testOf(condition: Condition, skip: number): Instruction[] {
+  const load = (half: 0 | 1): Instruction => [LOAD, 0, 0, FIRST_ARGUMENT + (condition.at + half / 2) * ARGUMENT_BYTES]
+  if ('above' in condition) return [load(0), [IF_ABOVE, 0, skip, condition.above]]
+  if ('bits' in condition) return [load(0), [AND, 0, 0, condition.bits], [IF_EQUAL, 0, skip, condition.are]]
+  const [ifGiven, ifNone] = condition.isGiven ? [0, skip] : [skip, 0]
+  // of an address the kernel reads both halves
+  return [load(0), [IF_ABOVE, 2 + ifGiven, 0, 0], load(1), [IF_ABOVE, ifGiven, ifNone, 0]]
 }
 
 /** `ifTrue` and `ifFalse` say how many of the next instructions are left out. */
