@@ -37,6 +37,8 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
   for (const words of [
     ['job', 'retry', 'j-aaaaaaaaaaaaaaaa', '--app', app.dir, ...data],
     ['app', 'push', app.dir, ...data],
+    // a template could then name it by its hash
+    ['job', 'plan', '--app', app.dir, ...data],
     ['cluster', 'chaos', '--app', app.dir, '--input', join(app.dir, 'manifest.json')]
   ]) {
     told = ''

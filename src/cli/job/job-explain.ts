@@ -18,6 +18,8 @@ import {
 import { jobStateText, counted, shortPeer } from '../../model/words.ts'
 import type { JobOptions } from './job-options.ts'
 import { prepareJob, uploadJob } from './job-request.ts'
+import { sayElsewhere } from '../connection.ts'
+import { requireTrustToSend } from '../consent.ts'
 import { untilInterrupted } from '../leaving.ts'
 
 interface PlanCommand extends JobOptions, CommandOptions {
@@ -30,6 +32,9 @@ export async function planJob(command: PlanCommand): Promise<number> {
   const prepared = await prepareJob(command)
   if (prepared.fromTemplate !== undefined) say(prepared.fromTemplate)
   const client = await findCoordinator(command.data)
+  sayElsewhere(client)
+  // nothing runs for a plan, but the blocks stay there, and a template can name them by their hashes
+  await requireTrustToSend(client, [prepared.app, prepared.partitioner, prepared.assembler])
   const startedAt = Date.now()
   const request = await uploadJob(client, prepared, untilInterrupted())
   const uploadMs = Date.now() - startedAt
