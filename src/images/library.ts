@@ -58,7 +58,7 @@ interface EnsureOptions {
   readonly credentials?: Credentials | undefined
   /** for somebody who may not reach what is near this machine: a registry there is not asked then */
   readonly isForGuest?: boolean
-  /** nothing is fetched where this machine has no image of the name, or only one that a registry gives to all */
+  /** nothing is fetched where the name can only be that of an image which a registry of the internet gives to all */
   readonly onlyOwn?: boolean
   readonly signal: AbortSignal
   /** the total is not known of an image that this machine's engine has */
@@ -91,11 +91,14 @@ export class ImageLibrary {
     if (kept?.origin === 'import') return await this.#used(kept)
     const local = await this.#options.local?.(full)
     if (local?.pulled === false) return await this.#fromEngine(full, local, kept, options)
+    const client = new RegistryClient(reference.registry, options.credentials)
+    // a registry that only this network reaches often asks for no login, and still is not for all
+    if (options.onlyOwn === true && reference.registry !== 'docker.io' && (await client.isInner()))
+      return { ...(await this.ensure(name, { ...options, onlyOwn: false })), registry: false }
     if (options.onlyOwn === true && local === undefined && (kept === undefined || kept.image.registry === true))
       throw new NightshiftError('NS_E_IMAGE', `this coordinator has no image ${full} of its own`, {
         remedy: 'leave "onlyOwn" out to get it from its registry'
       })
-    const client = new RegistryClient(reference.registry, options.credentials)
     if (options.isForGuest === true && (await this.#isNear(reference.registry, client))) {
       if (kept !== undefined) return await this.#used(kept)
       throw new NightshiftError(

@@ -9,6 +9,7 @@ import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import type { JobOptions } from '../../src/cli/job/job-options.ts'
 import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
 import { runCommand } from '../../src/cli/program.ts'
+import { RegistryClient } from '../../src/images/registry.ts'
 import { archiveOf, makeImage, tar } from '../containers/support/image.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
@@ -81,7 +82,8 @@ it.each([
   await send({ app: dir }, 'y\n')
 })
 
-it('nothing is asked or fetched twice for a public image, nor for one that is not there', async () => {
+/** A registry on this machine that asks for no login, and the manifests that it was asked for. */
+async function openRegistry() {
   const { config, layers } = IMAGE.image
   const part = ({ sha256, size }: typeof config): object => ({ digest: `sha256:${sha256}`, size })
   const manifest = JSON.stringify({ config: part(config), layers: layers.map(part) })
@@ -93,7 +95,22 @@ it('nothing is asked or fetched twice for a public image, nor for one that is no
   }).listen(0, '127.0.0.1')
   await once(registry, 'listening')
   onTestFinished(() => void registry.close())
-  const host = `127.0.0.1:${(registry.address() as AddressInfo).port}`
+  return { host: `127.0.0.1:${(registry.address() as AddressInfo).port}`, asked }
+}
+
+it("nor one of a registry in the user's own network, which needs no login there", async () => {
+  const { host } = await openRegistry()
+  const dir = await folder(app({ platform: 'docker', platform_config: { container: `${host}/backend:1` } }))
+  await expect(send({ app: dir }, 'n\n')).rejects.toMatchObject(REFUSED)
+  expect(said).toContain('backend:1, which is not public')
+  expect(await push(dir)).toBe(1)
+  await send({ app: dir }, 'y\n')
+})
+
+it('nothing is asked or fetched twice for a public image, nor for one that is not there', async () => {
+  const { host, asked } = await openRegistry()
+  // as if it were on the internet
+  vi.spyOn(RegistryClient.prototype, 'isInner').mockResolvedValue(false)
   for (const config of [{ container: `${host}/public:1` }, { container: `${host}/missing:1`, private_image: true }])
     await send({ app: await folder(app({ platform: 'docker', platform_config: config })) }, 'n\n')
   const pushed = await folder(app({ platform: 'docker', platform_config: { container: `${host}/pushed:1` } }))

@@ -25,7 +25,9 @@ const ImageSchema = Type.Object({
   bytes: Type.Integer(),
   layers: Type.Integer(),
   architecture: Type.String(),
-  isPublic: Type.Boolean({ description: 'it came from a registry that asked for no login' })
+  isPublic: Type.Boolean({
+    description: 'it came from a registry that asked for no login; with "onlyOwn", from one of the internet'
+  })
 })
 
 export type ImageView = Static<typeof ImageSchema>
