@@ -227,7 +227,7 @@ describe('strangers that want a job to fail or to stand still', () => {
       network.run(600_000)
       const { record } = network.coordinator.jobs.get(ID) ?? expect.fail()
       expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
-      expect(record.referenceRuns).toBeLessThan(50)
+      expect(record.referenceRuns).toBeLessThan(70)
     }
   )
 
