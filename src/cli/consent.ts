@@ -299,7 +299,7 @@ function namedAsTrusted(): readonly string[] {
 }
 
 /** What says which programs run for a block, or is run for it. Nothing at all stands for a template. */
-const OF_BLOCK = /^(app[/\\].*|(manifest|template|image)\.json|[^/\\]*(requirements[^/\\]*\.txt|\.py)|)$/is
+const OF_BLOCK = /^(app[/\\].*|(manifest|schema|template|image)\.json|[^/\\]*(requirements[^/\\]*\.txt|\.py)|)$/is
 
 async function namedPlaces(): Promise<readonly string[]> {
   return (await Promise.all(namedAsTrusted().map(trustedPlace))).flat()

@@ -49,6 +49,7 @@ it.each([
   'mine/requirements.txt',
   'mine/app/requirements.txt',
   'mine/json.py',
+  'mine/schema.json',
   'mine/cut/image.json',
   'made/deps.in',
   'made/deps/base.txt',
