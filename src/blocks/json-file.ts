@@ -22,7 +22,10 @@ export async function readJsonObject(
   try {
     const { size } = await stat(path)
     if (size > JSON_BYTES) throw new Error(`it has ${size} bytes, ${JSON_BYTES} are allowed`)
-    text = (await buffer(fileBytes(path))).toString('utf8').replace(/^\uFEFF/, '')
+    // a stranger's file may be a link to a device, which has no size and no end
+    const bytes = await buffer(fileBytes(path, { end: JSON_BYTES }))
+    if (bytes.length > JSON_BYTES) throw new Error(`it has more than the ${JSON_BYTES} bytes that are allowed`)
+    text = bytes.toString('utf8').replace(/^\uFEFF/, '')
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw new NightshiftError(code, `cannot read ${path}: ${errorMessage(error)}`, { cause: error })

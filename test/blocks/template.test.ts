@@ -1,3 +1,5 @@
+import { execFileSync } from 'node:child_process'
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlockTemplate, readTemplate } from '../../src/blocks/template.ts'
@@ -119,4 +121,15 @@ it("the template of a stranger's app chooses neither what a job costs nor who se
   const template = await readBlockTemplate(await folder({ 'template.json': { id: 't', app: 'xy', config, ...more } }))
   expect(template?.config).toEqual({ taskTimeout: 5, trust: 'private' })
   for (const key of Object.keys(more)) expect(template).not.toHaveProperty(key)
+})
+
+it("a template without a size is bounded too: a stranger's may be a link to /dev/zero", async () => {
+  const pipe = join(await folder(), 't.json')
+  execFileSync('mkfifo', [pipe])
+  const piped = async (size: number): Promise<unknown> => {
+    const writing = writeFile(pipe, '{"id":"t","app":"a"}'.padEnd(size)).catch(() => undefined)
+    return await readTemplate(pipe).finally(async () => await writing)
+  }
+  expect(await piped(1024 ** 2)).toMatchObject({ id: 't' })
+  await expect(piped(2 * 1024 ** 2)).rejects.toMatchObject({ code: 'NS_E_TEMPLATE_INVALID' })
 })
