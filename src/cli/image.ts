@@ -208,6 +208,8 @@ async function recipeOfApp(dir: string, container: string): Promise<Recipe | und
  * @throws NS_E_ISOLATION when the user does not trust its folder
  */
 export async function makeImage(name: string, recipe: Recipe, signal: AbortSignal): Promise<BuiltImage> {
+  // such a folder is listed even to see whether the image is made, and a stranger's may have no end
+  if (recipe.models.some(({ folder }) => folder !== undefined)) await requireTrustInRecipe(recipe)
   const steps = new Steps()
   const builder = new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell })
   try {

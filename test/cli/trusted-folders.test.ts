@@ -384,3 +384,9 @@ it("a stranger's recipe gives a coordinator no image of the user's cached layers
   const bringing = bringImage(client, 'localhost/mine:1', await completeRecipe(dir, {}), new AbortController().signal)
   await expect(bringing).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
+
+it("no folder of a stranger's model is listed before the question: links can make it one without end", async () => {
+  const recipe = await completeRecipe(dir, { models: [{ name: 'a/b', folder: 'missing' }] })
+  type('n\n')
+  await expect(makeImage('x', recipe, new AbortController().signal)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
