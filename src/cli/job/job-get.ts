@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { lstat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -8,6 +9,7 @@ import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
 import { counted } from '../../model/words.ts'
+import { fileSha256 } from '../../util/files/file-hash.ts'
 import { fileBytes, withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew, replaceFile, saveNamed } from '../../util/files/replace-file.ts'
 import { sealStart } from '../../verification/sealed-file.ts'
@@ -85,6 +87,7 @@ export async function saveInput(
   const data = await downloadInput(client, chunk, out, signal)
   const params = join(out, 'params.json')
   const text = `${JSON.stringify(chunk.environment.params ?? {}, undefined, 2)}\n`
+  await setOtherAside(params, hash('sha256', text))
   await withHeldFolder(params, async held => await replaceFile(held, text, { mode: 0o666 }))
   return { out, data, params }
 }
@@ -102,8 +105,15 @@ export async function downloadInput(
       `the data of chunk ${chunk} is gone: a job that is complete or aborted gives back the room of its chunks`,
       { remedy: `a failed job keeps them until it is removed; "nightshift job get ${jobId}" fetches the output` }
     )
+  await setOtherAside(join(await folderBelow(dir, '.'), 'data.bin'), input.sha256)
   await downloadFiles(client, [{ path: 'data.bin', size: input.size, sha256: input.sha256 }], dir, 'the chunk', signal)
   return join(dir, 'data.bin')
+}
+
+/** A file of this name with other content may be the user's. */
+async function setOtherAside(file: string, sha256: string): Promise<void> {
+  const info = await lstat(file).catch(() => undefined)
+  if (info?.isFile() === true && (await fileSha256(file)) !== sha256) await setAside(file)
 }
 
 async function getChunkResult(client: Nightshift, chunk: ChunkView, command: GetCommand): Promise<void> {

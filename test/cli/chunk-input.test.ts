@@ -1,0 +1,28 @@
+import { readdir, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { findCoordinator } from '../../src/api/client/connect.ts'
+import { saveInput } from '../../src/cli/job/job-get.ts'
+import type { ChunkView } from '../../src/coordinator/access/chunks.ts'
+import { folder } from '../support/folder.ts'
+import { hear } from '../support/heard.ts'
+import { localNetwork } from '../support/network.ts'
+
+it('files of the user stay where the input of a chunk has their names', async () => {
+  const network = await localNetwork(0)
+  onTestFinished(async () => {
+    vi.restoreAllMocks()
+    await network.close()
+  })
+  hear('stderr', () => undefined)
+  const client = await findCoordinator(join(network.dir, 'coordinator'))
+  const input = { ...(await client.upload(Readable.from([Buffer.from('chunk')]))), isHere: true }
+  const chunk = { input, environment: {} } as ChunkView
+  const out = await folder({ 'data.bin': 'my data', 'params.json': 'my parameters' })
+  await saveInput(client, chunk, out)
+  // the same again sets nothing aside
+  await saveInput(client, chunk, out)
+  const texts = (await readdir(out)).sort().map(async name => await readFile(join(out, name), 'utf8'))
+  expect(await Promise.all(texts)).toEqual(['chunk', 'my data', '{}\n', 'my parameters'])
+}, 60_000)
