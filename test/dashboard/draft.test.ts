@@ -1,4 +1,6 @@
+import { execFileSync } from 'node:child_process'
 import { expect, it, vi } from 'vitest'
+import { prepareJob } from '../../src/cli/job/job-request.ts'
 import type { ListedJob } from '../../src/dashboard/data.ts'
 
 // the page reads there which node serves it
@@ -61,4 +63,12 @@ it("a value in another user's template becomes no option of the command, which c
   const command = commandOf({ ...EMPTY, app: 'tool', config }, [])
   expect(command).not.toMatch(/\s'?--(out|budget)/)
   expect(command).toContain('--priority=-1')
+})
+
+it('the command gives "job run" the parameters of the page', async () => {
+  const params = { app: { width: 5, zip: '10115', word: 'a b' }, partitioner: { size: '8MiB' }, assembler: {} }
+  const command = commandOf({ ...EMPTY, app: 'tool', params }, [])
+  const words = execFileSync('sh', ['-c', `printf '%s\\n' ${command}`], { encoding: 'utf8' }).split('\n')
+  const param = words.filter((_, at) => words[at - 1] === '--param')
+  expect((await prepareJob({ app: 'tool', param })).params).toEqual(params)
 })

@@ -126,14 +126,19 @@ export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, fi
   }
 }
 
+/** Without quotes `--param` would not take such a value for a text. */
+const LIKE_JSON = /^\s*(["[{]|([-+.\deE]+|true|false|null)\s*$)/
+
 /** The same job for a terminal. */
 export function commandOf(draft: Draft, files: readonly File[]): string {
   const { name, kind, command, app, partitioner, assembler, params, config, address, secret } = draft
   const input = address === '' ? files.map(file => quotedForPasting(file.name)) : [quotedForPasting(address)]
   if (kind === 'command')
     return `nightshift map ${input.length === 0 ? 'FILE' : input.join(' ')} -- ${quotedForPasting(`(${command}) < {}`)}`
-  const option = (key: string, value: unknown): string =>
-    `--param ${quotedForPasting(`${key}=${typeof value === 'string' ? value : JSON.stringify(value)}`)}`
+  const option = (key: string, value: unknown): string => {
+    const text = typeof value === 'string' && !LIKE_JSON.test(value) ? value : JSON.stringify(value)
+    return `--param ${quotedForPasting(`${key}=${text}`)}`
+  }
   // settings, too, come from templates and jobs of others
   const flag = (key: string): string =>
     quotedForPasting(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
@@ -145,7 +150,7 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
     ...(name === '' ? [] : [`--name ${quotedForPasting(name)}`]),
     ...(partitioner === 'passthrough' ? [] : [`--partitioner ${quotedForPasting(partitioner)}`]),
     ...(assembler === 'passthrough' ? [] : [`--assembler ${quotedForPasting(assembler)}`]),
-    ...Object.entries(params.app).map(([key, value]) => option(key, value)),
+    ...Object.entries(params.app).map(([key, value]) => option(`app.${key}`, value)),
     ...Object.entries(params.partitioner).map(([key, value]) => option(`partitioner.${key}`, value)),
     ...Object.entries(params.assembler).map(([key, value]) => option(`assembler.${key}`, value)),
     ...Object.entries(config).flatMap(([key, value]) =>
