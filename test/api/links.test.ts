@@ -47,3 +47,17 @@ it("an administrator who makes a job is not given a member's that runs under its
   expect(await post('/computing/jobs', keys.member, job)).toContain('"owner":"eve"')
   expect(await post('/computing/jobs', keys.owner, job)).toContain('NS_E_FORBIDDEN')
 }, 60_000)
+
+it('a link ends with the key that asked for it: its thief could still change the input of a job', async () => {
+  const { post, keys } = await coordinator()
+  const stolen = JSON.parse(await post('/auth/api_key', keys.member, { name: 'b' })) as { apiKey: string; id: string }
+  const linkOf = async (key: string): Promise<string> =>
+    /http:[^"]+signature=[^"]+/.exec(await post('/computing/jobs', key, JOB))?.[0] ?? ''
+  const sendTo = async (link: string): Promise<number> => (await fetch(link, { method: 'PUT', body: 'a' })).status
+  const [own, link] = [await linkOf(keys.member), await linkOf(stolen.apiKey)]
+  expect(await sendTo(link)).toBe(200)
+  await post(`/auth/api_keys/${stolen.id}/revoke`, keys.member, {})
+  expect(await sendTo(link)).toBe(401)
+  expect(await sendTo(link.replace(/&keyId=[^&]+/, ''))).toBe(401)
+  expect(await sendTo(own)).toBe(200)
+}, 60_000)

@@ -19,6 +19,7 @@ import { LIMITS } from '../../model/limits.ts'
 
 const Signed = Type.Object({
   by: Type.String({ maxLength: 100 }),
+  keyId: Type.Optional(Type.String({ maxLength: 100 })),
   until: Type.Number(),
   signature: Type.String({ maxLength: 100 })
 })

@@ -10,6 +10,8 @@ const LINK_MS = 48 * 3_600_000
 export interface Signed {
   /** the user who asked for it */
   readonly by: string
+  /** the API key that they asked with, whose end is also its own */
+  readonly keyId?: string
   readonly until: number
   readonly signature: string
   readonly sha256?: string
@@ -21,14 +23,15 @@ export function fileLinks({ key, people, jobList }: Service) {
   const mayUse = (user: User, { method, params }: FastifyRequest): boolean => {
     const { id } = params as { readonly id: string }
     const whose = jobList.order(id)?.user ?? user.id
-    return user.disabled !== true && (whose === user.id || (method !== 'PUT' && jobList.isVisible(user, id)))
+    return whose === user.id || (method !== 'PUT' && jobList.isVisible(user, id))
   }
   const make = (request: FastifyRequest, path: string, sha256 = ''): string => {
     const until = Date.now() + LINK_MS
-    const by = request.user.id
-    const signature = key.sign(`${path} ${by} ${until} ${sha256}`)
+    const [by, keyId] = [request.user.id, request.keyId]
+    const signature = key.sign(`${path} ${by} ${keyId ?? '-'} ${until} ${sha256}`)
     const content = sha256 === '' ? '' : `&sha256=${sha256}`
-    return `${request.protocol}://${request.host}${path}?by=${by}&until=${until}&signature=${signature}${content}`
+    const who = keyId === undefined ? `by=${by}` : `by=${by}&keyId=${keyId}`
+    return `${request.protocol}://${request.host}${path}?${who}&until=${until}&signature=${signature}${content}`
   }
   return {
     /** where the input file of a job is sent with PUT */
@@ -39,10 +42,10 @@ export function fileLinks({ key, people, jobList }: Service) {
     /** where all output files of a job are read as one zip archive */
     archive: (request: FastifyRequest, jobId: string) => make(request, `/v1/computing/archives/${jobId}`),
     /** @throws NS_E_UNAUTHORIZED when the address was changed, its time is over, or its user has lost the right */
-    check: (request: FastifyRequest, { by, until, signature, sha256 = '' }: Signed): void => {
+    check: (request: FastifyRequest, { by, keyId, until, signature, sha256 = '' }: Signed): void => {
       const [path = ''] = request.url.split('?')
-      const isValid = until > Date.now() && key.isSigned(`${path} ${by} ${until} ${sha256}`, signature)
-      if (isValid && mayUse(people.user(by), request)) return
+      const isValid = until > Date.now() && key.isSigned(`${path} ${by} ${keyId ?? '-'} ${until} ${sha256}`, signature)
+      if (isValid && people.isStill(people.user(by), keyId) && mayUse(people.user(by), request)) return
       throw new NightshiftError('NS_E_UNAUTHORIZED', 'this link is not valid, or not any more', {
         remedy: 'ask for the job again: its answer has a new link'
       })
