@@ -72,3 +72,11 @@ it('the command gives "job run" the parameters of the page', async () => {
   const param = words.filter((_, at) => words[at - 1] === '--param')
   expect((await prepareJob({ app: 'tool', param })).params).toEqual(params)
 })
+
+it("the command for a job like another user's names no file or folder of this machine, which it would send", () => {
+  const path = '/home/ada/payroll'
+  const dataSource = { dataSourceDescriptor: 'url', params: { url: path } }
+  expect(commandOf(draftOf({ ...jobOf('eve'), dataSource }, 'local'), [])).not.toContain(path)
+  expect(commandOf({ ...EMPTY, app: path, partitioner: path, assembler: '..' }, [])).not.toMatch(/payroll|\.\./)
+  expect(commandOf(draftOf(jobOf('eve'), 'local'), [])).toMatch(/--app command@1\.0.*--input https:/s)
+})

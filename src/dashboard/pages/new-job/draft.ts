@@ -132,7 +132,9 @@ const LIKE_JSON = /^\s*(["[{]|([-+.\deE]+|true|false|null)\s*$)/
 /** The same job for a terminal. */
 export function commandOf(draft: Draft, files: readonly File[]): string {
   const { name, kind, command, app, partitioner, assembler, params, config, address, secret } = draft
-  const input = address === '' ? files.map(file => quotedForPasting(file.name)) : [quotedForPasting(address)]
+  // a job or template of another user may have a path in place of an address or a block: the command would send it
+  const input = isAddress(address) ? [quotedForPasting(address)] : files.map(file => quotedForPasting(file.name))
+  const block = (tag: string, missing: string): string => (/^[\w-][\w@:.-]*$/.test(tag) ? tag : missing)
   if (kind === 'command')
     return `nightshift map ${input.length === 0 ? 'FILE' : input.join(' ')} -- ${quotedForPasting(`(${command}) < {}`)}`
   const option = (key: string, value: unknown): string => {
@@ -146,10 +148,10 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
   const setting = (key: string, value: string): string =>
     `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quotedForPasting(value)}`
   return [
-    `nightshift job run --app ${quotedForPasting(app === '' ? 'APP' : app)}`,
+    `nightshift job run --app ${block(app, 'APP')}`,
     ...(name === '' ? [] : [`--name ${quotedForPasting(name)}`]),
-    ...(partitioner === 'passthrough' ? [] : [`--partitioner ${quotedForPasting(partitioner)}`]),
-    ...(assembler === 'passthrough' ? [] : [`--assembler ${quotedForPasting(assembler)}`]),
+    ...(partitioner === 'passthrough' ? [] : [`--partitioner ${block(partitioner, 'ENGINE')}`]),
+    ...(assembler === 'passthrough' ? [] : [`--assembler ${block(assembler, 'ENGINE')}`]),
     ...Object.entries(params.app).map(([key, value]) => option(`app.${key}`, value)),
     ...Object.entries(params.partitioner).map(([key, value]) => option(`partitioner.${key}`, value)),
     ...Object.entries(params.assembler).map(([key, value]) => option(`assembler.${key}`, value)),
@@ -157,6 +159,6 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
       value === false ? [] : [value === true ? flag(key) : setting(key, String(value))]
     ),
     ...input.map(file => `--input ${file}`),
-    ...(address === '' || secret === '' ? [] : [`--secret ${quotedForPasting(secret)}`])
+    ...(!isAddress(address) || secret === '' ? [] : [`--secret ${quotedForPasting(secret)}`])
   ].join(' \\\n  ')
 }
