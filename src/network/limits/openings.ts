@@ -141,7 +141,9 @@ export function carriesConnection(stream: Stream, onward: Stream = stream): void
  * megabytes of what still comes there for as long as the peer likes.
  */
 function endInTime(stream: Stream & Receiver): void {
-  const isBounded = (): boolean => Object.hasOwn(MESSAGES, stream.protocol) && !CARRIERS.has(stream)
+  // each is libp2p's until its protocol is agreed on, which a peer that reads nothing can put off
+  const isBounded = (): boolean =>
+    stream.protocol === '' || (Object.hasOwn(MESSAGES, stream.protocol) && !CARRIERS.has(stream))
   const take = stream.onData.bind(stream)
   let bytes = 0
   stream.onData = data => {
