@@ -20,7 +20,7 @@ const DATA_FRAME = 0
  */
 const UNREAD_BYTES = 1024 * 1024
 /** Longer frames keep the packet that they came in: it is hardly larger. */
-const COPIED_BYTES = 16 * 1024
+const COPIED_BYTES = 56 * 1024
 
 /** Set in a frame that opens a stream, and in a ping. */
 const SYN = 1

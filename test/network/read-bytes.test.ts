@@ -5,6 +5,7 @@ import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { collectGarbage } from '../support/memory.ts'
+import { carrier, frameHead } from './support/carrier.ts'
 import { startNode } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 import { field } from './support/wire.ts'
@@ -37,4 +38,16 @@ it('what was read of a stream does not stay in memory for one byte that is not',
     for (let j = 0; j < REQUESTS; j++) expect(await answers.readMessage(256)).toBeDefined()
   }
   expect((await bufferBytes()) - before).toBeLessThan((PIECES * piece.length) / 2)
+})
+
+it.each([17_000, 50_000, 60_000])('a frame of %i bytes keeps little more of its packet in memory', async size => {
+  const [a, peer] = [await rawPeer(), await rawPeer()]
+  const reading = Promise.withResolvers<StreamReader>()
+  await a.node.handle(BLOB_PROTOCOL, stream => reading.resolve(new StreamReader(stream)))
+  const { id } = await peer.node.dialProtocol(a.node.getMultiaddrs(), BLOB_PROTOCOL)
+  const reader = await reading.promise
+  const frame = (stream: number, bytes: number): Buffer[] => [frameHead(stream, bytes), Buffer.alloc(bytes)]
+  // the rest is for a stream that is not there
+  carrier(peer).maConn.send(Buffer.concat([...frame(Number(id), size), ...frame(1001, 65_000 - size)]))
+  expect((await reader.readSome(size))?.buffer.byteLength).toBeLessThan(1.2 * size)
 })

@@ -289,7 +289,7 @@ function joinPieces(stream: Stream, share: Share): void {
   const [take, end] = [receiver.onData.bind(receiver), receiver.onRemoteCloseWrite.bind(receiver)]
   const pieces = new ByteQueue()
   const pass = (): void => {
-    // a copy: a piece keeps the packet that it came in, which can be four times as large
+    // a copy: a piece keeps the packet that it came in, which can be larger
     if (pieces.length > 0) take(new Uint8Array(pieces.takeAll()))
   }
   let isDue = false
