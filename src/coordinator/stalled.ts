@@ -1,5 +1,5 @@
 import { resultCheckerOf } from '../model/block.ts'
-import { type Reason, reason, type ReasonCode } from '../model/reasons.ts'
+import { type Reason, reason, REASON_CODES, type ReasonCode } from '../model/reasons.ts'
 import { attemptsIn, openAttempts } from './attempt.ts'
 import { setState } from './job-end.ts'
 import { canAfford } from './payment/agreements.ts'
@@ -269,8 +269,14 @@ function noneFits(job: Job, why: readonly Reason[]): Reason {
   return reason('NO_MATCHING_WORKER', `no connected machine takes it: ${texts.join('; ')}`)
 }
 
-/** For these `reviewStalled` changes chunks, so they are not for a worker to say. */
-const ACTED_ON: readonly ReasonCode[] = ['TOO_FEW_WORKERS', 'NUMERIC_CLASS_DIFFERS']
+/** For these `reviewStalled` changes chunks, or the user is told to pay more, so they are not for a worker to say. */
+const ACTED_ON: readonly ReasonCode[] = [
+  'TOO_FEW_WORKERS',
+  'NUMERIC_CLASS_DIFFERS',
+  'PURSE_EMPTY',
+  'MONTHLY_LIMIT',
+  'BUDGET_EXHAUSTED'
+]
 
 function noBidFits(job: Job): Reason | undefined {
   if (job.round !== undefined && job.record.state !== 'STALLED') return undefined
@@ -279,7 +285,7 @@ function noBidFits(job: Job): Reason | undefined {
   return why.length === 0
     ? undefined
     : reason(
-        ACTED_ON.includes(code) ? 'NO_MATCHING_WORKER' : code,
+        ACTED_ON.includes(code) || !REASON_CODES.includes(code) ? 'NO_MATCHING_WORKER' : code,
         `no bid fits: ${[...new Set(why.map(entry => entry.text))].slice(0, 5).join('; ')}`
       )
 }

@@ -45,3 +45,18 @@ it.each(['offer', 'refusal'])('strangers that a job is not for do not stop it by
   net.run(120_000)
   expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
 })
+
+it.each(['PURSE_EMPTY', 'MONTHLY_LIMIT', 'BUDGET_EXHAUSTED', 'made up'])('no stranger has a job stall as %s', code => {
+  const net = new SimulatedNetwork(1)
+  const onCoordinator = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    if (event.kind !== 'message' || event.message.bid === undefined) return onCoordinator(event)
+    const noBid = { jobId: ID, round: event.message.bid.round, reason: { code, text: 'no' } }
+    onCoordinator({ ...event, message: { noBid } })
+  }
+  net.addWorker('stranger', { taskMs: 1000, slots: 1 })
+  net.quiet(500)
+  net.submit(simulatedJob(ID, { replicas: 1 }), 4)
+  net.quiet(10_000)
+  expect(net.coordinator.jobs.get(ID)?.record.reason).toEqual({ code: 'NO_MATCHING_WORKER', text: 'no bid fits: no' })
+})
