@@ -17,6 +17,11 @@ const MAX_PROCESSES = 8192
 
 /** Size of `/dev/shm`, also in containers that no engine starts. */
 export const SHM_BYTES = 64 * MIB
+/**
+ * It is empty in all containers, so that they open no terminals. The kernel works on the input of each in threads of
+ * its own, which no control group counts or pauses: a few bytes keep a core busy.
+ */
+export const TERMINALS = '/dev/pts'
 
 /** Size of a temporary folder. Its files count as memory of the task. */
 const MAX_TMP_MIB = 4096
@@ -125,6 +130,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
         '/tmp': `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777`,
         '/cache/user': `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777`,
         '/cache/shared': EMPTY_FOLDER,
+        [TERMINALS]: EMPTY_FOLDER,
         // Podman shows keys of the machine there, such as those of a subscription with Red Hat
         ...(engine.name === 'podman' ? { '/run/secrets': EMPTY_FOLDER } : {}),
         ...Object.fromEntries(volumesOf(plan).map(path => [path, `rw,nosuid,nodev,size=${VOLUME_MIB}m,mode=1777`]))

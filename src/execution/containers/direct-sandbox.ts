@@ -6,7 +6,7 @@ import { bubblewrapArgs } from '../sandbox/bubblewrap.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { TaskFolders } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
-import { SHM_BYTES } from './container-spec.ts'
+import { SHM_BYTES, TERMINALS } from './container-spec.ts'
 import type { ReadyImage } from './image-store.ts'
 
 const MIB = 1024 * 1024
@@ -47,6 +47,7 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...['--proc', '/proc', '--remount-ro', '/proc'],
     ...COVERED.flatMap(path => ['--ro-bind', '/dev/null', path]),
     ...['--dev', '/dev', ...memoryFolder('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2)))],
+    ...['--tmpfs', TERMINALS, '--remount-ro', TERMINALS],
     ...['--remount-ro', '/dev', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
     ...(group?.shown ?? []).flatMap(([from, to]) => ['--ro-bind', from, to]),
     ...['--remount-ro', '/sys', '--tmpfs', '/extra', '--tmpfs', '/cache/shared', '--remount-ro', '/cache/shared'],

@@ -1,0 +1,16 @@
+import { expect, it, onTestFinished } from 'vitest'
+import { openRig, WHY_NOT } from './support/engine.ts'
+import { busyboxLayer, makeImage } from './support/image.ts'
+
+const OPENS = 'for path in /dev/ptmx /dev/pts/ptmx; do (test -t 0 <> $path) 2> /dev/null && echo $path; done; echo end'
+
+it.skipIf(WHY_NOT !== undefined)(
+  'an app gets no terminal, whose input the kernel would work on outside of all its limits',
+  async () => {
+    const rig = await openRig()
+    onTestFinished(rig.close)
+    const image = makeImage([await busyboxLayer()])
+    expect((await rig.run(image, OPENS)).log).toBe('end\n')
+  },
+  120_000
+)
