@@ -60,7 +60,7 @@ interface ProgramBounds {
  */
 const ENTER = `
 while [ "$1" != -- ]; do echo 0 > "$1" || exit 125; shift; done; shift
-${GIVE_WAY}; ulimit -n 4096 2>/dev/null; ulimit -l ${LOCKED_KIB} 2>/dev/null; ulimit -f "$1"; shift
+ulimit -n 4096 2>/dev/null; ulimit -l ${LOCKED_KIB} 2>/dev/null; ulimit -f "$1"; shift
 exec "$@"`
 
 /**
@@ -107,7 +107,8 @@ async function runIn(
   const blocks = Math.ceil(largest / 512)
   const inside = settingArgs(command.inside ?? {})
   const pipes = command.inNamespaces ? ['stdout', 'stderr'].map(name => `${bounds.areas[0].path}.${name}`) : []
-  const script = command.inNamespaces ? RELAY + ENTER : ENTER
+  // before the relay, which a signal of the app can crash too
+  const script = GIVE_WAY + (command.inNamespaces ? RELAY : '') + ENTER
   const stdio: StdioOptions = ['ignore', 'pipe', 'pipe', 'pipe']
   if (command.inNamespaces) stdio.push('pipe', 'pipe')
   const words = [...pipes, ...(group?.joins ?? []), '--', String(blocks), command.file, ...command.args]
