@@ -45,7 +45,8 @@ function sum(text: string, numbers: RegExp): number {
   return [...text.matchAll(numbers)].reduce((all, [, number]) => all + Number(number), 0)
 }
 
-function textOf(path: string): string {
+/** Empty where it cannot be read. */
+export function textOf(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch {

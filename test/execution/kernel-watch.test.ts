@@ -119,3 +119,27 @@ it('lets no container go on because younger ones end in its place', async () => 
   for (const _ of [1, 2, 3, 4]) await grow(SPARE / 3)
   expect(all[0]?.state).toBe('ended')
 })
+
+// Not each kernel has modules, and no test may change the program that loads them.
+it('counts the programs that the kernel starts while containers run as their time, and once', async () => {
+  const ticks = new Map([[7, 900]])
+  let ownTicks = 0
+  vi.spyOn(memory, 'textOf').mockImplementation(path => {
+    const pid = Number(path.split('/')[2])
+    if (pid === 2) return [...ticks.keys()].join(' ')
+    return `${pid} (kworker/u4:0-events_unbound) I 2 0 0 0 -1 0 0 0 0 0 0 ${ownTicks++} 0 ${ticks.get(pid)} 20 0`
+  })
+  const onCpu = vi.fn()
+  const around = async (run: () => Promise<void>): Promise<void> =>
+    await watch.around({ memoryMiB: 8, onCpu }, new AbortController().signal, run)
+  await around(async () => {
+    ticks.set(7, 910).set(8, 5)
+    await around(async () => await grow(0))
+    expect(onCpu.mock.calls).toEqual([[150]])
+    ticks.delete(7)
+    ticks.set(8, 7)
+  })
+  ticks.set(8, 500)
+  await around(async () => await grow(0))
+  expect(onCpu.mock.calls).toEqual([[150], [20]])
+})

@@ -176,7 +176,7 @@ export class DirectContainers {
     })
     const hasNetwork = container.network !== 'none'
     const end = await kernel.around(
-      limits,
+      { memoryMiB: limits.memoryMiB, onCpu: io.onCpu },
       io.signal,
       async signal =>
         await runProgram(async group => await directCommand({ image, folders, command, limits, group, hasNetwork }), {

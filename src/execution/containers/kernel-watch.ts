@@ -1,6 +1,8 @@
 import os from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
+import { KernelHelpers } from '../../hardware/kernel-helpers.ts'
 import { isKernelNearLimit, kernelBytes } from '../../hardware/kernel-memory.ts'
+import type { TaskIo } from '../../model/task.ts'
 import { cancelledFailure, TaskFailure } from '../failures.ts'
 
 const MIB = 1024 * 1024
@@ -19,12 +21,15 @@ const KERNEL_SHARE = 1 / 8
 interface Needs {
   readonly memoryMiB: number
   readonly hasGpus?: boolean
+  /** told of the time of `KernelHelpers` */
+  readonly onCpu?: TaskIo['onCpu']
 }
 
 interface Running {
   /** what the kernel may grow by for it */
   readonly bytes: number
   readonly stop: AbortController
+  readonly onCpu: TaskIo['onCpu']
 }
 
 /**
@@ -38,6 +43,7 @@ export class KernelWatch {
   readonly #spareBytes = Math.max(256 * MIB, os.totalmem() / 16)
   /** the oldest first */
   readonly #running = new Set<Running>()
+  readonly #helpers = new KernelHelpers()
   #timer: NodeJS.Timeout | undefined
   #lastEndMs = -Infinity
   #lastBytes = 0
@@ -58,12 +64,13 @@ export class KernelWatch {
       await delay(LOOK_MS)
     }
     const bytes = needs.memoryMiB * MIB * (needs.hasGpus === true ? 1 : KERNEL_SHARE)
-    const running = { bytes, stop: new AbortController() }
+    const running = { bytes, stop: new AbortController(), onCpu: needs.onCpu }
     this.#running.add(running)
     this.#timer ??= setInterval(() => this.#look(), LOOK_MS)
     try {
       return await run(AbortSignal.any([signal, running.stop.signal]))
     } finally {
+      this.#countHelpers()
       this.#running.delete(running)
       this.#lastEndMs = performance.now()
       if (this.#running.size === 0) {
@@ -73,8 +80,15 @@ export class KernelWatch {
     }
   }
 
+  /** Nothing tells for which container they ran, and all rest together. */
+  #countHelpers(): void {
+    const cpuMs = this.#helpers.newCpuMs()
+    if (cpuMs > 0) [...this.#running].find(({ onCpu }) => onCpu !== undefined)?.onCpu?.(cpuMs)
+  }
+
   /** @returns whether the kernel has too much */
   #look(): boolean {
+    this.#countHelpers()
     const [bytes, now, running] = [kernelBytes(), performance.now(), [...this.#running]]
     const isClean = running.length === 0 && now - this.#lastEndMs > LINGER_MS
     // one look can be too low, when memory is freed in the middle of it

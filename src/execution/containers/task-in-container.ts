@@ -131,7 +131,7 @@ class ContainerRun {
         })
         try {
           return await host.kernel.around(
-            { memoryMiB: task.limits.memoryMiB, hasGpus: devices.length > 0 },
+            { memoryMiB: task.limits.memoryMiB, hasGpus: devices.length > 0, onCpu: io.onCpu },
             io.signal,
             async signal =>
               await runContainer(next, {
