@@ -10,6 +10,7 @@ import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } 
 import { waitsForCredit } from './scheduling/credit.ts'
 import { awardedWorkers, canBeTaken, mayRun, obstacles, whyClosed } from './scheduling/eligibility.ts'
 import { decisiveClasses } from './scheduling/leases.ts'
+import { MANY_LEFT_OUT, restsOnFew } from './scheduling/left-out.ts'
 import { HOSTS_MISSING, hostsAreMissing } from './scheduling/missing-hosts.ts'
 import { canBeginFresh, mayCheck, waitsForMoney } from './scheduling/next-chunk.ts'
 import {
@@ -178,6 +179,7 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
     const isForMoney = takers.length > 0 && takers.every(award => tooDear.includes(award))
     return isForMoney ? noFundsReason(turn, job, cheapestOf(takers)) : undefined
   }
+  if (restsOnFew(state, job, stuck)) return MANY_LEFT_OUT
   const begun = chunkNumericClass(stuck)
   if (comparesByClass(job) && begun !== undefined && begun !== coordinatorClass(state, job)) {
     return reason(

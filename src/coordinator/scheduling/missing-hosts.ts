@@ -3,6 +3,7 @@ import type { Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { workersThere } from './credit.ts'
+import { leftOut } from './left-out.ts'
 import { COALITION, independentAmong, isAdaptive, isNamed } from './trust.ts'
 
 // After a break of the coordinator those who cheat together are back first, and while it is slow they alone may keep
@@ -17,7 +18,8 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
   const { state, now } = turn
   const { record } = job
   if (!isAdaptive(job) || job.round !== undefined) return
-  const there = workersThere(state, job)
+  const taking = workersThere(state, job)
+  const there = [...taking, ...leftOut(state, job)]
   const hosts = hostsOfStrangers(state, there)
   const expected = hostsOfStrangers(state, [...there, ...[...silent].flatMap(peer => state.workers.get(peer) ?? [])])
   // their time begins when the first of them gets through
@@ -36,7 +38,8 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
     job.missingSince = since
     job.missedAt = now
   } else delete job.missingSince
-  const counted = hostsAreMissing(job) ? most : expected
+  // those that are left out could check no numeric class
+  const counted = (hostsAreMissing(job) ? most : expected) - (hosts - hostsOfStrangers(state, taking))
   const { lately } = job
   if (lately === undefined || isTimeUp || counted >= lately.hosts || Math.abs(now - lately.at) >= RETURN_MS)
     job.lately = { hosts: counted, at: now }

@@ -6,6 +6,7 @@ import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } fr
 import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
 import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
 import { canBeTaken, mayRun } from '../scheduling/eligibility.ts'
+import { restsOnFew } from '../scheduling/left-out.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, independentAmong, isProven, weighedVote } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
@@ -26,6 +27,8 @@ export const NEWCOMERS = 3
 export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
   if (voters.length < 2) return false
+  // a run too many would fail the chunk
+  if (chunk.quorum < MOST_CONTESTED && restsOnFew(state, job, chunk)) return false
   const unheard = unheardOn(state, job, chunk, value)
   const checks = checksOf(chunk, value).length - unheard.length
   const areProven = voters.every(
@@ -171,6 +174,7 @@ const MOST_CONTESTED = 5 * MOST_REPLICAS
 
 export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
   if (lacksChecks(state, job, chunk)) return MOST_CONTESTED
+  if (!chunk.disputed && restsOnFew(state, job, chunk)) return MOST_CONTESTED
   // the two further checks must not fail a chunk that had copies
   if (!chunk.disputed) return MOST_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)
   const values = revealedAttempts(chunk).map(countedValue)

@@ -1,0 +1,53 @@
+import { mismatches } from '../../market/pricing.ts'
+import { type Reason, reason } from '../../model/reasons.ts'
+import { countsOf } from '../../util/counts.ts'
+import { countedValue, hostOf, revealedAttempts } from '../attempt.ts'
+import type { Chunk, Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
+import { workersThere } from './credit.ts'
+import { COALITION, isAdaptive, reputationOf } from './trust.ts'
+
+// Those that cheat together are proven first, and ask any price. So a job for proven or for cheap workers may have no
+// others, although they are few among the hosts that could run it.
+
+/** Workers that could run the job, if they were proven or asked less. */
+export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return [...job.explanations].flatMap(([peer, [why]]) => {
+    const worker = state.workers.get(peer)
+    // without a result, strangers could stop a job that is not for them just by being there
+    const isUnproven = why?.code === 'NOT_ESTABLISHED' && reputationOf(state, peer).successes > 0
+    if (worker?.offer === undefined || (!isUnproven && why?.code !== 'PRICE_TOO_HIGH')) return []
+    return mismatches(job.needs, worker.offer).length === 0 ? [worker] : []
+  })
+}
+
+/** Share of the hosts that may be left out of a lot. Where results differ, the honest ones must still be most. */
+const MOST_LEFT_OUT = { agreed: 1 / 2, contested: 1 / 4 } as const
+
+/** True where more are left out, and no more hosts agree on any result of the chunk than may cheat together. */
+export function restsOnFew(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  if (!isAdaptive(job)) return false
+  const out = new Set(leftOut(state, job))
+  const expected = hostsExpected(job)
+  const voters = revealedAttempts(chunk)
+  if (out.size + expected === 0 || voters.length === 0) return false
+  // each round asks those again that are too dear
+  const there = new Set([...workersThere(state, job).filter(worker => !out.has(worker)), ...voters].map(hostOf))
+  const hosts = Math.max(expected, new Set([...there, ...[...out].map(hostOf)]).size)
+  const votes = [...countsOf(voters.map(countedValue)).values()]
+  const most = MOST_LEFT_OUT[votes.length === 1 ? 'agreed' : 'contested']
+  return hosts - there.size > most * hosts && Math.max(...votes) <= COALITION * hosts
+}
+
+/** After a break those that are left out may not be back yet. Nobody is missed before a round has ended. */
+function hostsExpected({ record, round, missingSince }: Job): number {
+  const { trust, maxPrice } = record.spec.config
+  const choosesWorkers = trust === 'verified' || maxPrice !== undefined
+  return choosesWorkers && (round !== undefined || missingSince !== undefined) ? (record.mostHosts ?? 0) : 0
+}
+
+export const MANY_LEFT_OUT: Reason = reason(
+  'NO_MATCHING_WORKER',
+  'many workers are not proven or too dear for it, and the others may cheat together: submit with --trust open, ' +
+    'a higher --max-price or --replicas, or trust a worker with "coordinator --trust <peer>"'
+)

@@ -1,0 +1,80 @@
+import { expect, it } from 'vitest'
+import type { JobRecord } from '../../src/coordinator/job-state.ts'
+import { isHostName, newWorkerReputation, withSuccess } from '../../src/verification/worker-reputation.ts'
+import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const VERIFIED = simulatedJob(ID, { replicas: undefined, estimate: 1, trust: 'verified' })
+/** It pays half of the suggested tariff. */
+const CHEAP = { ...simulatedJob(ID, { replicas: undefined, estimate: 1, maxPrice: '0.00014' }), maxPrice: 500_000n }
+const JOBS = { unproven: VERIFIED, 'too dear': CHEAP }
+const KINDS = ['unproven', 'too dear'] as const
+
+/** Ten hosts. So many are proven and cheap; the others are honest, and have worked here. */
+function tenHosts(liars: number, honest: number, platforms: readonly string[] = []): SimulatedNetwork {
+  const net = new SimulatedNetwork(1, { platforms, unchecked: true })
+  const add = (name: string, more = {}): void => net.addWorker(name, { taskMs: 1000, slots: 1, network: name, ...more })
+  for (let i = 0; i < liars; i++) add(`x${i}`, { priceLevel: 100, slots: 4, lies: true, coalition: 'x' })
+  for (let i = 0; i < honest; i++) add(`w${i}`, { priceLevel: 100 })
+  proveAll(net)
+  for (let i = liars + honest; i < 10; i++) {
+    add(`out${i}`)
+    net.coordinator.reputations.set(`out${i}`, withSuccess(newWorkerReputation(`out${i}`)))
+  }
+  net.quiet(500)
+  return net
+}
+
+function run(net: SimulatedNetwork, job: JobRecord): JobRecord {
+  const record = structuredClone(job)
+  net.submit(record, 30)
+  net.run(90_000)
+  return record
+}
+
+for (const kind of KINDS) {
+  it.each([0, 1])(`three liars of ten do not win beside %i honest hosts, where the others are ${kind}`, honest => {
+    const net = tenHosts(3, honest)
+    const record = run(net, JOBS[kind])
+    expect(net.wrong(ID)).toEqual([])
+    expect(record.reason?.text).toContain('may cheat together')
+  })
+
+  it(`they do not outvote two honest hosts, where the others are ${kind}`, () => {
+    const net = tenHosts(3, 2)
+    expect(run(net, JOBS[kind]).state).toBe('STALLED')
+    expect([...net.coordinator.reputations.keys()].filter(isHostName)).toEqual([])
+  })
+
+  it(`a reference run catches them, where the others are ${kind}`, () => {
+    const net = tenHosts(3, 0, ['wasm'])
+    run(net, JOBS[kind])
+    expect(net.wrong(ID)).toEqual([])
+    expect(net.coordinator.incidents).not.toEqual([])
+  })
+
+  it(`they gain nothing by being back first after a break, where the others are ${kind}`, () => {
+    const net = tenHosts(3, 0)
+    run(net, JOBS[kind])
+    cut(net, [...net.workers.keys()])(['x0', 'x1', 'x2'])
+    net.run(20_000)
+    expect(net.wrong(ID)).toEqual([])
+  })
+
+  it.each([
+    [0, 4, []],
+    [1, 4, []],
+    [0, 2, ['wasm']]
+  ])(`a job ends with %i liars, %i honest hosts and %j here, where the others are ${kind}`, (liars, honest, here) => {
+    const net = tenHosts(liars, honest, here)
+    expect(run(net, JOBS[kind]).state).toBe('COMPLETED')
+    expect(net.wrong(ID)).toEqual([])
+  })
+}
+
+it('strangers that never had a result accepted do not stop a job for proven workers', () => {
+  const net = tenHosts(0, 2)
+  for (const name of net.workers.keys()) if (name.startsWith('out')) net.coordinator.reputations.delete(name)
+  expect(run(net, VERIFIED).state).toBe('COMPLETED')
+})
