@@ -64,3 +64,16 @@ it('a coordinator whose disk is full gives out no work, and goes on when there i
   net.run(600_000)
   expect(job?.record.state).toBe('COMPLETED')
 })
+
+it('a worker that is banned while its bid waits for the end of a round gets nothing by it', () => {
+  const net = new SimulatedNetwork(1)
+  net.addWorker('liar', { taskMs: 500, slots: 1, attests: () => new Uint8Array(64) })
+  net.submit(simulatedJob(ID, { replicas: 1 }), 60)
+  net.run(10_000, ({ record }) => record.strikes > 0)
+  const job = net.coordinator.jobs.get(ID)
+  if (job === undefined) throw new Error('the job is gone')
+  const bid = { worker: 'liar', price: 1n, slots: 1, validUntil: Infinity }
+  job.round = withBid(openRound(++job.roundNumber, net.now, ['liar', 'silent']), bid, 1n)
+  net.run(10_000, ({ round }) => round === undefined)
+  expect([job.record.strikes, job.awards.has('liar')]).toEqual([2, false])
+})

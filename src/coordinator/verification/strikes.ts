@@ -1,4 +1,5 @@
 import { peerAccount } from '../../ledger/accounts.ts'
+import { withoutWorker } from '../../market/auction.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsLive, jobFinal } from '../../model/states.ts'
 import { type Evidence, evidenceOf } from '../../verification/evidence.ts'
@@ -254,6 +255,7 @@ function recallWhereBanned(turn: Turn, reputation: WorkerReputation): void {
   for (const job of turn.state.jobs.values()) {
     if (!isBanned(reputation, turn.now, accuserIn(turn.state, job))) continue
     job.awards.delete(worker)
+    if (job.round !== undefined) job.round = withoutWorker(job.round, worker)
     const why = reason('BANNED', 'this worker is banned here for wrong results')
     recallUndecided(turn, job, chunksAt(job, [...job.active, ...job.late]), attempt => attempt.worker === worker, why)
   }
