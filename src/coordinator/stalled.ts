@@ -29,7 +29,7 @@ import type { Turn } from './turn.ts'
 import { whyBatchesWait } from './verification/audits.ts'
 import { whyFilesAreHeld } from './verification/awaited-files.ts'
 import { startReferenceRun } from './verification/reference-runs.ts'
-import { whyChecksWait } from './verification/votes.ts'
+import { lacksChecks, whyChecksWait } from './verification/votes.ts'
 
 /** A running job that makes no progress for this long is stalled. */
 const GRACE_MS = 1500
@@ -188,6 +188,7 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
         'and no other worker of that class is left to check it'
     )
   }
+  if (lacksChecks(state, job, stuck)) return whyChecksWait(state, job)
   return reason('TOO_FEW_WORKERS', `chunk ${stuck.index} needs another independent worker: those connected have had it`)
 }
 
