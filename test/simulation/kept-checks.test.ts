@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Bid, Message, Offer } from '../../src/protocol/control.ts'
-import { cut, simulatedJob } from './jobs.ts'
+import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -49,4 +49,17 @@ it('nor does one that takes the checks under one key after the other', () => {
     cut(net, [`key ${key - 1}`])
   }
   expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
+})
+
+it('nor one that keeps the files for a comparator back under one key after the other', () => {
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  const slow = { ...STRANGER, slots: 12, cores: 12, taskMs: 5, lies: true, sendsMs: 1e9 }
+  for (let key = 0; key < 8; key++) net.addWorker(`key ${key}`, slow)
+  net.addWorker('honest', { taskMs: 1000, slots: 1, network: 'honest' })
+  net.quiet(500)
+  const record = simulatedJob(ID, { replicas: undefined }, undefined, { determinism: 'fuzzy', comparator: 'compare' })
+  proveAll(net, record)
+  net.submit(record, 12)
+  net.run(1_800_000)
+  expect(record.state).toBe('COMPLETED')
 })

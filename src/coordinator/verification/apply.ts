@@ -1,7 +1,7 @@
 import { reason, type Reason } from '../../model/reasons.ts'
 import { attemptIsLive, jobEnded } from '../../model/states.ts'
 import { hostName, wasCaughtIn, withPass, withSuccess } from '../../verification/worker-reputation.ts'
-import { attemptsIn, become, agreedFiles, type RevealedAttempt } from '../attempt.ts'
+import { attemptsIn, become, agreedFiles, isOfHost, type RevealedAttempt, undelivered } from '../attempt.ts'
 import type { ResultsChecked, ResultsStored } from '../events.ts'
 import { owePay, oweWorker, setPay } from '../payment/settlement.ts'
 import {
@@ -10,6 +10,7 @@ import {
   failChunk,
   requeue,
   retryLater,
+  runHereInstead,
   setChunkState,
   tellAccepted
 } from '../scheduling/attempts.ts'
@@ -179,6 +180,9 @@ export function dropUnchecked(
     const why = reason('RESULT_UNAVAILABLE', 'the files of its result could not be fetched to be checked')
     retryLater(turn, { job, chunk, attempt }, 'EXPIRED', why)
     doubtWorker(turn, { job, chunk, attempt })
+    // it may be the only host that is left for the check, and has any number of keys
+    const isAgain = undelivered(chunk).filter(other => isOfHost(other, attempt.network)).length > 1
+    if (isAgain && isAdaptive(job) && chunk.state === 'ACTIVE') runHereInstead(turn, job, chunk)
   }
   requeue(turn, job, chunk)
 }
