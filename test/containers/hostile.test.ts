@@ -284,7 +284,8 @@ describe.skipIf(WHY_NOT !== undefined || !root)('another user of the machine', (
       const folders = arguments_.filter(text => /\/(results|inputs)\//.test(text) && existsSync(text))
       if (!HAS_ENGINE) expect(folders.length).toBeGreaterThan(1)
       for (const folder of folders) {
-        const look = ['--reuid', '1', '--regid', '1', '--clear-groups', 'ls', folder]
+        // many accounts of services have the group of nobody
+        const look = ['--reuid', '1', '--regid', '65534', '--clear-groups', 'ls', folder]
         expect(spawnSync('setpriv', look, { encoding: 'utf8' }).stderr).toContain('Permission denied')
       }
     } finally {

@@ -16,7 +16,7 @@ import { detectIsolation } from '../sandbox/isolation.ts'
 import type { Slots } from '../../util/waiting-line.ts'
 import { AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
-import { directCommand } from './direct-sandbox.ts'
+import { CONTAINER_GROUP, directCommand } from './direct-sandbox.ts'
 import { FolderImageStore, IMAGES_FOLDER } from './folder-image-store.ts'
 import type { ReadyImage } from './image-store.ts'
 import { TaskImages } from './task-images.ts'
@@ -204,7 +204,9 @@ let opened = 0
 
 const isRoot = process.getuid?.() === 0
 /** The user of all containers, on the machine as well as inside: `nobody` under root, and any other node's own user. */
-const OWNER = isRoot ? { uid: 65534, gid: 65534 } : { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
+const OWNER = isRoot
+  ? { uid: 65534, gid: CONTAINER_GROUP }
+  : { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
 
 /** The folder for everything that containers see, under a path that their user may follow. */
 interface SharedFolder {
@@ -212,11 +214,11 @@ interface SharedFolder {
   readonly close: () => Promise<void>
 }
 
-const SHARED_PATHS = '/run/nightshift'
+const SHARED_PATHS = '/run/nightshift-containers'
 
 /**
  * A node run by root keeps its data where no other user may look, and starts containers as another user. So their
- * folder gets a second path, which only that user may follow.
+ * folder gets a second path, which only their group may follow.
  */
 async function openSharedFolder(scratchDir: string): Promise<SharedFolder> {
   await chmod(scratchDir, 0o711)

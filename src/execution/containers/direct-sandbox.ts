@@ -11,6 +11,8 @@ import type { ReadyImage } from './image-store.ts'
 
 const MIB = 1024 * 1024
 const NOBODY = '65534'
+/** Of root's containers, on the machine. Systems give it to no account, while many services have that of `nobody`. */
+export const CONTAINER_GROUP = 65529
 /** Sizes as in containers of an engine, see `containerSpec`. */
 const MAX_TMP_BYTES = 4096 * MIB
 const VOLUME_BYTES = 16 * MIB
@@ -64,7 +66,7 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
 }
 
 /** Outside of its namespaces, too, a container's user must not be root. */
-const AS_NOBODY = ['setpriv', '--reuid', NOBODY, '--regid', NOBODY, '--clear-groups', '--']
+const AS_NOBODY = ['setpriv', '--reuid', NOBODY, '--regid', String(CONTAINER_GROUP), '--clear-groups', '--']
 
 const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
