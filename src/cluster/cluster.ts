@@ -1,11 +1,12 @@
 import { existsSync } from 'node:fs'
-import { lstat, mkdir, readdir, readFile } from 'node:fs/promises'
+import { lstat, mkdir, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { createNetworkKey } from '../network/network-key.ts'
 import type { Beside } from '../node/own-cluster.ts'
 import { clusterFile, crewMemberFolder } from '../util/paths.ts'
+import { checkOwner, ownText } from '../util/files/other-users.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import type { WorkerFaults } from './chaos/faults.ts'
@@ -59,16 +60,20 @@ export interface ClusterOptions extends ClusterSize {
 
 /**
  * The cluster that `cluster up` left in this folder, whether it still runs or not.
- * @throws NS_E_CONFIG when another user wrote its file, who could have any process of this one ended
+ * @throws NS_E_CONFIG when another user wrote its file, who could have any process of this one ended; and as
+ * `checkOwner`
  */
 export async function readCluster(dir: string): Promise<Cluster | undefined> {
   const file = clusterFile(dir)
   const found = await lstat(file).catch(() => undefined)
-  if (found !== undefined && found.uid !== (process.getuid?.() ?? found.uid))
+  if (found === undefined) return undefined
+  if (found.uid !== (process.getuid?.() ?? found.uid))
     throw new NightshiftError('NS_E_CONFIG', `${file} belongs to another user`, {
       remedy: 'run the command as that user, or choose another folder'
     })
-  const text = found === undefined ? undefined : await readFile(file, 'utf8').catch(() => undefined)
+  // their link may lead to another cluster of this user, and a moment later to a file of theirs
+  await checkOwner(file)
+  const text = await ownText(file).catch(() => undefined)
   // it is removed with its folder, so that must be this one, whatever the file says
   return text === undefined ? undefined : { ...(JSON.parse(text) as Cluster), dir }
 }

@@ -1,0 +1,23 @@
+import { chmod, lchown, readdir, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { nightshift } from '../support/command.ts'
+import { folder } from '../support/folder.ts'
+
+async function theirLinkTo(place: string): Promise<string> {
+  const shared = await folder()
+  await chmod(shared, 0o1777)
+  const link = join(shared, 'link')
+  await symlink(place, link)
+  await lchown(link, 65534, 65534)
+  return link
+}
+
+describe.runIf(process.getuid?.() === 0)('a link of another user in a folder like /tmp', () => {
+  it('has no other cluster removed', async () => {
+    const mine = await folder({ 'cluster/cluster.json': { workers: [], coordinator: {} } })
+    const { stderr } = await nightshift('cluster', 'down', '--data', join(await theirLinkTo(mine), 'cluster'))
+    expect(await readdir(mine)).toEqual(['cluster'])
+    expect(stderr).toContain('belongs to another user')
+  })
+})
