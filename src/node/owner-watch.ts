@@ -1,5 +1,5 @@
 import { readFile, stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { foldersOfStrangers } from '../execution/containers/owner-settings.ts'
 import { inputWatch, isOnBattery } from '../hardware/owner-activity.ts'
@@ -7,7 +7,7 @@ import { CpuLoad, folderSize } from '../hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import type { Logger } from '../util/logger.ts'
-import { obeyedText } from '../util/files/other-users.ts'
+import { checkOwner, obeyedText } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { type Conditions, NOTHING_SEEN } from '../worker/owner/allowance.ts'
 import { rulesOf } from '../worker/owner/settings.ts'
@@ -94,6 +94,8 @@ export async function readOwnerSettings(dataDir: string, options: OwnerOptions):
 export async function writeOwnerSettings(file: string, settings: object): Promise<OwnerRules> {
   const rules = rulesOf(settings)
   try {
+    // a link of another user could lead to the settings of another worker
+    await checkOwner(dirname(file))
     await replaceFile(file, `${JSON.stringify(settings, undefined, 2)}\n`)
   } catch (error) {
     throw new NightshiftError('NS_E_CONFIG', `${file} cannot be written: ${errorMessage(error)}`, {

@@ -20,4 +20,11 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
     expect(await readdir(mine)).toEqual(['cluster'])
     expect(stderr).toContain('belongs to another user')
   })
+
+  it('leads no settings elsewhere', async () => {
+    const mine = await folder()
+    const { stderr } = await nightshift('config', 'set', 'idle.cpu', '50', '--data', await theirLinkTo(mine))
+    expect(await readdir(mine)).toEqual([])
+    expect(stderr).toContain('belongs to another user')
+  })
 })
