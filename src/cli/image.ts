@@ -1,4 +1,3 @@
-import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
@@ -13,7 +12,7 @@ import { formatReference, parseReference } from '../images/references.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
 import { ledByLink, placeBehindLink } from '../util/files/folder-files.ts'
-import { OF_SHELL } from '../util/files/other-users.ts'
+import { OF_SHELL, openChecked } from '../util/files/other-users.ts'
 import { cacheFolder } from '../util/paths.ts'
 import { requireTrustInRecipe } from './consent.ts'
 import { Leaving } from './leaving.ts'
@@ -102,14 +101,12 @@ async function importImage(file: string, command: CommandOptions & { readonly na
   const place = client.isElsewhere && file !== '-' && !OF_SHELL.test(file) ? await placeBehindLink(file) : undefined
   if (place !== undefined) throw ledByLink(file, place)
   const query = command.name === undefined ? '' : `?name=${encodeURIComponent(command.name)}`
+  // all users of the coordinator get it, and one of them may have made a link of this name
+  const data = file === '-' ? process.stdin : (await openChecked(file)).createReadStream()
   const image = await withByteProgress(
     'importing the image',
     bytes,
-    async counter =>
-      await client.putStream<ImageView>(
-        `/v1/dev/images${query}`,
-        counter.count(file === '-' ? process.stdin : createReadStream(file))
-      )
+    async counter => await client.putStream<ImageView>(`/v1/dev/images${query}`, counter.count(data))
   )
   printResult(
     command.output,

@@ -13,6 +13,13 @@ export async function givenText(file: string): Promise<string> {
   })
 }
 
+/** The same for one that is copied to where other users may read it: no link of theirs leads to one of this user. */
+export async function textToCopy(file: string): Promise<string> {
+  return await text(fileBytes(file)).catch((error: unknown) => {
+    throw error instanceof NightshiftError ? error : unreadable(file, error)
+  })
+}
+
 /**
  * The lines of a file from elsewhere without their ends, and what follows the last end unless it is empty.
  * @throws `fault` for a line of more characters than `most`, and for bytes that are not UTF-8

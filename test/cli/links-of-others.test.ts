@@ -27,4 +27,14 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
     expect(await readdir(mine)).toEqual([])
     expect(stderr).toContain('belongs to another user')
   })
+
+  it('has no file of this user copied into a new app, or imported as an image', async () => {
+    const mine = await folder({ key: 'secret', 'api.json': { url: 'http://127.0.0.1:1', token: 'token' } })
+    const link = await theirLinkTo(join(mine, 'key'))
+    for (const words of [
+      ['app', 'new', join(mine, 'app'), '--requirements', link],
+      ['image', 'import', link, '--data', mine]
+    ])
+      expect.soft((await nightshift(...words)).stderr).toContain("by way of another user's folder or link")
+  })
 })
