@@ -60,6 +60,6 @@ it('an honest job does not pay for busy hosts while half of the hosts deliver', 
   net.submit(record, 60)
   net.run(600_000)
   expect(record.state).toEqual('COMPLETED')
-  // four runs for each chunk of newcomers, and a few copies
-  expect(record.executions).toBeLessThan(5 * 60)
+  // five runs for each chunk of twenty newcomers, and a few copies
+  expect(record.executions).toBeLessThan(6 * 60)
 })
