@@ -8,6 +8,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import type { Logger } from '../util/logger.ts'
 import { checkOwner, obeyedText } from '../util/files/other-users.ts'
+import { checkNoTeamFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { type Conditions, NOTHING_SEEN } from '../worker/owner/allowance.ts'
 import { rulesOf } from '../worker/owner/settings.ts'
@@ -85,6 +86,7 @@ export async function readOwnerRules(file: string, profile?: OwnerProfile): Prom
  */
 export async function readOwnerSettings(dataDir: string, options: OwnerOptions): Promise<LoadedSettings> {
   const file = ownerFile(dataDir, options)
+  await checkNoTeamFolder(file)
   // in this order: what is written between the two is read again at the first look
   const stamp = await stampOf(file)
   return { options, file, stamp, rules: await readOwnerRules(file, options.profile) }

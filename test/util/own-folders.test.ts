@@ -1,7 +1,8 @@
-import { chmod, lchown, stat, symlink } from 'node:fs/promises'
+import { chmod, lchown, mkdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { claimOwnFolders } from '../../src/util/files/private-folder.ts'
+import { readOwnerSettings } from '../../src/node/owner-watch.ts'
+import { claimOwnFolders, privateFolder } from '../../src/util/files/private-folder.ts'
 import { cacheFolder } from '../../src/util/paths.ts'
 import { folder } from '../support/folder.ts'
 
@@ -49,4 +50,37 @@ it('a cache with a relative name is the same for programs that start in "/", whe
   vi.stubEnv('NIGHTSHIFT_CACHE', 'tmp/cache')
   onTestFinished(() => void vi.unstubAllEnvs())
   expect(cacheFolder()).toBe(join(process.cwd(), 'tmp/cache'))
+})
+
+async function claimCache(path: string): Promise<void> {
+  vi.stubEnv('NIGHTSHIFT_CACHE', path)
+  await claimOwnFolders()
+}
+
+describe.runIf(process.getuid?.() === 0).each([
+  ['data', privateFolder],
+  ['cache', claimCache],
+  ['settings', async (path: string) => await readOwnerSettings(path, {})]
+])("a place for %s in a team's folder", (_, use) => {
+  async function teamFolder(mode: number, modeAbove = 0o755): Promise<string> {
+    onTestFinished(() => void vi.unstubAllEnvs())
+    const above = await folder()
+    const team = join(above, 'team')
+    await mkdir(team)
+    await lchown(team, 0, 65534)
+    await Promise.all([chmod(above, modeAbove), chmod(team, mode)])
+    return team
+  }
+
+  it.each(['2775', '757'])('is refused with the mode %s, until the user trusts the team', async mode => {
+    const team = await teamFolder(Number.parseInt(mode, 8))
+    await expect(use(join(team, 'mine/node'))).rejects.toThrow(`other users may write to ${team},`)
+    vi.stubEnv('NIGHTSHIFT_TEAM_FOLDERS', team)
+    await expect(use(join(team, 'mine/node'))).resolves.not.toThrow()
+  })
+
+  it('is taken where they cannot rename it, or cannot get there', async () => {
+    for (const team of [await teamFolder(0o3775), await teamFolder(0o2755), await teamFolder(0o777, 0o700)])
+      await expect(use(join(team, 'node'))).resolves.not.toThrow()
+  })
 })

@@ -8,6 +8,7 @@ import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
+import { TEAM_FOLDERS } from '../../util/files/private-folder.ts'
 import { cacheFolder, dataFolder, foldersByVariable } from '../../util/paths.ts'
 import { builtProgram } from '../../util/program-files.ts'
 import { replaceFile } from '../../util/files/replace-file.ts'
@@ -266,6 +267,7 @@ const STOP_MARGIN_SECONDS = 22
 
 async function specOf(role: ServiceRole, options: readonly string[], memoryMax: string): Promise<ServiceSpec> {
   const args = withAbsolutePaths(options)
+  const team = process.env[TEAM_FOLDERS]
   const hasData = args.some(arg => arg === '--data' || arg.startsWith('--data='))
   return {
     role,
@@ -277,7 +279,7 @@ async function specOf(role: ServiceRole, options: readonly string[], memoryMax: 
       ...(hasData ? [] : ['--data', resolve(dataFolder(role))])
     ],
     // it must hide those of the other nodes from apps, too
-    env: foldersByVariable(),
+    env: { ...foldersByVariable(), ...(team === undefined ? {} : { [TEAM_FOLDERS]: team }) },
     memoryMax,
     stopSeconds: Math.ceil(DRAIN_SECONDS) + STOP_MARGIN_SECONDS,
     namespaces: (await detectIsolation()) === 'namespaces',

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { constants, existsSync, fstatSync, readFileSync, type Stats } from 'node:fs'
+import { constants, existsSync, fstatSync, readFileSync, type Stats, statSync } from 'node:fs'
 import {
   access,
   type FileHandle,
@@ -50,6 +50,25 @@ export async function openToOthers(place: string): Promise<string | undefined> {
   const { passed, end } = await wayAlong(resolve(place))
   // they cannot replace what is in it, but add to it
   return passed[0]?.theirs ?? (isShared(await stat(end)) ? end : await openByAccessList(end))
+}
+
+/** The folders on the way to a place, as far as it is there, in which a group or all users may rename anything. */
+export async function teamFoldersAlong(place: string): Promise<readonly string[]> {
+  const { passed, end } = await wayAlong(resolve(place), { mayBeCut: true })
+  const found: string[] = []
+  for (const { theirs } of passed) {
+    const info = await lstat(theirs)
+    const writes = ALL_WRITE | (info.gid === info.uid || isOwnGroup(info.gid) ? 0 : GROUP_WRITES)
+    if (info.isDirectory() && (info.mode & STICKY) === 0 && (info.mode & writes) !== 0) found.push(theirs)
+  }
+  const listed = await openByAccessList(end)
+  return [...found, ...(listed === undefined ? [] : [listed])].filter(folder => !isBelowClosed(folder))
+}
+
+/** No other user gets there, whatever its own mode says. */
+function isBelowClosed(folder: string): boolean {
+  const above = dirname(folder)
+  return above !== folder && ((statSync(above).mode & 0o011) === 0 || isBelowClosed(above))
 }
 
 /**

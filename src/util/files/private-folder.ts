@@ -1,19 +1,25 @@
-import { chmod, lstat, mkdir, readdir, stat } from 'node:fs/promises'
+import { chmod, lstat, mkdir, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { delimiter, isAbsolute, join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder, privateFolders } from '../paths.ts'
-import { checkOwner, folderContains, isFreeForAll, isShared } from './other-users.ts'
+import { checkOwner, folderContains, isFreeForAll, isShared, teamFoldersAlong } from './other-users.ts'
 
 /**
  * Makes a folder that only this user can enter. One that was there before is closed to others, together with all that
  * is in it.
- * @throws NS_E_CONFIG when it or something in it belongs to another user, who could change what is in it
+ * @throws NS_E_CONFIG when it or something in it belongs to another user, who could change what is in it;
+ * NS_E_PATH_UNSAFE where others could put another in its place
  */
 export async function privateFolder(path: string): Promise<void> {
   await mkdir(path, { recursive: true, mode: 0o700 })
   if (process.platform === 'win32') return
   await checkOwnFolder(path)
+  await closeToOthers(path)
+  await checkNoTeamFolder(path)
+}
+
+async function closeToOthers(path: string): Promise<void> {
   const { mode } = await stat(path)
   if ((mode & 0o077) === 0) return
   await chmod(path, 0o700).catch((cause: unknown) => {
@@ -30,6 +36,22 @@ export async function privateFolder(path: string): Promise<void> {
   throw new NightshiftError('NS_E_CONFIG', `${theirs} belongs to another user`, {
     remedy: 'choose a folder that is new, or one in which only you have written'
   })
+}
+
+/** Names folders whose other users this one trusts, such as the volume of a container. */
+export const TEAM_FOLDERS = 'NIGHTSHIFT_TEAM_FOLDERS'
+
+/** @throws NS_E_PATH_UNSAFE where others could swap it at any time: settings name programs, and a cache has some */
+export async function checkNoTeamFolder(path: string): Promise<void> {
+  const named = (process.env[TEAM_FOLDERS] ?? '').split(delimiter).filter(isAbsolute)
+  const allowed = await Promise.all(named.map(async folder => await realpath(folder).catch(() => folder)))
+  const open = (await teamFoldersAlong(path)).find(folder => !allowed.some(above => folderContains(above, folder)))
+  if (open === undefined) return
+  throw new NightshiftError(
+    'NS_E_PATH_UNSAFE',
+    `other users may write to ${open}, so they could change ${path} and run programs as you`,
+    { remedy: `choose another folder, close it with "chmod go-w", or trust them with ${TEAM_FOLDERS}=${open}` }
+  )
 }
 
 /** Settings of another user would be followed, and a database in their folder be theirs to read. */
@@ -74,6 +96,7 @@ export async function claimOwnFolders(): Promise<void> {
       throw new NightshiftError('NS_E_PATH_UNSAFE', `other users may put files into ${folder}, which would be obeyed`, {
         remedy: `name a new folder in it, such as ${join(folder, 'nightshift')}`
       })
+    await checkNoTeamFolder(folder)
   }
 }
 
