@@ -155,6 +155,8 @@ export const INCIDENTS = new Collection<Incident>('incident')
 
 /** by hash */
 export const BLOCKS = new Collection<Block>('block')
+/** By hash, the blocks that only others than the owner have pushed. */
+export const GUEST_BLOCKS = new Collection<true>('guest-block')
 interface Registration {
   readonly hash: string
   readonly active: boolean

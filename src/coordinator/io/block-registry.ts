@@ -10,7 +10,7 @@ import { LIMITS } from '../../model/limits.ts'
 import type { BlobStore, Store, Write } from '../../model/services.ts'
 import type { DiskReserve } from '../../util/files/disk-reserve.ts'
 import { memoryOf } from '../../util/json-memory.ts'
-import { BLOCKS, TAGS } from '../tables.ts'
+import { BLOCKS, GUEST_BLOCKS, TAGS } from '../tables.ts'
 import type { ImageCredentials } from './job-images.ts'
 
 /** A block whose files were uploaded before. */
@@ -83,7 +83,12 @@ export class BlockRegistry {
     const hash = blockHash(parts)
     const tag = `${manifest.name}@${manifest.version}`
     if (credentials !== undefined) await this.#credentials.set(hash, credentials, pushed.by)
-    await this.#store.batch([BLOCKS.put(hash, { ...parts, hash })])
+    await this.#oneByOne(async () => {
+      const writes = [BLOCKS.put(hash, { ...parts, hash })]
+      if (pushed.by === undefined) writes.push(GUEST_BLOCKS.delete(hash))
+      else if ((await BLOCKS.get(this.#store, hash)) === undefined) writes.push(GUEST_BLOCKS.put(hash, true))
+      await this.#store.batch(writes)
+    })
     if (register) await this.register({ hash, tag }, pushed.replace)
     return { hash, tag }
   }
@@ -113,7 +118,7 @@ export class BlockRegistry {
   async forget(hash: string, notes: readonly Write[]): Promise<void> {
     await this.#oneByOne(async () => {
       if ((await this.list()).some(({ block }) => block.hash === hash)) return
-      await this.#store.batch([BLOCKS.delete(hash), ...notes])
+      await this.#store.batch([BLOCKS.delete(hash), GUEST_BLOCKS.delete(hash), ...notes])
     })
   }
 
@@ -124,6 +129,14 @@ export class BlockRegistry {
   async find(name: string): Promise<Block> {
     if (name.startsWith('sha256:')) return await this.#byHash(name.slice(7))
     return resolve(name, await this.list()).block
+  }
+
+  /** Whether the owner has pushed a block. One that was forgotten meanwhile is nobody's. */
+  async isOfOwner(hash: string): Promise<boolean> {
+    return await this.#oneByOne(
+      async () =>
+        (await GUEST_BLOCKS.get(this.#store, hash)) === undefined && (await BLOCKS.get(this.#store, hash)) !== undefined
+    )
   }
 
   async list(): Promise<readonly RegisteredBlock[]> {

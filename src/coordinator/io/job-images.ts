@@ -48,7 +48,8 @@ export async function resolveImages(
       })
     }
     const credentials = isPrivate === true ? await io.credentials.get(block.hash, user) : undefined
-    const isForGuest = user !== io.state.config.user
+    // the block's author chose the image, and can run it once it is here
+    const isForGuest = user !== io.state.config.user || !(await io.blocks.isOfOwner(block.hash))
     images[block.hash] ??= await io.images.ensure(container, { credentials, isForGuest, signal: deadline(PULL_MS) })
   }
   return images
