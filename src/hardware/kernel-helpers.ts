@@ -1,4 +1,4 @@
-import { textOf } from './kernel-memory.ts'
+import { kernelText } from './kernel-memory.ts'
 import { cpuMsOf } from './usage.ts'
 
 const KERNEL_THREADS = '/proc/2/task/2/children'
@@ -15,13 +15,13 @@ export class KernelHelpers {
 
   /** Processor time since this was last asked, milliseconds; 0 where the system does not tell. */
   newCpuMs(): number {
-    const threads = textOf(KERNEL_THREADS).match(/\d+/g) ?? [...this.#seen.keys()]
+    const threads = kernelText(KERNEL_THREADS).match(/\d+/g) ?? [...this.#seen.keys()]
     const before = this.#seen
     this.#seen = new Map()
     let newMs = 0
     for (const pid of threads) {
       const known = before.get(pid)
-      const stat = known === null ? '' : textOf(`/proc/${pid}/stat`)
+      const stat = known === null ? '' : kernelText(`/proc/${pid}/stat`)
       // without a free descriptor nothing is read, and all its time would be new afterwards
       const ms = stat === '' ? known : STARTER.test(stat) ? cpuMsOf(stat, 'children') : null
       if (ms !== undefined) this.#seen.set(pid, ms)

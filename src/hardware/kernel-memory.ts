@@ -14,7 +14,7 @@ const ZFS_BYTES = /^size\s+\d+\s+(\d+)/gm
  * Memory that the kernel has for itself, bytes; 0 where the system does not tell. No figure has all of it, so it is
  * what remains of the whole.
  */
-export function kernelBytes(read: (path: string) => string = textOf): number {
+export function kernelBytes(read: (path: string) => string = kernelText): number {
   const [memory, zones] = [read('/proc/meminfo'), read('/proc/zoneinfo')]
   // pages have other sizes on some machines, and both files tell the size of this process
   const [kib, pages] = [sum(read('/proc/self/status'), /^VmSize:\s+(\d+)/gm), sum(read('/proc/self/statm'), /^(\d+)/g)]
@@ -31,7 +31,7 @@ export function kernelBytes(read: (path: string) => string = textOf): number {
  * Whether the kernel is near a limit that is one for all containers and the machine, and far below its memory: that for
  * open files, or half way from where it begins to save on TCP or UDP to where their connections stand still.
  */
-export function isKernelNearLimit(read: (path: string) => string = textOf): boolean {
+export function isKernelNearLimit(read: (path: string) => string = kernelText): boolean {
   const [files = 0, , mostFiles = Infinity] = read('/proc/sys/fs/file-nr').split(/\s+/).map(Number)
   if (files > mostFiles * MOST_FILES_SHARE) return true
   const used = read('/proc/net/sockstat')
@@ -46,7 +46,7 @@ function sum(text: string, numbers: RegExp): number {
 }
 
 /** Empty where it cannot be read. */
-export function textOf(path: string): string {
+export function kernelText(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch {

@@ -124,7 +124,7 @@ it('lets no container go on because younger ones end in its place', async () => 
 it('counts the programs that the kernel starts while containers run as their time, and once', async () => {
   const ticks = new Map([[7, 900]])
   let ownTicks = 0
-  vi.spyOn(memory, 'textOf').mockImplementation(path => {
+  vi.spyOn(memory, 'kernelText').mockImplementation(path => {
     const pid = Number(path.split('/')[2])
     if (pid === 2) return [...ticks.keys()].join(' ')
     return `${pid} (kworker/u4:0-events_unbound) I 2 0 0 0 -1 0 0 0 0 0 0 ${ownTicks++} 0 ${ticks.get(pid)} 20 0`

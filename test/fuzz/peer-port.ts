@@ -47,7 +47,7 @@ export async function tickets(): Promise<Target> {
   const right = Buffer.from(new Tickets(other).make(peerIdFromPrivateKey(own).toString(), 1) ?? [])
   return {
     name: 'tickets',
-    every: 100,
+    every: 10,
     feed: dice => {
       const ticket = dice.chance(0.1) ? right : Buffer.from(mutateBytes(dice, right))
       const isTaken = new Tickets(own, () => true).take(ticket)
