@@ -28,7 +28,7 @@ export function fileLinks({ key, people, jobList }: Service) {
   const make = (request: FastifyRequest, path: string, sha256 = ''): string => {
     const until = Date.now() + LINK_MS
     const [by, keyId] = [request.user.id, request.keyId]
-    const signature = key.sign(`${path} ${by} ${keyId ?? '-'} ${until} ${sha256}`)
+    const signature = key.sign(signedText(path, { by, keyId, until, sha256 }))
     const content = sha256 === '' ? '' : `&sha256=${sha256}`
     const who = keyId === undefined ? `by=${by}` : `by=${by}&keyId=${keyId}`
     return `${request.protocol}://${request.host}${path}?${who}&until=${until}&signature=${signature}${content}`
@@ -42,13 +42,18 @@ export function fileLinks({ key, people, jobList }: Service) {
     /** where all output files of a job are read as one zip archive */
     archive: (request: FastifyRequest, jobId: string) => make(request, `/v1/computing/archives/${jobId}`),
     /** @throws NS_E_UNAUTHORIZED when the address was changed, its time is over, or its user has lost the right */
-    check: (request: FastifyRequest, { by, keyId, until, signature, sha256 = '' }: Signed): void => {
+    check: (request: FastifyRequest, link: Signed): void => {
+      const { by, keyId, until, signature } = link
       const [path = ''] = request.url.split('?')
-      const isValid = until > Date.now() && key.isSigned(`${path} ${by} ${keyId ?? '-'} ${until} ${sha256}`, signature)
+      const isValid = until > Date.now() && key.isSigned(signedText(path, link), signature)
       if (isValid && people.isStill(people.user(by), keyId) && mayUse(people.user(by), request)) return
       throw new NightshiftError('NS_E_UNAUTHORIZED', 'this link is not valid, or not any more', {
         remedy: 'ask for the job again: its answer has a new link'
       })
     }
   }
+}
+
+function signedText(path: string, { by, keyId, until, sha256 = '' }: Omit<Signed, 'signature'>): string {
+  return `${path} ${by} ${keyId ?? '-'} ${until} ${sha256}`
 }

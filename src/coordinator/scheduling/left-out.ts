@@ -26,11 +26,11 @@ const MOST_LEFT_OUT = { agreed: 1 / 2, contested: 1 / 4 } as const
 
 /** True where more are left out, and no more hosts agree on any result of the chunk than may cheat together. */
 export function restsOnFew(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
-  if (!isAdaptive(job)) return false
+  const voters = revealedAttempts(chunk)
+  if (!isAdaptive(job) || voters.length === 0) return false
   const out = new Set(leftOut(state, job))
   const expected = hostsExpected(job)
-  const voters = revealedAttempts(chunk)
-  if (out.size + expected === 0 || voters.length === 0) return false
+  if (out.size + expected === 0) return false
   // each round asks those again that are too dear
   const there = new Set([...workersThere(state, job).filter(worker => !out.has(worker)), ...voters].map(hostOf))
   const hosts = Math.max(expected, new Set([...there, ...[...out].map(hostOf)]).size)

@@ -39,7 +39,8 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
     job.missedAt = now
   } else delete job.missingSince
   // those that are left out could check no numeric class
-  const counted = (hostsAreMissing(job) ? most : expected) - (hosts - hostsOfStrangers(state, taking))
+  const hostsLeftOut = there.length === taking.length ? 0 : hosts - hostsOfStrangers(state, taking)
+  const counted = (hostsAreMissing(job) ? most : expected) - hostsLeftOut
   const { lately } = job
   if (lately === undefined || isTimeUp || counted >= lately.hosts || Math.abs(now - lately.at) >= RETURN_MS)
     job.lately = { hosts: counted, at: now }
