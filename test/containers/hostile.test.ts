@@ -280,6 +280,8 @@ describe.skipIf(WHY_NOT !== undefined || !root)('another user of the machine', (
     })
     try {
       await started
+      // other tests rely on this count to show that nothing stays
+      expect(await rig.left()).toBeGreaterThan(0)
       const arguments_ = execFileSync('ps', ['-eo', 'args', '-ww'], { encoding: 'utf8' }).split(/\s+/)
       const folders = arguments_.filter(text => /\/(results|inputs)\//.test(text) && existsSync(text))
       if (!HAS_ENGINE) expect(folders.length).toBeGreaterThan(1)

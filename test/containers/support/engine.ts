@@ -149,7 +149,7 @@ async function runScript(
 
 /** Containers that this process started without an engine. */
 function runningHere(): number {
-  const door = `/nightshift/${process.pid}-`
+  const door = `/nightshift-containers/${process.pid}-`
   return readdirSync('/proc').filter(pid => {
     try {
       return /^\d+$/.test(pid) && readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes(door)
