@@ -1,4 +1,3 @@
-import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readdir, rename, rmdir, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -6,6 +5,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { requireTrustInPackages, trustFolder } from '../../src/cli/consent.ts'
 import { withHeldFolder } from '../../src/util/files/other-users.ts'
 import { openNew } from '../../src/util/files/replace-file.ts'
+import { addWriter } from '../support/access-list.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
 
@@ -44,24 +44,18 @@ it.each([0o777, 0o1777])('nor where all can add files to it', async mode => {
   await expect(ask('n')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
-/** As "setfacl -m u:65534:rwx", which few machines have: owner, that user, group, mask and others. */
-const ADD_WRITER = `import os, struct, sys
-rights = [(1, 7, -1), (2, 7, 65534), (4, 5, -1), (16, 7, -1), (32, 5, -1)]
-entries = b''.join(struct.pack('<HHi', *entry) for entry in rights)
-os.setxattr(sys.argv[1], 'system.posix_acl_access', struct.pack('<I', 2) + entries)`
-
 it.for(['.', '..'])('nor where an access list lets another user write to %s', async (name, { skip }) => {
   await chmod(join(app, name), 0o775)
   await ask('y')
   await ask('n')
-  if (spawnSync('python3', ['-c', ADD_WRITER, join(app, name)]).status !== 0) skip()
+  if (!addWriter(join(app, name))) skip()
   await expect(ask('n')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
 it('no result is led away there, by a link that comes after the check or one of this user', async ({ skip }) => {
   const [home, out] = [await folder(), join(project, 'out')]
   await mkdir(out)
-  if (spawnSync('python3', ['-c', ADD_WRITER, project]).status !== 0) skip()
+  if (!addWriter(project)) skip()
   await withHeldFolder(join(out, 'keys'), async file => {
     await rename(out, join(project, 'old'))
     await symlink(home, out)

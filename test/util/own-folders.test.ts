@@ -4,6 +4,7 @@ import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 
 import { readOwnerSettings } from '../../src/node/owner-watch.ts'
 import { claimOwnFolders, privateFolder } from '../../src/util/files/private-folder.ts'
 import { cacheFolder } from '../../src/util/paths.ts'
+import { addWriter } from '../support/access-list.ts'
 import { folder } from '../support/folder.ts'
 
 describe.runIf(process.getuid?.() === 0)('a cache that another user could make while the command runs', () => {
@@ -82,5 +83,28 @@ describe.runIf(process.getuid?.() === 0).each([
   it('is taken where they cannot rename it, or cannot get there', async () => {
     for (const team of [await teamFolder(0o3775), await teamFolder(0o2755), await teamFolder(0o777, 0o700)])
       await expect(use(join(team, 'node'))).resolves.not.toThrow()
+  })
+
+  it('is refused where the team has a user of its own, with the number of its group', async () => {
+    const [team, groups] = [await teamFolder(0o2775), process.getgroups?.() ?? []]
+    await lchown(team, 54321, 54321)
+    await expect(use(join(team, 'node'))).resolves.not.toThrow()
+    onTestFinished(() => process.setgroups?.(groups))
+    process.setgroups?.([54321])
+    await expect(use(join(team, 'node'))).rejects.toThrow(`other users may write to ${team},`)
+  })
+
+  it.for(['link', 'closed/inner'])('is refused at %s in one that an access list opens', async (way, { skip }) => {
+    const team = await teamFolder(0o755)
+    await lchown(team, 0, 0)
+    await symlink(await folder(), join(team, 'link'))
+    await mkdir(join(team, 'closed/inner'), { recursive: true, mode: 0o700 })
+    // new folders inherit such a list
+    if (![team, join(team, 'closed/inner')].every(addWriter)) skip()
+    await expect(use(join(team, way, 'node'))).rejects.toThrow(`other users may write to ${team},`)
+  })
+
+  it("is taken in a home that only the user's own group may enter, as on Ubuntu", async () => {
+    await expect(use(join(await teamFolder(0o777, 0o750), 'node'))).resolves.not.toThrow()
   })
 })

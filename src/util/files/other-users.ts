@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { constants, existsSync, fstatSync, readFileSync, type Stats, statSync } from 'node:fs'
+import { constants, existsSync, fstatSync, readFileSync, type Stats } from 'node:fs'
 import {
   access,
   type FileHandle,
@@ -24,7 +24,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 /** As many as the kernel follows. */
 const MOST_LINKS = 40
 const [READ, ENTER] = [4, 1]
-const [STICKY, GROUP_WRITES, ALL_WRITE] = [0o1000, 0o20, 0o2]
+export const [STICKY, GROUP_WRITES, ALL_WRITE] = [0o1000, 0o20, 0o2]
 /** The id of a user or group that is not known. */
 const UNKNOWN = -1
 const ANYBODY: Rights = { uid: UNKNOWN, gid: UNKNOWN, mode: 0 }
@@ -52,25 +52,6 @@ export async function openToOthers(place: string): Promise<string | undefined> {
   return passed[0]?.theirs ?? (isShared(await stat(end)) ? end : await openByAccessList(end))
 }
 
-/** The folders on the way to a place, as far as it is there, in which a group or all users may rename anything. */
-export async function teamFoldersAlong(place: string): Promise<readonly string[]> {
-  const { passed, end } = await wayAlong(resolve(place), { mayBeCut: true })
-  const found: string[] = []
-  for (const { theirs } of passed) {
-    const info = await lstat(theirs)
-    const writes = ALL_WRITE | (info.gid === info.uid || isOwnGroup(info.gid) ? 0 : GROUP_WRITES)
-    if (info.isDirectory() && (info.mode & STICKY) === 0 && (info.mode & writes) !== 0) found.push(theirs)
-  }
-  const listed = await openByAccessList(end)
-  return [...found, ...(listed === undefined ? [] : [listed])].filter(folder => !isBelowClosed(folder))
-}
-
-/** No other user gets there, whatever its own mode says. */
-function isBelowClosed(folder: string): boolean {
-  const above = dirname(folder)
-  return above !== folder && ((statSync(above).mode & 0o011) === 0 || isBelowClosed(above))
-}
-
 /**
  * The nearest folder on a real path that `setfacl` has opened for writing. Linux shows that as a right of the group,
  * also of one that has no other user. Node cannot read such lists, and `ls` marks them with a plus.
@@ -88,7 +69,7 @@ async function openByAccessList(place: string): Promise<string | undefined> {
 /** By folder, as all files of a result may pass it. A new list changes the folder's time. */
 const accessLists = new Map<string, { readonly stamp: string; readonly isThere: boolean }>()
 
-async function hasAccessList(folder: string, { ino, ctimeMs }: Stats): Promise<boolean> {
+export async function hasAccessList(folder: string, { ino, ctimeMs }: Stats): Promise<boolean> {
   const [known, stamp] = [accessLists.get(folder), `${ino} ${ctimeMs}`]
   if (known?.stamp === stamp) return known.isThere
   const listed = await promisify(execFile)('ls', ['-ldn', folder], { cwd: sep }).catch(() => undefined)
@@ -329,7 +310,7 @@ interface Way {
 }
 
 /** The way of the system along an absolute path. */
-async function wayAlong(path: string, { mayBeCut = false } = {}): Promise<Way> {
+export async function wayAlong(path: string, { mayBeCut = false } = {}): Promise<Way> {
   if (process.platform === 'win32') return { passed: [], end: path }
   const passed: Passed[] = []
   const names = path.split(sep)
@@ -372,7 +353,7 @@ function otherOwner(info: Stats): Rights | undefined {
 }
 
 /** Many systems give each user a group of the same number or name, and let it write to all that the user makes. */
-function isOwnGroup(gid: number): boolean {
+export function isOwnGroup(gid: number): boolean {
   if (gid === 0 || (gid === process.getgid?.() && gid === process.getuid?.())) return true
   try {
     // not that of the process, which is another one after "newgrp docker"

@@ -3,7 +3,8 @@ import { homedir } from 'node:os'
 import { delimiter, isAbsolute, join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder, privateFolders } from '../paths.ts'
-import { checkOwner, folderContains, isFreeForAll, isShared, teamFoldersAlong } from './other-users.ts'
+import { checkOwner, folderContains, isFreeForAll, isShared } from './other-users.ts'
+import { teamFoldersAlong } from './team-folders.ts'
 
 /**
  * Makes a folder that only this user can enter. One that was there before is closed to others, together with all that
