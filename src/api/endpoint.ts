@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { isAlive, processMark } from '../execution/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { obeyedText } from '../util/files/other-users.ts'
+import { checkNoTeamFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 
 /** The address of a node's HTTP API, and the token it asks for. */
@@ -59,6 +60,7 @@ export async function readEndpoint(dataDir: string): Promise<Endpoint | undefine
     )
   })
   if (text === undefined) return undefined
+  await checkNoTeamFolder(file)
   const { url, token, pageUrl, ca, pid, boot, mark } = readObject(text, file)
   // the HTTP client would reject a token that no header can carry, and quote it in its message
   if (typeof url !== 'string' || !URL.canParse(url) || typeof token !== 'string' || !/^[\w-]{1,256}$/.test(token)) {

@@ -7,7 +7,7 @@ import { createNetworkKey } from '../network/network-key.ts'
 import type { Beside } from '../node/own-cluster.ts'
 import { clusterFile, crewMemberFolder } from '../util/paths.ts'
 import { checkOwner, ownText } from '../util/files/other-users.ts'
-import { privateFolder } from '../util/files/private-folder.ts'
+import { checkNoTeamFolder, privateFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import type { WorkerFaults } from './chaos/faults.ts'
 import {
@@ -73,6 +73,7 @@ export async function readCluster(dir: string): Promise<Cluster | undefined> {
     })
   // their link may lead to another cluster of this user, and a moment later to a file of theirs
   await checkOwner(file)
+  await checkNoTeamFolder(file)
   const text = await ownText(file).catch(() => undefined)
   // it is removed with its folder, so that must be this one, whatever the file says
   return text === undefined ? undefined : { ...(JSON.parse(text) as Cluster), dir }

@@ -5,7 +5,7 @@ import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
 import { ownText } from '../util/files/other-users.ts'
-import { checkOwnFolder } from '../util/files/private-folder.ts'
+import { checkNoTeamFolder, checkOwnFolder } from '../util/files/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
 
 /** Where in its data folder a node keeps its database, and the second copy of it. */
@@ -20,6 +20,7 @@ export function storeFolders(dataDir: string): { readonly dir: string; readonly 
  */
 export async function checkDataFolder(dataDir: string): Promise<void> {
   await checkOwnFolder(dataDir)
+  await checkNoTeamFolder(dataDir)
   for (const name of await readdir(dataDir))
     if (/^(state(\.building|\.repaired)?|mirror|archive)$/iu.test(name)) await checkLinks(join(dataDir, name))
 }

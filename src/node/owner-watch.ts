@@ -95,6 +95,7 @@ export async function readOwnerSettings(dataDir: string, options: OwnerOptions):
 /** Replaces the settings whole, after checking them, so that a running node never reads half of them. */
 export async function writeOwnerSettings(file: string, settings: object): Promise<OwnerRules> {
   const rules = rulesOf(settings)
+  await checkNoTeamFolder(file)
   try {
     // a link of another user could lead to the settings of another worker
     await checkOwner(dirname(file))

@@ -1,4 +1,4 @@
-import { chmod, lchown, readdir, symlink } from 'node:fs/promises'
+import { chmod, lchown, readdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { nightshift } from '../support/command.ts'
@@ -36,5 +36,27 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
       ['image', 'import', link, '--data', mine]
     ])
       expect.soft((await nightshift(...words)).stderr).toContain("by way of another user's folder or link")
+  })
+})
+
+describe("a folder of --data in a team's folder, which they have swapped", () => {
+  it.each([
+    'job list',
+    'cluster down',
+    'config set idle.cpu 50',
+    'ledger verify',
+    'coordinator',
+    'service install --dry-run worker'
+  ])('is refused by "%s", before anything is sent or changed', async command => {
+    const team = await folder()
+    const other = await folder({
+      'api.json': { url: 'http://127.0.0.1:1', token: 'token' },
+      'cluster.json': { workers: [], coordinator: {} },
+      'mirror/LOCK': ''
+    })
+    await Promise.all([chmod(team, 0o777), chmod(other, 0o755), symlink(other, join(team, 'node'))])
+    const { stdout, stderr } = await nightshift(...command.split(' '), '--data', join(team, 'node'))
+    expect(stdout + stderr).toContain(`other users may write to ${team},`)
+    expect((await stat(other)).mode & 0o777).toBe(0o755)
   })
 })

@@ -8,7 +8,7 @@ import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
-import { TEAM_FOLDERS } from '../../util/files/private-folder.ts'
+import { checkNoTeamFolder, TEAM_FOLDERS } from '../../util/files/private-folder.ts'
 import { cacheFolder, dataFolder, foldersByVariable } from '../../util/paths.ts'
 import { builtProgram } from '../../util/program-files.ts'
 import { replaceFile } from '../../util/files/replace-file.ts'
@@ -193,6 +193,10 @@ async function checkOptions(role: ServiceRole, options: readonly string[]): Prom
       `"nightshift ${[role, ...options].join(' ')}" would not start: ${errorMessage(error)}`
     )
   }
+  // in a user namespace the service cannot tell the group of a team from that of root
+  const { data, config } = command.opts<{ data?: string; config?: string }>()
+  if (data !== undefined) await checkNoTeamFolder(dirname(resolve(data)))
+  if (config !== undefined) await checkNoTeamFolder(config)
 }
 
 /** Drains the node first. */

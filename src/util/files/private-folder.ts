@@ -1,6 +1,6 @@
 import { chmod, lstat, mkdir, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { delimiter, isAbsolute, join, resolve } from 'node:path'
+import { delimiter, dirname, isAbsolute, join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder, privateFolders } from '../paths.ts'
 import { checkOwner, folderContains, isFreeForAll, isShared } from './other-users.ts'
@@ -13,6 +13,8 @@ import { teamFoldersAlong } from './team-folders.ts'
  * NS_E_PATH_UNSAFE where others could put another in its place
  */
 export async function privateFolder(path: string): Promise<void> {
+  // first, as their link could have any folder of this user closed
+  await checkNoTeamFolder(dirname(resolve(path)))
   await mkdir(path, { recursive: true, mode: 0o700 })
   if (process.platform === 'win32') return
   await checkOwnFolder(path)
