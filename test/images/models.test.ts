@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { mkdir, readdir, readFile, readlink, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, readdir, readFile, readlink, symlink, writeFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -135,6 +135,16 @@ describe('a model of a folder', () => {
       code: 'NS_E_IMAGE',
       remedy: expect.stringContaining('folder') as string
     })
+  })
+
+  it("gets no file of this user by a link in a team's folder, but those beside it", async () => {
+    const dir = await folder({ 'team/blobs/1': 'weights', 'team/tuned/config.json': '{}', key: 'secret' })
+    await chmod(join(dir, 'team'), 0o777)
+    const place = async () => await placeModel({ name: 'me/tuned', folder: 'team/tuned' }, dir, await folder(), options)
+    await symlink('../blobs/1', join(dir, 'team/tuned/weights'))
+    await place()
+    await symlink(join(dir, 'key'), join(dir, 'team/tuned/notes'))
+    await expect(place()).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 
   it('must have a name that is a name', async () => {

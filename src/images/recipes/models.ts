@@ -1,7 +1,8 @@
-import { cp, mkdir, readdir, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, readdir, stat, symlink, writeFile } from 'node:fs/promises'
 import { dirname, join, relative, resolve } from 'node:path'
 import picomatch from 'picomatch'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { fileBytes } from '../../util/files/other-users.ts'
 import type { Tell } from './debian.ts'
 import { ModelHub } from './model-hub.ts'
 import type { ModelPart } from './recipe.ts'
@@ -49,7 +50,10 @@ export async function folderState({ folder, files }: ModelPart, dir: string): Pr
 async function copyModel(from: string, files: readonly string[] | undefined, to: string): Promise<void> {
   for (const path of await modelFiles(from, files)) {
     await mkdir(dirname(join(to, path)), { recursive: true })
-    await cp(join(from, path), join(to, path), { dereference: true })
+    const mode = (await stat(join(from, path))).mode & 0o777
+    // models are often kept with a team, and all users of a coordinator can read its images
+    await writeFile(join(to, path), fileBytes(join(from, path), { highWaterMark: 1024 * 1024 }))
+    await chmod(join(to, path), mode)
   }
 }
 
