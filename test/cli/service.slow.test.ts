@@ -1,12 +1,12 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { chmod, mkdir, readFile, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, readFile, stat, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import {
   commandInPlist,
   commandInUnit,
@@ -224,6 +224,14 @@ exit 0
     expect(await readFile(join(dir, 'told'), 'utf8')).not.toMatch(/restart/)
     other.close()
   }, 120_000)
+
+  it('makes no folder that a group may write to, whatever the umask', async () => {
+    const { dir, env } = await systemdThatSays('failed failed 0 0')
+    const before = process.umask(0o002)
+    onTestFinished(() => void process.umask(before))
+    await nightshift({ ...env, XDG_CONFIG_HOME: join(dir, 'new') }, 'install', 'worker')
+    for (const name of ['new', 'new/systemd/user']) expect((await stat(join(dir, name))).mode & 0o022).toBe(0)
+  })
 
   it('says why a service fails again and again, and shows its log as text', async () => {
     const log =

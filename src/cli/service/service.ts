@@ -106,7 +106,8 @@ async function installRole(role: ServiceRole, given: readonly string[], command:
   const isSame = (await installedFile(manager, role)) === text
   const { active, pid } = isSame ? await manager.state(role) : { active: false }
   if (!isSame) {
-    await mkdir(dirname(file), { recursive: true })
+    // by the umask, a group could swap the service, and the settings beside it
+    await mkdir(dirname(file), { recursive: true, mode: 0o700 })
     await replaceFile(file, text, { mode: 0o644 })
     await manager.enable(role)
     if (command.output !== 'json') say(`${file} is installed; the ${role} starts …`)
