@@ -1,8 +1,10 @@
+import { win32 } from 'node:path'
 import type { OpenPlace } from '../coordinator/io/coordinator-io.ts'
 import { isRemote, kindOf } from '../model/address.ts'
 import type { DataLocation } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Submission } from '../model/job.ts'
+import { pathProblem } from '../model/paths.ts'
 import { type Login, nameOfPlace, placeOf } from '../sources/locations.ts'
 import type { Connections } from '../sources/network-guard.ts'
 import { openRemoteStore } from '../sources/remote-stores.ts'
@@ -30,8 +32,9 @@ export class Places {
   async open({ id, user }: { readonly id: string; readonly user: string }, location: DataLocation): Promise<OpenPlace> {
     const { uploads, connections } = this.#context
     if (kindOf(location) === 'file') {
-      const { name } = location.params ?? {}
-      const file = typeof name === 'string' && name !== '' ? name : 'data.bin'
+      const name = firstText(location.params?.['name'])
+      // a client may name it by its whole path
+      const file = [name, win32.basename(name)].find(path => pathProblem(path) === undefined) ?? 'data.bin'
       return { store: uploads.store(id, file), name: 'the upload' }
     }
     const safe = this.sealed(user, location)

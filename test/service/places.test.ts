@@ -45,3 +45,16 @@ it("a stranger's server that has the input is not shown the key that the job has
   await set('http')
   expect(await read('mine')).toBe('zoe:for http')
 })
+
+it.each([
+  ['logs/a.csv', 'logs/a.csv'],
+  ['../../a.csv', 'a.csv'],
+  ['C:\\logs\\a.csv', 'a.csv'],
+  ['a/..', 'data.bin'],
+  ['', 'data.bin']
+])('an upload that is called "%s" comes to engines as %s', async (name, path) => {
+  const places = new Places({ uploads: new Uploads(await folder()) } as ConstructorParameters<typeof Places>[0])
+  const job = { id: 'j-abcdefghijklmnop', user: 'eve' }
+  const { store } = await places.open(job, { dataSourceDescriptor: 'file', params: { name } })
+  expect(await store.list(new AbortController().signal)).toMatchObject([{ path }])
+})
