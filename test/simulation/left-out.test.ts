@@ -12,8 +12,8 @@ const JOBS = { unproven: VERIFIED, 'too dear': CHEAP }
 const KINDS = ['unproven', 'too dear'] as const
 
 /** Ten hosts. So many are proven and cheap; the others are honest, and have worked here. */
-function tenHosts(liars: number, honest: number, platforms: readonly string[] = []): SimulatedNetwork {
-  const net = new SimulatedNetwork(1, { platforms, unchecked: true })
+function tenHosts(liars: number, honest: number, platforms: readonly string[] = [], seed = 1): SimulatedNetwork {
+  const net = new SimulatedNetwork(seed, { platforms, unchecked: true })
   const add = (name: string, more = {}): void => net.addWorker(name, { taskMs: 1000, slots: 1, network: name, ...more })
   for (let i = 0; i < liars; i++) add(`x${i}`, { priceLevel: 100, slots: 4, lies: true, coalition: 'x' })
   for (let i = 0; i < honest; i++) add(`w${i}`, { priceLevel: 100 })
@@ -45,6 +45,14 @@ for (const kind of KINDS) {
     const net = tenHosts(3, 2)
     expect(run(net, JOBS[kind]).state).toBe('STALLED')
     expect([...net.coordinator.reputations.keys()].filter(isHostName)).toEqual([])
+  })
+
+  it.each([2, 3])(`they pass no audit by luck beside %i honest hosts, where the others are ${kind}`, honest => {
+    for (const seed of [1, 2, 3]) {
+      const net = tenHosts(3, honest, [], seed)
+      run(net, JOBS[kind])
+      expect(net.wrong(ID)).toEqual([])
+    }
   })
 
   it(`a reference run catches them, where the others are ${kind}`, () => {

@@ -26,17 +26,30 @@ const MOST_LEFT_OUT = { agreed: 1 / 2, contested: 1 / 4 } as const
 
 /** True where more are left out, and no more hosts agree on any result of the chunk than may cheat together. */
 export function restsOnFew(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  const isAgreed = new Set(revealedAttempts(chunk).map(countedValue)).size === 1
+  return shareLeftOut(state, job, chunk) > MOST_LEFT_OUT[isAgreed ? 'agreed' : 'contested']
+}
+
+/**
+ * How many checks of a chunk count as one. With half of the hosts left out, the lot falls on a coalition in 60 % of
+ * the draws, and in less than 30 % three times in a row. A coalition alone cannot make a job dearer that way.
+ */
+export function checksForOne(state: CoordinatorState, job: Job, chunk: Chunk): number {
+  return shareLeftOut(state, job, chunk) > COALITION ? 3 : 1
+}
+
+/** Share of the hosts that are left out; 0 once more agree on a result of the chunk than may cheat together. */
+function shareLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): number {
   const voters = revealedAttempts(chunk)
-  if (!isAdaptive(job) || voters.length === 0) return false
+  if (!isAdaptive(job) || voters.length === 0) return 0
   const out = new Set(leftOut(state, job))
   const expected = hostsExpected(job)
-  if (out.size + expected === 0) return false
+  if (out.size + expected === 0) return 0
   // each round asks those again that are too dear
   const there = new Set([...workersThere(state, job).filter(worker => !out.has(worker)), ...voters].map(hostOf))
   const hosts = Math.max(expected, new Set([...there, ...[...out].map(hostOf)]).size)
   const votes = [...countsOf(voters.map(countedValue)).values()]
-  const most = MOST_LEFT_OUT[votes.length === 1 ? 'agreed' : 'contested']
-  return hosts - there.size > most * hosts && Math.max(...votes) <= COALITION * hosts
+  return Math.max(...votes) > COALITION * hosts ? 0 : (hosts - there.size) / hosts
 }
 
 /** After a break those that are left out may not be back yet. Nobody is missed before a round has ended. */

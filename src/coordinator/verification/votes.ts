@@ -6,7 +6,7 @@ import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } fr
 import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
 import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
 import { canBeTaken, mayRun } from '../scheduling/eligibility.ts'
-import { restsOnFew } from '../scheduling/left-out.ts'
+import { checksForOne, restsOnFew } from '../scheduling/left-out.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, independentAmong, isProven, weighedVote } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
@@ -30,7 +30,7 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   // a run too many would fail the chunk
   if (chunk.quorum < MOST_CONTESTED && restsOnFew(state, job, chunk)) return false
   const unheard = unheardOn(state, job, chunk, value)
-  const checks = checksOf(chunk, value).length - unheard.length
+  const checks = Math.floor((checksOf(chunk, value).length - unheard.length) / checksForOne(state, job, chunk))
   const areProven = voters.every(
     voter => countedValue(voter) === value && isProven(state, job, voter.worker, now, voter.network)
   )
@@ -174,7 +174,7 @@ const MOST_CONTESTED = 5 * MOST_REPLICAS
 
 export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
   if (lacksChecks(state, job, chunk)) return MOST_CONTESTED
-  if (!chunk.disputed && restsOnFew(state, job, chunk)) return MOST_CONTESTED
+  if (!chunk.disputed && checksForOne(state, job, chunk) > 1) return MOST_CONTESTED
   // the two further checks must not fail a chunk that had copies
   if (!chunk.disputed) return MOST_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)
   const values = revealedAttempts(chunk).map(countedValue)
