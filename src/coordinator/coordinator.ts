@@ -15,6 +15,7 @@ import { findAttempt } from './scheduling/attempts.ts'
 import { onBid, onNoBid, runAuction } from './scheduling/auction.ts'
 import { leaseExtraRun } from './scheduling/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
+import { noteUndecided } from './scheduling/credit.ts'
 import { countHosts } from './scheduling/missing-hosts.ts'
 import { copyStragglers } from './scheduling/stragglers.ts'
 import {
@@ -266,6 +267,7 @@ function handleTick(turn: Turn): void {
   const stoodStill = heardNothingMs > STOOD_STILL_MS
   state.tickedAt = now
   if (stoodStill) state.heardSince = now
+  noteUndecided(turn)
   const jobs = jobsOfTurn(state)
   for (const job of jobs) {
     if (endAtTimeout(turn, job)) continue

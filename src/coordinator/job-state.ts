@@ -175,6 +175,8 @@ export interface JobRecord {
   areLotsKnown?: true
   /** the most hosts of strangers that took part at a time, see scheduling/missing-hosts.ts */
   mostHosts?: number
+  /** it has left out more hosts than may cheat together, see scheduling/left-out.ts */
+  leftManyOut?: true
 
   // what came of it
   /** output files, listed under a key of their own */

@@ -41,6 +41,8 @@ export interface WorkerView {
   readonly warm: Set<string>
   /** it asked to be paid, and has not acknowledged a receipt since */
   settleAsked?: boolean
+  /** when it last had runs that were not decided; unset once that is a while ago */
+  undecidedAt?: number
   /** when its greeting was last looked at; unset since it connected */
   greetedAt?: number
   /** when it was last sent receipts */

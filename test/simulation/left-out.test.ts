@@ -86,3 +86,40 @@ it('strangers that never had a result accepted do not stop a job for proven work
   for (const name of net.workers.keys()) if (name.startsWith('out')) net.coordinator.reputations.delete(name)
   expect(run(net, VERIFIED).state).toBe('COMPLETED')
 })
+
+const OPEN = simulatedJob(ID, { replicas: undefined, estimate: 1 })
+
+/** The others answer each round that they wait for their pay, although they are owed nothing. */
+function withoutCredit(net: SimulatedNetwork): SimulatedNetwork {
+  const hear = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    if (event.kind !== 'message' || !event.peer.startsWith('out') || event.message.bid === undefined) return hear(event)
+    const { jobId, round } = event.message.bid
+    hear({ ...event, message: { noBid: { jobId, round, reason: { code: 'CREDIT_LIMIT', text: 'pay first' } } } })
+  }
+  return net
+}
+
+it.each([4, 5])('a job ends at %i hosts of ten, where the others wait for pay that nobody owes them', honest => {
+  expect(run(withoutCredit(tenHosts(0, honest)), OPEN).state).toBe('COMPLETED')
+})
+
+it.each([0, 2])('three liars of ten do not win beside %i honest hosts, where the others give no credit', honest => {
+  const net = withoutCredit(tenHosts(3, honest))
+  const record = run(net, OPEN)
+  expect(net.wrong(ID)).toEqual([])
+  expect(record.reason?.text).toContain('may cheat together')
+  cut(net, [...net.workers.keys()])(['x0', 'x1', 'x2'])
+  net.run(20_000)
+  expect(net.wrong(ID)).toEqual([])
+})
+
+it('hosts count that have rejected the coordinator for its debts, and so make no offer', () => {
+  const net = tenHosts(3, 0)
+  const message = { refusal: { reason: { code: 'CREDIT_LIMIT', text: 'pay first' } } }
+  for (const peer of net.workers.keys())
+    if (peer.startsWith('out')) net.onCoordinator({ kind: 'message', peer, message })
+  net.submit(structuredClone(OPEN), 30)
+  net.run(30_000)
+  expect(net.wrong(ID)).toEqual([])
+})

@@ -94,8 +94,29 @@ function votesOfNewcomers({ policy: { epsilon } }: Job): number {
 /** Workers that do not bid until they are paid. They are there all the same. */
 export function outOfCredit(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...job.explanations].flatMap(([peer, [why]]) =>
-    why?.code === 'CREDIT_LIMIT' ? (state.workers.get(peer) ?? []) : []
+    why?.code === 'CREDIT_LIMIT' && hasPayToCome(state, peer) ? (state.workers.get(peer) ?? []) : []
   )
+}
+
+/** Any stranger can say that it waits for its pay. Where none is to come, a job would wait for good. */
+export function hasPayToCome(state: CoordinatorState, peer: string): boolean {
+  return state.workers.get(peer)?.undecidedAt !== undefined || hasUndecided(state, peer)
+}
+
+/** What is decided does not count: a worker gets that when it asks. */
+function hasUndecided({ ledger, unpaid }: CoordinatorState, peer: string): boolean {
+  return ledger.account(peerAccount(peer)).creditsPending > (unpaid.get(peer) ?? 0n)
+}
+
+/** Time for a worker to be paid, and to bid in the next round. */
+const BIDS_AGAIN_MS = 10_000
+
+/** At each tick. */
+export function noteUndecided({ state, now }: Turn): void {
+  for (const worker of state.workers.values()) {
+    if (hasUndecided(state, worker.peer)) worker.undecidedAt = now
+    else if (Math.abs(now - (worker.undecidedAt ?? now)) > BIDS_AGAIN_MS) delete worker.undecidedAt
+  }
 }
 
 /** Workers whose results of these chunks are not decided. They may bid no more until these are paid. */

@@ -4,16 +4,18 @@ import { countsOf } from '../../util/counts.ts'
 import { countedValue, hostOf, revealedAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
-import { workersThere } from './credit.ts'
+import { hasPayToCome, workersThere } from './credit.ts'
 import { COALITION, isAdaptive, reputationOf } from './trust.ts'
 
 // Those that cheat together are proven first, and ask any price. So a job for proven or for cheap workers may have no
 // others, although they are few among the hosts that could run it.
 
-/** Workers that could run the job, if they were proven or asked less. */
+/** Workers that could run the job, if they were proven, asked less or gave credit. */
 export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...job.explanations].flatMap(([peer, [why]]) => {
     const worker = state.workers.get(peer)
+    // one that has rejected the coordinator for its debts makes no offer
+    if (why?.code === 'CREDIT_LIMIT') return worker === undefined || hasPayToCome(state, peer) ? [] : [worker]
     // without a result, strangers could stop a job that is not for them just by being there
     const isUnproven = why?.code === 'NOT_ESTABLISHED' && reputationOf(state, peer).successes > 0
     if (worker?.offer === undefined || (!isUnproven && why?.code !== 'PRICE_TOO_HIGH')) return []
@@ -55,12 +57,12 @@ function shareLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): number {
 /** After a break those that are left out may not be back yet. Nobody is missed before a round has ended. */
 function hostsExpected({ record, round, missingSince }: Job): number {
   const { trust, maxPrice } = record.spec.config
-  const choosesWorkers = trust === 'verified' || maxPrice !== undefined
+  const choosesWorkers = trust === 'verified' || maxPrice !== undefined || record.leftManyOut === true
   return choosesWorkers && (round !== undefined || missingSince !== undefined) ? (record.mostHosts ?? 0) : 0
 }
 
 export const MANY_LEFT_OUT: Reason = reason(
   'NO_MATCHING_WORKER',
-  'many workers are not proven or too dear for it, and the others may cheat together: submit with --trust open, ' +
-    'a higher --max-price or --replicas, or trust a worker with "coordinator --trust <peer>"'
+  'many workers are not proven, too dear or give no credit, and the others may cheat together: submit with ' +
+    '--trust open, a higher --max-price or --replicas, or trust a worker with "coordinator --trust <peer>"'
 )

@@ -30,6 +30,11 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
     record.mostHosts = most
     turn.saveJob(job)
   }
+  const out = there.length === taking.length ? 0 : hosts - hostsOfStrangers(state, taking)
+  if (out > COALITION * hosts && record.leftManyOut !== true) {
+    record.leftManyOut = true
+    turn.saveJob(job)
+  }
   // the time would never begin for machines of the owner that are left alone
   const areOwnAlone = hosts === 0 && there.length > 0
   const isTooSoon = !hostsAreMissing(job) && Math.abs(now - (job.missedAt ?? -Infinity)) < AGAIN_AFTER_MS
@@ -39,8 +44,7 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
     job.missedAt = now
   } else delete job.missingSince
   // those that are left out could check no numeric class
-  const hostsLeftOut = there.length === taking.length ? 0 : hosts - hostsOfStrangers(state, taking)
-  const counted = (hostsAreMissing(job) ? most : expected) - hostsLeftOut
+  const counted = (hostsAreMissing(job) ? most : expected) - out
   const { lately } = job
   if (lately === undefined || isTimeUp || counted >= lately.hosts || Math.abs(now - lately.at) >= RETURN_MS)
     job.lately = { hosts: counted, at: now }
