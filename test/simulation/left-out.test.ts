@@ -123,3 +123,24 @@ it('hosts count that have rejected the coordinator for its debts, and so make no
   net.run(30_000)
   expect(net.wrong(ID)).toEqual([])
 })
+
+/** The others are as a stranger leaves them who has used up a quota of theirs. */
+function atQuota(net: SimulatedNetwork, code: string): SimulatedNetwork {
+  const hear = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    if (event.kind !== 'message' || !event.peer.startsWith('out') || event.message.offer === undefined)
+      return hear(event)
+    const offer = { ...event.message.offer, diskMiB: 0, suspended: { code, text: 'used up' } }
+    hear({ ...event, message: { offer } })
+  }
+  net.quiet(60_000)
+  return net
+}
+
+it.each(['TRAFFIC_QUOTA', 'DISK_QUOTA'])('three liars of ten do not win where the others are at %s', code => {
+  const net = atQuota(tenHosts(3, 0), code)
+  const record = run(net, OPEN)
+  expect(net.wrong(ID)).toEqual([])
+  expect(record.reason?.text).toContain('may cheat together')
+  expect(run(atQuota(tenHosts(0, 4), code), OPEN).state).toBe('COMPLETED')
+})

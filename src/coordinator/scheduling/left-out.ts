@@ -1,5 +1,5 @@
 import { mismatches } from '../../market/pricing.ts'
-import { type Reason, reason } from '../../model/reasons.ts'
+import { type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
 import { countsOf } from '../../util/counts.ts'
 import { countedValue, hostOf, revealedAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
@@ -10,16 +10,22 @@ import { COALITION, isAdaptive, reputationOf } from './trust.ts'
 // Those that cheat together are proven first, and ask any price. So a job for proven or for cheap workers may have no
 // others, although they are few among the hosts that could run it.
 
-/** Workers that could run the job, if they were proven, asked less or gave credit. */
+/** A stranger can use these up at all honest workers. */
+const QUOTAS: readonly (ReasonCode | undefined)[] = ['TRAFFIC_QUOTA', 'DISK_QUOTA']
+
+/** Workers that could run the job, if they were proven, asked less, gave credit or had some of their quota left. */
 export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...job.explanations].flatMap(([peer, [why]]) => {
     const worker = state.workers.get(peer)
     // one that has rejected the coordinator for its debts makes no offer
     if (why?.code === 'CREDIT_LIMIT') return worker === undefined || hasPayToCome(state, peer) ? [] : [worker]
+    const isAtQuota = QUOTAS.includes(why?.code)
     // without a result, strangers could stop a job that is not for them just by being there
-    const isUnproven = why?.code === 'NOT_ESTABLISHED' && reputationOf(state, peer).successes > 0
-    if (worker?.offer === undefined || (!isUnproven && why?.code !== 'PRICE_TOO_HIGH')) return []
-    return mismatches(job.needs, worker.offer).length === 0 ? [worker] : []
+    const hasWorked = (isAtQuota || why?.code === 'NOT_ESTABLISHED') && reputationOf(state, peer).successes > 0
+    if (worker?.offer === undefined || (!hasWorked && why?.code !== 'PRICE_TOO_HIGH')) return []
+    return mismatches(job.needs, worker.offer).every(({ code }) => isAtQuota && code === 'DISK_TOO_SMALL')
+      ? [worker]
+      : []
   })
 }
 
@@ -63,6 +69,7 @@ function hostsExpected({ record, round, missingSince }: Job): number {
 
 export const MANY_LEFT_OUT: Reason = reason(
   'NO_MATCHING_WORKER',
-  'many workers are not proven, too dear or give no credit, and the others may cheat together: submit with ' +
-    '--trust open, a higher --max-price or --replicas, or trust a worker with "coordinator --trust <peer>"'
+  'many workers are not proven, too dear, or out of credit or quota, and the others may cheat together: ' +
+    'submit with --trust open, a higher --max-price or --replicas, ' +
+    'or trust a worker with "coordinator --trust <peer>"'
 )
