@@ -132,7 +132,7 @@ export async function localNetwork(dir: string): Promise<readonly string[]> {
   await privateFolder(dir)
   const key = join(dir, 'network.key')
   if (!existsSync(key)) await createNetworkKey(key)
-  const own = ['--network-key', key, '--allow-process-isolation']
+  const own = ['--network-key', key, '--allow-process-isolation', '--containers-of-others']
   return ['--listen', '/ip4/127.0.0.1/tcp/0', '--no-mdns', '--profile', 'local', ...own]
 }
 

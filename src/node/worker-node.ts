@@ -380,12 +380,13 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
 function offeredBy(
   sandboxes: ReadonlyMap<string, Executor>,
   containers: ContainerExecutor | false,
-  { reach, log }: Pick<WorkerOptions, 'reach' | 'log'>
+  { reach, log, containers: options }: Pick<WorkerOptions, 'reach' | 'log' | 'containers'>
 ): Offered {
   if (containers === false) return { ...NOTHING_OFFERED, platforms: [...sandboxes.keys()] }
   const { exposure } = containers
+  const level = options?.ofOthers === true ? 'warn' : 'info'
   if (exposure !== undefined)
-    log.warn({ remedy: exposure.remedy }, `this machine takes no containers of other people: ${exposure.text}`)
+    log[level]({ remedy: exposure.remedy }, `this machine takes no containers of other people: ${exposure.text}`)
   return {
     platforms: [containers.platform, ...sandboxes.keys()],
     runtimes: containers.features?.runtimes ?? [],

@@ -43,7 +43,7 @@ function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember
   if (!ofMember && (isPrivate === true || isOwn(state, peer))) return undefined
   return reason(
     'NOT_OWN_MACHINE',
-    `this machine runs containers only for jobs of its owner: ${exposure}; "nightshift doctor" there says what helps`
+    `this machine runs containers only for jobs of its owner: ${exposure}; its log says what helps`
   )
 }
 

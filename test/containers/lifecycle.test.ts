@@ -2,7 +2,7 @@ import { readdirSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
@@ -44,6 +44,7 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
         '--peer',
         coordinator.addresses[0] ?? '',
         '--allow-process-isolation',
+        '--containers-of-others',
         '--slots',
         '1'
       ]
@@ -87,6 +88,28 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
       await again.stop()
       await coordinator.stop()
       await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 10_000 })
+    },
+    120_000
+  )
+
+  it.runIf(SLOW).each([
+    ['no containers to a stranger', false],
+    ["containers to its owner's coordinator", true]
+  ])(
+    'without --containers-of-others a worker offers %s, and names the option',
+    async (_, isOwn) => {
+      const coordinator = await startNode('coordinator', join(dir, `asking-${isOwn}`), ['--no-containers'])
+      onTestFinished(async () => await coordinator.stop())
+      const worker = await startNode('worker', join(dir, `closed-${isOwn}`), [
+        ...['--engine', SOCKET ?? '', '--peer', coordinator.addresses[0] ?? ''],
+        ...(isOwn ? ['--own', coordinator.peerId] : [])
+      ])
+      onTestFinished(async () => await worker.stop())
+      const api = await Api.of(coordinator.dataDir)
+      const machines = async (): Promise<string> => JSON.stringify(await api.call('GET', '/v1/computing/machines'))
+      await expect.poll(machines, { timeout: 60_000 }).toContain('"wasm"')
+      expect((await machines()).includes('"docker"')).toBe(isOwn)
+      expect(worker.log()).toContain('--containers-of-others')
     },
     120_000
   )
@@ -201,7 +224,8 @@ describe.skipIf((WHY_NOT ?? PrivateEngine.whyNot()) !== undefined)('an engine th
         engine.socket,
         '--peer',
         coordinator.addresses[0] ?? '',
-        '--allow-process-isolation'
+        '--allow-process-isolation',
+        '--containers-of-others'
       ])
       nodes.push(worker)
       const platforms = async (): Promise<readonly string[]> =>

@@ -22,7 +22,7 @@ it.runIf(canRunAsNobody).each([
     'worker',
     join(home, 'data'),
     [
-      ...['--listen', '/ip4/127.0.0.1/tcp/0', '--profile', 'local', '--engine', 'none'],
+      ...['--listen', '/ip4/127.0.0.1/tcp/0', '--profile', 'local', '--engine', 'none', '--containers-of-others'],
       ...['--peer', coordinator.addresses[0] ?? '', ...(isOwn ? ['--own', coordinator.peerId] : [])]
     ],
     { HOME: home, NIGHTSHIFT_CACHE: join(home, 'cache') }

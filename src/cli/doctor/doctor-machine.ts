@@ -173,8 +173,10 @@ async function containers(): Promise<readonly Finding[]> {
 /** @param engine undefined: containers run in bubblewrap */
 async function exposure(engine?: EngineInfo): Promise<readonly Finding[]> {
   const found = exposureToContainers(engine?.limitsMemory ?? (await ControlGroups.open()) !== undefined)
-  if (found === undefined) return []
-  return [note('EXPOSURE', `a node here takes no containers of other people: ${found.text}`, found.remedy)]
+  if (found === undefined)
+    return [ok('EXPOSURE', 'a node here takes containers of other people only with --containers-of-others')]
+  const text = `a node here takes no containers of other people, even with --containers-of-others: ${found.text}`
+  return [note('EXPOSURE', text, found.remedy)]
 }
 
 async function capacity(): Promise<readonly Finding[]> {

@@ -24,6 +24,7 @@ export interface NodeCommand {
   readonly networkKey?: string
   readonly profile: 'local' | 'open' | OwnerProfile
   readonly containers: boolean
+  readonly containersOfOthers?: boolean
   readonly engine?: string
   readonly registry?: readonly string[]
   readonly maxImageSize?: number
@@ -63,6 +64,10 @@ export function withNodeOptions(command: Command, profile: Option): Command {
     .option('--no-mdns', 'do not look for peers on the local network')
     .addOption(profile.default('open'))
     .option('--no-containers', 'run no container apps')
+    .option(
+      '--containers-of-others',
+      'run containers of strangers and members too. A hostile one can make this machine stand still until it is reset'
+    )
     .option(
       '--engine <socket>',
       'socket of Docker or Podman, or "none" to run containers in bubblewrap; ' +
@@ -159,6 +164,7 @@ function containerOptions(command: NodeCommand): ContainerOptions {
   const rules = DEFAULT_IMAGE_RULES
   return {
     enabled: command.containers,
+    ofOthers: command.containersOfOthers === true,
     socket: command.engine?.replace(/^unix:\/\//, ''),
     rules: {
       registries: [...rules.registries, ...(command.registry ?? [])],

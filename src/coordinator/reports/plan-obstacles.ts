@@ -85,12 +85,13 @@ const REMEDIES: Partial<Record<ReasonCode, string>> = {
   GPU_MISSING: SMALLER,
   PLATFORM_MISSING:
     'start a worker that offers the platform; a docker app needs bubblewrap, ' +
-    'Docker or Podman there, and one on a stock python image also runs with --allow-wasm',
+    'Docker or Podman there, and --containers-of-others unless the worker is yours; ' +
+    'one on a stock python image also runs with --allow-wasm',
   ARCH_MISMATCH: "start a worker of the image's architecture, or build the image for that of the workers",
   PROGRAM_MISSING: 'install it there as the sentence says; the worker notices within seconds',
   NOT_OWN_MACHINE:
     'put machines of yours to work with "nightshift up" and "nightshift join CODE", ' +
-    'or put the programs into a container image',
+    'or use a container image, which workers with --containers-of-others take',
   RUNTIME_MISSING: "start a worker whose engine has the runtime, or take it out of the app's manifest",
   IMAGE_REFUSED: "use an image that the workers' owners allow, or change the setting images.allow of a worker of yours",
   NUMERIC_CLASS_DIFFERS:

@@ -13,7 +13,7 @@ import { Slots } from '../../util/waiting-line.ts'
 import { inputBytes } from '../task-layout.ts'
 import { DirectContainers } from './direct-containers.ts'
 import { abortable, engineIsGone, failureOf, findSocket, LABEL, statusOf } from './engine.ts'
-import { exposureToContainers } from './exposure.ts'
+import { exposureToContainers, NOT_OPENED } from './exposure.ts'
 import { type GpuDevice, GpuPool } from './gpu-pool.ts'
 import { KernelWatch } from './kernel-watch.ts'
 import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
@@ -37,6 +37,8 @@ export interface ContainerExecutorOptions {
   /** most that one may ask for; default: those of all */
   readonly cores?: number
   readonly rules: ImageRules
+  /** the owner takes containers of strangers and members too; default false */
+  readonly ofOthers?: boolean
   /** names of images that the owner allows and denies now; default: all are allowed */
   readonly imageNames?: () => OwnerRules['images'] | undefined
   /** tasks that ask for it may reach the internet, but not this machine's network; default false */
@@ -127,6 +129,7 @@ export class ContainerExecutor implements Executor {
 
   /** Why apps of other people must not run in these containers; known once the self-test has passed. */
   get exposure(): Exposure | undefined {
+    if (this.#options.ofOthers !== true) return NOT_OPENED
     const workspace = this.#workspace
     if (workspace === undefined) return exposureToContainers(this.#direct?.limitsMemory === true)
     return exposureToContainers(workspace.engine.info.limitsMemory && workspace.sockets.hold)

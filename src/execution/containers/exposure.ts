@@ -7,6 +7,15 @@ const WATCH_BYTES = 192
 const WATCH_LIMIT = '/proc/sys/fs/epoll/max_user_watches'
 
 /**
+ * A container talks to the kernel, which does some work for it that no limit counts and no signal ends: by very many
+ * watches on one file it holds all cores. No filter tells that from honest use, so the owner has to take the risk.
+ */
+export const NOT_OPENED: Exposure = {
+  text: 'a hostile container can make the machine stand still, and its owner has not agreed to that risk',
+  remedy: 'start the node with --containers-of-others, on a machine that can be reset without loss'
+}
+
+/**
  * Undefined where the kernel holds containers well enough for apps of strangers. It has to count their memory: what
  * they keep in pipes, sockets and files without a name cannot be measured from outside. And they must not be able to
  * use up the files that it watches for one user, since a node that cannot have a file watched ends. Containers count as

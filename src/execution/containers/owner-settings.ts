@@ -11,6 +11,8 @@ import { RESULTS_FOLDER } from './workspace.ts'
 export interface ContainerOptions {
   /** false: no containers, even when an engine runs */
   readonly enabled: boolean
+  /** the owner takes containers of strangers and members too; default false */
+  readonly ofOthers?: boolean
   /** the engine's socket; default: the first that exists */
   readonly socket?: string
   readonly rules: ImageRules

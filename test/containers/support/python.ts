@@ -25,6 +25,7 @@ export function pythonLayer(): Buffer {
 
 export const CONTAINERS: ContainerOptions = {
   enabled: true,
+  ofOthers: true,
   ...(SOCKET === undefined ? {} : { socket: SOCKET }),
   rules: DEFAULT_IMAGE_RULES,
   egress: false
