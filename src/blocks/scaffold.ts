@@ -1,9 +1,10 @@
-import { mkdir, readdir, writeFile } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
 import { ownImage } from '../images/recipes/recipe.ts'
 import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { checkOwner } from '../util/files/other-users.ts'
+import { checkOwner, makeFolders } from '../util/files/other-users.ts'
+import { addFile } from '../util/files/replace-file.ts'
 
 interface ScaffoldOptions {
   readonly name: string
@@ -28,14 +29,11 @@ export async function scaffoldBlock(
   const platform = requirements === undefined ? (options.platform ?? 'python-wasm') : 'docker'
   checkOptions(options.name, platform)
   await checkEmpty(dir)
-  await mkdir(dir, { recursive: true })
+  await makeFolders(dir)
   // the folder is trusted from now on, with all that its owner puts there
   await checkOwner(dir)
   const files = filesOf(kind, { ...options, platform })
-  for (const [path, text] of Object.entries(files)) {
-    await mkdir(join(dir, dirname(path)), { recursive: true })
-    await writeFile(join(dir, path), text, { flag: 'wx' })
-  }
+  for (const [path, text] of Object.entries(files)) await addFile(join(dir, path), text)
   return Object.keys(files)
 }
 

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { cp, mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { cp, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { basename, join, relative, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
@@ -11,7 +11,8 @@ import { keyOf, ownImage, PackageFilesSchema } from '../../images/recipes/recipe
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder } from '../../util/paths.ts'
 import { PROGRAM_FOLDER } from '../../util/program-files.ts'
-import { checkOwner } from '../../util/files/other-users.ts'
+import { checkOwner, makeFolders } from '../../util/files/other-users.ts'
+import { addFile } from '../../util/files/replace-file.ts'
 import { workFolder } from '../../util/files/work-folder.ts'
 import { makeImage, recipeOf } from '../image.ts'
 import { say } from '../output.ts'
@@ -127,16 +128,16 @@ async function preparedFolder({
 }: Example): Promise<{ readonly place: string; readonly isThere: boolean }> {
   const prepare = await readFile(join(dir, 'prepare.mjs'), 'utf8').catch(() => undefined)
   if (files.length === 0 && prepare === undefined) return { place: dir, isThere: true }
-  const entries = await readdir(dir, { recursive: true, withFileTypes: true })
   const own = await Promise.all(
-    entries
-      .filter(entry => entry.isFile())
-      .map(entry => join(entry.parentPath, entry.name))
-      .sort()
-      .map(async file => [file.slice(dir.length), await readFile(file, 'base64')])
+    (await filesBelow(dir)).map(async file => [file.slice(dir.length), await readFile(file, 'base64')])
   )
   const place = join(cacheFolder(), 'examples', `${name}-${keyOf(own, files)}`)
   return { place, isThere: existsSync(place) }
+}
+
+async function filesBelow(dir: string): Promise<readonly string[]> {
+  const entries = await readdir(dir, { recursive: true, withFileTypes: true })
+  return entries.flatMap(entry => (entry.isFile() ? join(entry.parentPath, entry.name) : [])).sort()
 }
 
 /** Whether an example would run without getting anything first. */
@@ -214,14 +215,23 @@ export async function copyExample(example: Example, to: string, signal: AbortSig
     throw new NightshiftError('NS_E_USAGE', `${to} exists already; nothing was written`, {
       remedy: 'choose another name, or remove it first'
     })
-  await mkdir(to, { recursive: true })
+  await makeFolders(to)
   // the folder is trusted from now on, with all that its owner puts there
   await checkOwner(to)
   const { dir, files } = example
-  await cp(dir, to, { recursive: true, filter: path => !ABOUT.has(relative(dir, path)) })
-  const missing = files.filter(file => file.to.startsWith('app/'))
-  if (missing.length > 0) await new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: say }).placeFiles(missing, to)
-  await renameBlocks(to, example.name)
+  // not in its place: in a team's folder a file can become a link between reading it and writing it back
+  const work = await workFolder(join(cacheFolder(), 'examples', 'unfinished'))
+  const folder = join(work, basename(resolve(to)))
+  try {
+    await cp(dir, folder, { recursive: true, filter: path => !ABOUT.has(relative(dir, path)) })
+    const missing = files.filter(file => file.to.startsWith('app/'))
+    if (missing.length > 0)
+      await new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: say }).placeFiles(missing, folder)
+    await renameBlocks(folder, example.name)
+    for (const file of await filesBelow(folder)) await addFile(join(to, relative(folder, file)), await readFile(file))
+  } finally {
+    await rm(work, { recursive: true, force: true })
+  }
 }
 
 /** Lets the new app, its image and its engines have names of their own, so that they replace no others. */

@@ -1,9 +1,9 @@
 import { constants, createWriteStream } from 'node:fs'
-import { type FileHandle, link, lstat, open, rename, rm } from 'node:fs/promises'
+import { type FileHandle, link, lstat, open, rename, rm, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { OF_SHELL, withHeldFolder } from './other-users.ts'
+import { makeFolders, OF_SHELL, withHeldFolder } from './other-users.ts'
 
 /**
  * Replaces a file in one step: after a crash or a power loss it has its old content or the new one, whole. The new
@@ -34,6 +34,15 @@ export async function replaceFile(
 export async function openNew(path: string, mode?: number): Promise<FileHandle> {
   await rm(path, { force: true })
   return await open(path, 'wx', mode)
+}
+
+/**
+ * Writes a file that is not there yet, and makes its folders, but none of them where a link of another user leads.
+ * @throws as `withHeldFolder`, and EEXIST
+ */
+export async function addFile(path: string, data: string | Uint8Array): Promise<void> {
+  await makeFolders(dirname(path))
+  await withHeldFolder(path, async held => await writeFile(held, data, { flag: 'wx' }))
 }
 
 /** Writes data as it comes to a file, which has its name only once it is whole, or into a named pipe of this user. */

@@ -1,0 +1,43 @@
+import { chmod, readdir, readFile, symlink } from 'node:fs/promises'
+import { delimiter, join } from 'node:path'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { nightshift } from '../support/command.ts'
+import { folder } from '../support/folder.ts'
+
+async function teamFolder(): Promise<string> {
+  const team = await folder()
+  await chmod(team, 0o777)
+  return team
+}
+
+it.each(['template.json', 'app/airports.csv'])(
+  'the copy of an example follows no link that another user puts at %s meanwhile',
+  async name => {
+    const [mine, app] = [await folder({ settings: '{}' }), join(await teamFolder(), 'new')]
+    // they act while a package is fetched
+    const tools = await folder({
+      'package/data/airports.csv': 'airports',
+      npm: `#!/bin/sh
+mkdir -p ${app}/app && ln -sf ${mine}/settings ${app}/${name}
+tar -C "$(dirname "$0")" -cf "$5/package.tar" package`
+    })
+    await chmod(join(tools, 'npm'), 0o755)
+    onTestFinished(() => void vi.unstubAllEnvs())
+    vi.stubEnv('PATH', [tools, process.env['PATH']].join(delimiter))
+    const { stderr } = await nightshift('app', 'new', app, '--like', 'etl')
+    expect(await readFile(join(mine, 'settings'), 'utf8')).toBe('{}')
+    expect(stderr).toContain(join(app, name))
+  }
+)
+
+it.runIf(process.platform === 'linux').each([[[]], [['--like', 'mathematics']]])(
+  "a new app is made in a team's folder, but not where a link there leads: %j",
+  async options => {
+    const [mine, team] = [await folder(), await teamFolder()]
+    await symlink(mine, join(team, 'apps'))
+    const { stderr } = await nightshift('app', 'new', join(team, 'apps/new'), ...options)
+    expect(await readdir(mine)).toEqual([])
+    expect(stderr).toContain("by way of another user's folder or link")
+    expect((await nightshift('app', 'new', join(team, 'new'), ...options)).code).toBe(0)
+  }
+)
