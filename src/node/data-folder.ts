@@ -31,7 +31,12 @@ const OF_STORE = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journa
 /** The folder itself may be a link, as to a second disk, where nothing else is there. */
 async function checkLinks(dir: string): Promise<void> {
   const isLinked = (await lstat(dir)).isSymbolicLink()
-  if (isLinked) await checkNoOtherNode(dir)
+  if (isLinked) {
+    await checkNoOtherNode(dir)
+    await checkNoTeamFolder(dir)
+    // as a node does: the closed data folder does not hide what is written there
+    process.umask(0o077)
+  }
   for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
     const path = join(dir, entry.name)
     if (entry.name === 'archive') await checkLinks(path)
@@ -65,6 +70,8 @@ export async function openNodeStore(
   log: Logger,
   options: { readonly snapshotBytes?: number } = {}
 ): Promise<Store> {
+  // each may be a link, as to a second disk
+  for (const dir of Object.values(storeFolders(dataDir))) await checkNoTeamFolder(dir)
   return await openDurableStore({
     ...storeFolders(dataDir),
     ...options,

@@ -1,9 +1,10 @@
-import { chown, copyFile, mkdir, readdir, readFile, rename, rm, symlink } from 'node:fs/promises'
+import { chmod, chown, copyFile, mkdir, readdir, readFile, rename, rm, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
-import { checkDataFolder, storeFolders } from '../../src/node/data-folder.ts'
+import { checkDataFolder, openNodeStore, storeFolders } from '../../src/node/data-folder.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
+import { createLogger } from '../../src/util/logger.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 
@@ -60,4 +61,25 @@ it.each(['state', 'mirror'])("nor does a stranger's link lead to the %s of anoth
   await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   await copyFile(join(mine, 'identity.key'), join(theirs, 'identity.key'))
   await checkDataFolder(theirs)
+})
+
+async function linkedData(name: string, mode: number): Promise<{ data: string; disk: string }> {
+  const [disk, data] = [await folder(), await dataFolder()]
+  await rename(join(data, name), join(disk, name))
+  await symlink(join(disk, name), join(data, name))
+  await chmod(disk, mode)
+  return { data, disk }
+}
+
+it('a command writes nothing that others may read to a database on another disk', async () => {
+  const { data, disk } = await linkedData('state', 0o755)
+  await nightshift('ledger', 'verify', '--data', data)
+  expect((await stat(join(disk, 'state/CURRENT'))).mode & 0o077).toBe(0)
+})
+
+it.each(['state', 'mirror'])("no %s is opened that a link has in a team's folder", async name => {
+  const { data, disk } = await linkedData(name, 0o777)
+  const refusal = `other users may write to ${disk},`
+  await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
+  await expect(openNodeStore(data, await loadIdentity(data), createLogger('silent', {}))).rejects.toThrow(refusal)
 })
