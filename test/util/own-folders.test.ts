@@ -108,3 +108,12 @@ describe.runIf(process.getuid?.() === 0).each([
     await expect(use(join(await teamFolder(0o777, 0o750), 'node'))).resolves.not.toThrow()
   })
 })
+
+it('no worker starts with settings that others may write to, as they can name a program', async () => {
+  const dir = await folder({ 'rules.json': {} })
+  const file = join(dir, 'rules.json')
+  await chmod(file, 0o666)
+  await readOwnerSettings(dir, { file })
+  await chmod(dir, 0o755)
+  await expect(readOwnerSettings(dir, { file })).rejects.toThrow(`other users may write to ${file},`)
+})

@@ -73,7 +73,7 @@ export async function hasAccessList(folder: string, { ino, ctimeMs }: Stats): Pr
   const [known, stamp] = [accessLists.get(folder), `${ino} ${ctimeMs}`]
   if (known?.stamp === stamp) return known.isThere
   const listed = await promisify(execFile)('ls', ['-ldn', folder], { cwd: sep }).catch(() => undefined)
-  const isThere = /^d.{9}\+/.test(listed?.stdout ?? '')
+  const isThere = /^.{10}\+/.test(listed?.stdout ?? '')
   if (listed !== undefined) accessLists.set(folder, { stamp, isThere })
   return isThere
 }

@@ -7,7 +7,10 @@ const [GROUP_ENTERS, ALL_ENTER] = [0o10, 0o1]
 /** What a service in a user namespace sees for all other users and groups, root too. */
 const UNMAPPED = 65534
 
-/** The folders on the way to a place, as far as it is there, in which a group or all users may rename anything. */
+/**
+ * The folders on the way to a place, as far as it is there, in which a group or all users may rename anything; and the
+ * file at its end, if they may write to it.
+ */
 export async function teamFoldersAlong(place: string): Promise<readonly string[]> {
   if (process.platform === 'win32') return []
   const { passed, end } = await wayAlong(resolve(place), { mayBeCut: true })
@@ -17,7 +20,7 @@ export async function teamFoldersAlong(place: string): Promise<readonly string[]
     way.add(dirname(at))
     // a node removes its files when it stops
     const info = await lstat(at).catch(() => undefined)
-    if (info?.isDirectory() !== true || (info.mode & STICKY) !== 0) continue
+    if (info === undefined || !(info.isDirectory() ? (info.mode & STICKY) === 0 : info.isFile())) continue
     if ((await othersMay(at, info, GROUP_WRITES, ALL_WRITE)) && (await othersReach(at))) found.push(at)
   }
   return found
