@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { cp, rm } from 'node:fs/promises'
+import { cp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { readEndpoint } from '../../api/endpoint.ts'
 import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
@@ -8,6 +8,7 @@ import { checkPart } from '../../engines/parts.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import type { JobError } from '../../model/job.ts'
 import { cacheFolder } from '../../util/paths.ts'
+import { fileBytes } from '../../util/files/other-users.ts'
 import { workFolder } from '../../util/files/work-folder.ts'
 import { coordinatorFolders } from '../../api/client/connect.ts'
 import { warnOfApps } from '../consent.ts'
@@ -119,7 +120,9 @@ async function runRounds(example: Example, dir: string, options: RunOptions): Pr
         isStep: options.input === undefined || round < count
       })
       if (end.exitCode !== EXIT.done || round === count) return end
-      for (const [from, to] of Object.entries(carry)) await cp(join(options.out, from), join(folder, to))
+      // workers get the copy, and the result may be in a team's folder
+      for (const [from, to] of Object.entries(carry))
+        await writeFile(join(folder, to), fileBytes(join(options.out, from)))
     }
   } catch (error) {
     if (!leaving.signal.aborted) throw error
