@@ -45,6 +45,8 @@ const ID_PATTERN = /^[a-z0-9][a-z0-9._-]{0,63}$/
 
 interface PeopleContext {
   readonly store: Store
+  /** for taking rights away, where `store` spares the disk: else who keeps that full would keep them */
+  readonly urgentStore?: Store
   readonly key: ServiceKey
   readonly clock: Clock
   readonly random: Random
@@ -115,16 +117,19 @@ export class People {
     return await this.#oneByOne(async () => {
       if (by !== undefined && !this.isStill(by, undefined))
         throw new NightshiftError('NS_E_FORBIDDEN', `${by.id} is no administrator any more`)
-      const changed = { ...this.user(id), ...change, id } as User
+      const before = this.user(id)
+      const changed = { ...before, ...change, id } as User
       if (id === OWNER && (changed.role !== 'admin' || changed.disabled === true))
         throw new NightshiftError('NS_E_USAGE', `${OWNER} is the owner of this coordinator and stays its administrator`)
-      await this.#save(changed)
+      const isShutOut = changed.disabled === true && before.disabled !== true
+      await this.#save(changed, isShutOut || (before.role === 'admin' && changed.role !== 'admin'))
       return changed
     })
   }
 
-  async #save(user: User): Promise<void> {
-    await this.#context.store.batch([USERS.put(user.id, user)])
+  async #save(user: User, isUrgent = false): Promise<void> {
+    const { store, urgentStore = store } = this.#context
+    await (isUrgent ? urgentStore : store).batch([USERS.put(user.id, user)])
     this.#users.set(user.id, user)
   }
 
@@ -177,7 +182,9 @@ export class People {
     if (key === undefined || (key.userId !== user.id && user.role !== 'admin'))
       throw new NightshiftError('NS_E_KEY_UNKNOWN', `there is no key ${id}`)
     const revoked: ApiKey = { ...key, revoked: true }
-    await this.#context.store.batch([API_KEYS.put(id, revoked)])
+    const { store, urgentStore = store } = this.#context
+    // only once, as any user could take the last of the disk with it
+    if (key.revoked !== true) await urgentStore.batch([API_KEYS.put(id, revoked)])
     this.#remember(revoked)
     return revoked
   }

@@ -94,7 +94,7 @@ export async function openService(
   parts: ServiceParts,
   coordinator: CoordinatorAccess
 ): Promise<Service> {
-  const people = await People.open({ store: parts.records, key: parts.key, clock, random })
+  const people = await People.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
   const joinCodes = new JoinCodes({
     key: parts.key,
     clock,
