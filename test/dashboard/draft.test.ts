@@ -80,3 +80,10 @@ it("the command for a job like another user's names no file or folder of this ma
   expect(commandOf({ ...EMPTY, app: path, partitioner: path, assembler: '..' }, [])).not.toMatch(/payroll|\.\./)
   expect(commandOf(draftOf(jobOf('eve'), 'local'), [])).toMatch(/--app command@1\.0.*--input https:/s)
 })
+
+it('no backslash stands within quotes: in fish it would keep them open, and the text after it would run', () => {
+  const name = "\\'; echo ran #"
+  const command = commandOf({ ...EMPTY, app: 'tool', name }, [])
+  expect(command).toContain(String.raw`--name ''\\''\''; echo ran #'`)
+  expect(execFileSync('sh', ['-c', `printf '%s\\n' ${command}`], { encoding: 'utf8' }).split('\n')).toContain(name)
+})

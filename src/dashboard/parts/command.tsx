@@ -45,6 +45,9 @@ export function AsCommands({ commands }: { commands: Readonly<Record<string, str
   )
 }
 
-/** Quotes an argument for a shell where that is needed. A terminal would take control characters for keys. */
+/**
+ * Quotes an argument for a shell where that is needed. A terminal would take control characters for keys, and fish
+ * obeys a backslash within quotes.
+ */
 export const quotedForPasting = (text: string): string =>
-  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll(/(?![\t\n])\p{Cc}/gu, '').replaceAll("'", "'\\''")}'`
+  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll(/(?![\t\n])\p{Cc}/gu, '').replaceAll(/['\\]/g, "'\\$&'")}'`
