@@ -13,6 +13,7 @@ export interface CatalogItem {
   readonly id: string
   readonly name: string
   readonly version: string
+  readonly owner: string
   readonly type: 'app' | 'partitioner' | 'assembler'
   readonly description: string
   readonly status: string
@@ -71,6 +72,12 @@ interface Me {
 export function useMe(): Me {
   const user = useAnswer<{ user: UserView }>('/v1/auth/user').data?.user
   return { user, isAdmin: user?.role === 'ROLE_ADMIN', isOwner: user?.id === 'local' }
+}
+
+/** Says whose a block or template of another member is: they can give it a name that looks like that of another. */
+export function useWhose(): (name: string, owner: string) => string {
+  const { user } = useMe()
+  return (name, owner) => ([user?.id, 'local'].includes(owner) ? name : `of ${owner}: ${name}`)
 }
 
 /** Asks again for all that is shown from below this path. */

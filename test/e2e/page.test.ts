@@ -1,6 +1,8 @@
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import type { Browser, Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
+import { connect } from '../../src/api/client/connect.ts'
 import { readEndpoint } from '../../src/api/endpoint.ts'
 import { serveWorker } from '../../src/api/worker.ts'
 import type { WorkerNode } from '../../src/node/worker-node.ts'
@@ -278,4 +280,19 @@ describe.skipIf(!hasBrowser)('the page', () => {
       await page.getByText(/ is missing$/).waitFor()
     }
   )
+
+  it("says whose a member's app is, as its name can look like one's own", async () => {
+    await askNode(coordinator, 'POST', '/v1/auth/users', { id: 'mal' })
+    const key = await askNode(coordinator, 'POST', '/v1/auth/api_key', { name: 'his', userId: 'mal' })
+    const his = await connect({ url: network.coordinator.apiUrl, key: (key as { apiKey: string }).apiKey })
+    await his.post('/v1/dev/blocks', {
+      manifest: { name: 'payro1l', version: '1.0', platform: 'python-wasm', entrypoint: 'main.py' },
+      files: [{ path: 'main.py', ...(await his.upload(Readable.from(['pass']))) }]
+    })
+    const page = await open(coordinator)
+    await page.getByRole('link', { name: 'Apps and engines' }).first().click()
+    expect(await page.getByText('payro1l').textContent()).toContain('of mal: payro1l')
+    await page.getByRole('link', { name: 'Run payro1l@1.0' }).click()
+    expect(await page.getByLabel('App or template').first().inputValue()).toBe('of mal: payro1l@1.0')
+  })
 })

@@ -1,7 +1,7 @@
 import { Button, Stack, Switch, Text } from '@mantine/core'
 import { Box, Play } from 'lucide-react'
 import { Link } from 'wouter'
-import { type CatalogItem, useAnswer } from '../data.ts'
+import { type CatalogItem, useAnswer, useWhose } from '../data.ts'
 import { act, showError } from '../parts/act.ts'
 import { chosenFolder, droppedFolder, packed } from '../parts/block-upload.ts'
 import { DropArea } from '../parts/drop-files.tsx'
@@ -75,6 +75,7 @@ function DropBlock() {
 }
 
 function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
+  const whose = useWhose()
   if (blocks.length === 0)
     return (
       <Empty icon={<Box />} title="None yet">
@@ -89,10 +90,10 @@ function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
       columns={[
         {
           title: 'Name',
-          show: ({ name, version, description }) => (
+          show: ({ name, owner, version, description }) => (
             <>
               <Text size="sm" fw={550}>
-                {name}{' '}
+                {whose(name, owner)}{' '}
                 <Text span size="sm" c="dimmed" fw={400}>
                   {version}
                 </Text>

@@ -4,7 +4,7 @@ import { useState } from 'react'
 import { Link, useLocation, useSearchParams } from 'wouter'
 import type { DataLocation } from '../../../model/block.ts'
 import { ask } from '../../connection.ts'
-import { type CatalogItem, type ListedJob, type JsonSchema, useAnswer, useMe } from '../../data.ts'
+import { type CatalogItem, type ListedJob, type JsonSchema, useAnswer, useMe, useWhose } from '../../data.ts'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { Answer, FailureNotice, Quiet } from '../../parts/states.tsx'
@@ -264,7 +264,8 @@ interface ChooseAppProps {
 }
 
 function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
-  const { isOwner, user } = useMe()
+  const { isOwner } = useMe()
+  const whose = useWhose()
   if (apps.length === 0)
     return (
       <Quiet>
@@ -272,18 +273,15 @@ function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
         {isOwner ? ', or type a command.' : '.'}
       </Quiet>
     )
-  // a member can publish one whose id looks like that of another
-  const items = templates.map(({ id, owner }) => ({
-    value: `template ${id}`,
-    label: [user?.id, 'local'].includes(owner) ? id : `of ${owner}: ${id}`
-  }))
+  const items = templates.map(({ id, owner }) => ({ value: `template ${id}`, label: whose(id, owner) }))
+  const active = apps.filter(({ status }) => status === 'active')
   return (
     <Select
       label="App or template"
       searchable
       data={[
         ...(items.length === 0 ? [] : [{ group: 'Templates', items }]),
-        { group: 'Apps', items: apps.filter(({ status }) => status === 'active').map(({ id }) => id) }
+        { group: 'Apps', items: active.map(({ id, owner }) => ({ value: id, label: whose(id, owner) })) }
       ]}
       value={value === '' ? null : value}
       onChange={onChange}
@@ -307,6 +305,7 @@ interface EngineChoiceProps {
 }
 
 function EngineChoice({ kind, engines, name, values, onChange }: EngineChoiceProps) {
+  const whose = useWhose()
   const fitting = engines.filter(({ type }) => type === kind)
   const chosen = fitting.find(({ id }) => id === name)
   return (
@@ -316,7 +315,7 @@ function EngineChoice({ kind, engines, name, values, onChange }: EngineChoicePro
         description={chosen?.description}
         // below, so that both stand in one line
         inputWrapperOrder={['label', 'input', 'description']}
-        data={fitting.map(({ id }) => id)}
+        data={fitting.map(({ id, owner }) => ({ value: id, label: whose(id, owner) }))}
         value={name}
         allowDeselect={false}
         onChange={next => onChange(next ?? 'passthrough', {})}
