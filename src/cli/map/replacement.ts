@@ -221,9 +221,9 @@ function safePath({ text, file }: Value): string {
 /** Nothing in it means something to a shell: `{}` does not, `{1..3}` would. */
 const PLAIN = /^(?:[\w@%+=:,./-]|\{-?\w*[./#]{0,4}\})+$/
 
-/** A word as every shell reads it back. */
+/** A word as every shell reads it back. Within quotes fish obeys a backslash before another, or before a quote. */
 export function quoted(word: string): string {
-  return PLAIN.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`
+  return PLAIN.test(word) ? word : `'${word.replaceAll(/'|\\(?=['\\]|$)/g, "'\\$&'")}'`
 }
 
 /** The command as a line that can be pasted into a shell. */

@@ -1,6 +1,6 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { describe, expect, it } from 'vitest'
-import { type Arguments, commandText, completed, fill, type Value } from '../../../src/cli/map/replacement.ts'
+import { type Arguments, commandText, completed, fill, type Value, quoted } from '../../../src/cli/map/replacement.ts'
 
 const file = (path: string): Value => ({
   text: path,
@@ -153,4 +153,10 @@ it('a file name in quotes does not look like an option either', () => {
 it('a command that is shown can be pasted into a shell', () => {
   const words = ['printf', '%s\\0', ...HARD]
   expect(execFileSync('sh', ['-c', commandText(words)], { encoding: 'utf8' }).split('\0')).toEqual([...HARD, ''])
+})
+
+it("no backslash keeps quotes open in fish: commands to paste have parameters of a stranger's app", () => {
+  expect(quoted("\\'; echo ran #")).toBe(String.raw`''\\''\''; echo ran #'`)
+  expect(quoted('a\\')).toBe(String.raw`'a'\\''`)
+  expect(quoted('%s\\n')).toBe(String.raw`'%s\n'`)
 })
