@@ -138,6 +138,8 @@ async function* pieces(bytes: Uint8Array | undefined): AsyncGenerator<Uint8Array
 export async function busyboxLayer(): Promise<Buffer> {
   const program = await readFile(BUSYBOX ?? '')
   return await tar([
+    // a rootless Docker 20 closes the folders that a layer does not name
+    ...['bin/', 'etc/', 'suid/'].map(name => ({ name, type: 'directory' as const })),
     { name: 'bin/busybox', content: program },
     { name: 'suid/busybox', content: program, mode: 0o4755 },
     ...APPLETS.map(name => ({ name: `bin/${name}`, type: 'symlink' as const, linkname: 'busybox' })),
