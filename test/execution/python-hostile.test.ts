@@ -151,7 +151,7 @@ describe.runIf(isolations.length === 2).each(['python-runner', 'wasm-runner'] as
         stdio: ['ignore', 'pipe', 'inherit', 'pipe', 'pipe']
       })
       sendFilter(child.stdio[4])
-      expect(await text(child.stdout as Readable)).toBe('fork 1\nmemfd 1\nfile 30\nshared -1 -1 -1\n')
+      expect(await text(child.stdout as Readable)).toBe('fork 1\nmemfd 38\nfile 30\nshared -1 -1 -1\n')
     })
 
     it('could not make them without the filter of system calls either', async () => {
@@ -244,7 +244,7 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
 
   it.runIf(isolation === 'namespaces')('may not open a socket at all, even as JavaScript in the runner', async () => {
     const script = `require('net').connect('/nowhere').on('error', error => console.log(error.code))`
-    expect((await runScript(isolation, script)).trim()).toBe('EPERM')
+    expect((await runScript(isolation, script)).trim()).toBe('ENOSYS')
   })
 
   it('has no time beyond its limit by names that take long to place, while its input waits', async () => {

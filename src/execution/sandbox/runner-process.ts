@@ -14,6 +14,8 @@ const STDERR_CHARS = 8 * 1024
 /** Only an app that has taken its runner over writes more there, to keep this process busy. */
 const MOST_STDERR_CHARS = 1024 * 1024
 const READ_BYTES = 256 * 1024
+/** Node has some 20 and 11. With many an app could have the kernel work on watches, where nothing can end it. */
+const [MOST_DESCRIPTORS, MOST_THREADS] = [64, 64]
 
 export interface RunnerExit {
   readonly code: number | null
@@ -51,7 +53,8 @@ export class RunnerProcess {
     this.events = events
     this.#niceness = command.niceness?.() ?? 0
     const stdio: StdioOptions = ['pipe', 'pipe', 'pipe', ...(command.inNamespaces ? (['pipe', 'pipe'] as const) : [])]
-    const shell = ['/bin/sh', '-c', `${GIVE_WAY}; exec "$@"`, 'sh', command.file, ...command.args]
+    const limits = command.inNamespaces ? `${GIVE_WAY}; ulimit -n ${MOST_DESCRIPTORS}` : GIVE_WAY
+    const shell = ['/bin/sh', '-c', `${limits}; exec "$@"`, 'sh', command.file, ...command.args]
     const [file = '', ...args] = command.inNamespaces ? withDescriptors(stdio.length, shell) : shell
     this.#child = spawn(file, args, { stdio, env: { ...command.env }, cwd: '/', detached: command.inNamespaces })
     // without free descriptors there is no process and there are no pipes; `error` follows
@@ -168,10 +171,17 @@ export class RunnerProcess {
   /**
    * Resident memory, with what was swapped out, and the kernel's tables of it: an app can have those grow without end
    * by reading memory that it never wrote. Undefined where the system does not tell.
+   *
+   * It ends a runner whose memory cannot be told: one with many threads, or without its first one.
    */
   residentBytes(): number | undefined {
-    const sizes = this.#proc('status')?.matchAll(/\nVm(?:RSS|Swap|PTE):\s+(\d+) kB/g)
-    return sizes === undefined ? undefined : [...sizes].reduce((sum, [, kib]) => sum + Number(kib) * 1024, 0)
+    const status = this.#proc('status')
+    if (status === undefined) return undefined
+    const sizes = [...status.matchAll(/\nVm(?:RSS|Swap|PTE):\s+(\d+) kB/g)]
+    const threads = Number(/\nThreads:\s+(\d+)/.exec(status)?.[1])
+    // not `kill`: one that is just ending looks the same, and its last frames count
+    if (threads > (sizes.length === 0 ? 1 : MOST_THREADS)) this.#signal('SIGKILL')
+    return sizes.reduce((sum, [, kib]) => sum + Number(kib) * 1024, 0)
   }
 
   /** Processor time so far; undefined where the system does not tell. */

@@ -1,3 +1,5 @@
+import { RUNNER_CALLS } from './runner-calls.ts'
+
 type SystemCall = readonly [name: string, x64: number, arm64: number]
 
 /**
@@ -11,31 +13,9 @@ const SOCKET: SystemCall = ['socket', 41, 198]
 const SET_OPTION: SystemCall = ['setsockopt', 54, 208]
 const MEMORY_FILE: SystemCall = ['memfd_create', 319, 279]
 const CLONE: SystemCall = ['clone', 56, 220]
-
-/**
- * System calls of the network, for the memory of a program's other processes, by which those of MPI talk, and for
- * memory that belongs to no process. Numbers are for x64 and arm64. Runners need none of them, and must not send open
- * files to their node, which would wait until those are closed.
- */
-const PROGRAMS_ONLY: readonly SystemCall[] = [
-  ['accept', 43, 202],
-  ['accept4', 288, 242],
-  ['bind', 49, 200],
-  ['connect', 42, 203],
-  ['listen', 50, 201],
-  MEMORY_FILE,
-  ['msgget', 68, 186],
-  ['process_vm_readv', 310, 270],
-  WRITE_MEMORY,
-  ['semget', 64, 190],
-  ['sendmmsg', 307, 269],
-  ['sendmsg', 46, 211],
-  ['shmget', 29, 194],
-  SOCKET
-]
-
-/** Only x64 has these beside `clone`. A runner is one process, whose memory is measured. */
-const FORKS_X64 = { fork: 57, vfork: 58 } as const
+const MAP: SystemCall = ['mmap', 9, 222]
+const FCNTL: SystemCall = ['fcntl', 72, 25]
+const IOCTL: SystemCall = ['ioctl', 16, 29]
 
 /** They control other processes, or lead to parts of the kernel in which most holes were found. No app needs them. */
 const FORBIDDEN: readonly SystemCall[] = [
@@ -208,7 +188,6 @@ interface Architecture {
   readonly audit: number
   /** where a `SystemCall` has its number */
   readonly place: 1 | 2
-  readonly programsOnly: readonly number[]
   readonly forbidden: readonly number[]
 }
 
@@ -216,22 +195,13 @@ const ARCHITECTURES: Readonly<Partial<Record<NodeJS.Architecture, Architecture>>
   x64: {
     audit: 0xc000003e,
     place: 1,
-    programsOnly: [...PROGRAMS_ONLY.map(([, x64]) => x64), ...Object.values(FORKS_X64)],
     forbidden: [...FORBIDDEN.map(([, x64]) => x64), ...Object.values(FORBIDDEN_X64)]
   },
-  arm64: {
-    audit: 0xc00000b7,
-    place: 2,
-    programsOnly: PROGRAMS_ONLY.map(([, , arm64]) => arm64),
-    forbidden: FORBIDDEN.map(([, , arm64]) => arm64)
-  }
+  arm64: { audit: 0xc00000b7, place: 2, forbidden: FORBIDDEN.map(([, , arm64]) => arm64) }
 }
 
 const CLONE3 = 435
 const CLONE_NEWUSER = 0x10000000
-const CLONE_THREAD = 0x00010000
-/** Numbers from here on are those of x32, another way to ask the same kernel. */
-const X32 = 0x40000000
 
 /** Instructions of classic BPF. */
 const LOAD = 0x20
@@ -256,7 +226,7 @@ const ENOSYS = 38
 const ENOPROTOOPT = 92
 const EOPNOTSUPP = 95
 
-/** Calls that are newer than these lists count as missing for programs; see `seccompProfile` for engines. */
+/** Calls that are newer than these lists count as missing; see `seccompProfile` for engines. */
 const NEWEST = 463
 
 /** Of an argument, by its place: these of its bits have a value, it is above one, or it is an address or none. */
@@ -295,14 +265,10 @@ export const REFUSALS: readonly Refusal[] = [
   ...LOCKING.map((call): Refusal => [call, EINVAL]),
   ...[...HOLDING, ...STEPPING_BACK].map((call): Refusal => [call, NO_ERROR]),
   ...OF_THE_MACHINE.map((call): Refusal => [call, ENOSYS]),
-  ...[MAP_LOCKED, MAP_HUGETLB].map((flag): Refusal => [['mmap', 9, 222], EPERM, is(3, flag, flag)]),
+  ...[MAP_LOCKED, MAP_HUGETLB].map((flag): Refusal => [MAP, EPERM, is(3, flag, flag)]),
   [MEMORY_FILE, EINVAL, is(1, MFD_HUGETLB, MFD_HUGETLB)],
-  ...Object.values(LEASES).map((request): Refusal => [['fcntl', 72, 25], EPERM, is(1, request)]),
-  ...Object.values(FILE_SYSTEM_REQUESTS).map((kind): Refusal => [
-    ['ioctl', 16, 29],
-    EOPNOTSUPP,
-    is(1, kind, REQUEST_KIND)
-  ]),
+  ...Object.values(LEASES).map((request): Refusal => [FCNTL, EPERM, is(1, request)]),
+  ...Object.values(FILE_SYSTEM_REQUESTS).map((kind): Refusal => [IOCTL, EOPNOTSUPP, is(1, kind, REQUEST_KIND)]),
   [['setrlimit', 160, 164], NO_ERROR, is(0, RLIMIT_CORE)],
   [['prlimit64', 302, 261], NO_ERROR, is(1, RLIMIT_CORE), { at: 2, isGiven: true }],
   [['seccomp', 317, 277], ENOSYS],
@@ -314,6 +280,23 @@ export const REFUSALS: readonly Refusal[] = [
   ...FILTER_OPTIONS.map((pair): Refusal => [SET_OPTION, ENOPROTOOPT, is(1, 1), pair])
 ]
 
+const [CLONE_FILES, CLONE_THREAD] = [0x400, 0x10000]
+const SHARED_WITHOUT_FILE = 0x21
+const [F_DUPFD, F_SETFL] = [0, 4]
+/** Kinds of `ioctl` that any socket answers. */
+const NETWORK_REQUESTS = { devices: 0x8900, wireless: 0x8b00 } as const
+
+const RUNNER_REFUSALS: readonly Refusal[] = [
+  // it is one process, whose memory is measured, and has one table of descriptors
+  ...[CLONE_THREAD, CLONE_FILES].map((flag): Refusal => [CLONE, EPERM, is(0, 0, flag)]),
+  // such memory stays when the process gives its pages back, and then nothing shows it
+  [MAP, EPERM, is(3, SHARED_WITHOUT_FILE, SHARED_WITHOUT_FILE)],
+  [FCNTL, EINVAL, is(1, F_DUPFD)],
+  [FCNTL, EINVAL, { at: 1, above: F_SETFL }],
+  // its pipes are sockets of its node, which tell the addresses of the machine
+  ...Object.values(NETWORK_REQUESTS).map((kind): Refusal => [IOCTL, EPERM, is(1, kind, REQUEST_KIND)])
+]
+
 /**
  * The filter of a sandbox's system calls, as the kernel takes it; undefined for other processors. Forbidden calls fail.
  * Programs are those of the machine and of containers; runners are what is started for Python and WebAssembly.
@@ -323,23 +306,24 @@ export const REFUSALS: readonly Refusal[] = [
 export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architecture = process.arch): Buffer | undefined {
   const known = ARCHITECTURES[arch]
   if (known === undefined) return undefined
-  const refuse = (code: number, value: number, answer: number): Instruction[] => [
+  const answer = (code: number, value: number, action: number): Instruction[] => [
     [code, 0, 1, value],
-    [RETURN, 0, 0, answer]
+    [RETURN, 0, 0, action]
   ]
-  const own: Refusal =
-    use === 'runner' ? [CLONE, EPERM, is(0, 0, CLONE_THREAD)] : [WRITE_MEMORY, EPERM, is(0, FIRST_PROCESS)]
+  const own: readonly Refusal[] = use === 'runner' ? RUNNER_REFUSALS : [[WRITE_MEMORY, EPERM, is(0, FIRST_PROCESS)]]
+  const listed = use === 'runner' ? RUNNER_CALLS.flatMap(call => call[known.place] ?? []) : []
   return encode([
     [LOAD, 0, 0, ARCHITECTURE],
     [IF_EQUAL, 1, 0, known.audit],
     [RETURN, 0, 0, KILL],
     [LOAD, 0, 0, NUMBER],
-    ...refuse(IF_AT_LEAST, use === 'runner' ? X32 : NEWEST, ERROR | ENOSYS),
-    ...refuse(IF_EQUAL, CLONE3, ERROR | ENOSYS),
-    ...(use === 'runner' ? known.programsOnly : []).flatMap(number => refuse(IF_EQUAL, number, ERROR | EPERM)),
-    ...known.forbidden.flatMap(number => refuse(IF_EQUAL, number, ERROR | EPERM)),
-    ...[...REFUSALS, own].flatMap(refusal => instructionsOf(refusal, known)),
-    [RETURN, 0, 0, ALLOW]
+    ...answer(IF_AT_LEAST, NEWEST, ERROR | ENOSYS),
+    ...answer(IF_EQUAL, CLONE3, ERROR | ENOSYS),
+    ...known.forbidden.flatMap(number => answer(IF_EQUAL, number, ERROR | EPERM)),
+    ...[...REFUSALS, ...own].flatMap(refusal => instructionsOf(refusal, known)),
+    [LOAD, 0, 0, NUMBER],
+    ...listed.flatMap(number => answer(IF_EQUAL, number, ALLOW)),
+    [RETURN, 0, 0, use === 'runner' ? ERROR | ENOSYS : ALLOW]
   ])
 }
 
