@@ -41,6 +41,8 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   }
   const secrets = secretsOf(block)
   const user = io.state.jobs.get(run.env.jobId)?.record.user
+  // a job outlasts a restart, and may be why the owner takes such containers no more
+  if (manifest.platform === 'docker' && user !== undefined) requireContainersFor(io, user)
   const task: Task = {
     id: run.id,
     kind: manifest.type,
@@ -65,6 +67,15 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
     collect: run.collect,
     imagePart,
     ...(run.onLog === undefined ? {} : { onLog: run.onLog })
+  })
+}
+
+/** @throws NS_E_FORBIDDEN where containers of this user could harm the coordinator */
+export function requireContainersFor(io: CoordinatorIo, user: string): void {
+  const exposure = io.executors.get('docker')?.exposure
+  if (exposure === undefined || user === io.state.config.user) return
+  throw new NightshiftError('NS_E_FORBIDDEN', `this coordinator runs containers only for its owner: ${exposure.text}`, {
+    remedy: `ask its operator to ${exposure.remedy}; or to start it with --no-containers`
   })
 }
 

@@ -15,6 +15,7 @@ import { REMOVED } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { blocksOf, resolveImages } from './job-images.ts'
 import { checkProgram } from './run-engine.ts'
+import { requireContainersFor } from './run-block.ts'
 
 /** Who a job is for: by default the owner of this coordinator. */
 export interface Submitter {
@@ -253,13 +254,7 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
 function checkPlatforms(io: CoordinatorIo, spec: JobSpec, user: string): void {
   if (user === io.state.config.user) return
   const blockFor = (platform: string) => blocksOf(spec).find(({ manifest }) => manifest.platform === platform)
-  const exposure = blockFor('docker') === undefined ? undefined : io.executors.get('docker')?.exposure
-  if (exposure !== undefined)
-    throw new NightshiftError(
-      'NS_E_FORBIDDEN',
-      `this coordinator runs containers only for its owner: ${exposure.text}`,
-      { remedy: `ask its operator to ${exposure.remedy}; or to start it with --no-containers` }
-    )
+  if (blockFor('docker') !== undefined) requireContainersFor(io, user)
   const block = blockFor('host')
   if (block === undefined) return
   throw new NightshiftError(
