@@ -75,6 +75,7 @@ export async function openRig(options: Partial<ContainerExecutorOptions> = {}): 
     slots: 2,
     coresPerSlot: 1,
     rules: DEFAULT_IMAGE_RULES,
+    ofOthers: true,
     log: message => {
       notes.push(message)
     },
