@@ -12,7 +12,9 @@ const WATCH_LIMIT = '/proc/sys/fs/epoll/max_user_watches'
  */
 export const NOT_OPENED: Exposure = {
   text: 'a hostile container can make the machine stand still, and its owner has not agreed to that risk',
-  remedy: 'start the node with --containers-of-others, on a machine that can be reset without loss'
+  remedy:
+    'start the node with --containers-of-others, if its machine can be reset without loss ' +
+    '(after "up" or "join": "nightshift service install ROLE --containers-of-others")'
 }
 
 /**
