@@ -7,7 +7,7 @@ import { OWNER_CODES, reason, type Reason } from '../model/reasons.ts'
 import type { Announce, Lease, Message } from '../protocol/control.ts'
 import { rememberAuction } from './auction-history.ts'
 import { chargedFor } from './coordinator-records.ts'
-import { creditProblem, lendsExtraRun } from './credit.ts'
+import { creditProblem, isOwn, lendsExtraRun } from './credit.ts'
 import { unfairTo } from './coordinator-fairness.ts'
 import { lentMachine, needsOf, obstacleTo } from './eligibility.ts'
 import { whyNoNewWork } from './owner/allowance.ts'
@@ -21,7 +21,7 @@ import {
   questionFor,
   scriptTrouble
 } from './pricing.ts'
-import type { WorkerState, WorkerTurn } from './state.ts'
+import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 
 /**
  * Answers an announced job with a sealed bid, or with the reason why there is none. Where the owner's price script says
@@ -105,8 +105,21 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
   if (bids?.has(jobId) === false)
     turn.effect({ kind: 'expect-task', platform: needsOf(announce).platform, appHash: announce.appHash })
   bids?.set(jobId, { announce, price, slots, isExtra: owed !== undefined, at: turn.now })
+  keepFewBids(state)
   if (owed === undefined) answer(turn, peer, announce, { bid: { jobId, round, price, slots, validForMs: BID_TTL_MS } })
   else answer(turn, peer, announce, { noBid: { jobId, round, reason: owed, extraPrice: price } })
+}
+
+/** After a bid: where there is one too many, the coordinator with most, of the host with most, loses its oldest. */
+function keepFewBids(state: WorkerState): void {
+  const others = [...state.coordinators.values()].filter(({ peer }) => !isOwn(state, peer))
+  if (others.reduce((sum, { bids }) => sum + bids.size, 0) <= MOST_BIDS_IN_ALL) return
+  const hosts = new Map<string, number>()
+  const ofHost = ({ network, peer }: CoordinatorView): number => hosts.get(network ?? peer) ?? 0
+  for (const view of others) hosts.set(view.network ?? view.peer, ofHost(view) + view.bids.size)
+  const { bids } = others.reduce((a, b) => ((ofHost(b) - ofHost(a) || b.bids.size - a.bids.size) > 0 ? b : a))
+  const [oldest = ''] = bids.keys()
+  bids.delete(oldest)
 }
 
 /** @param told what the coordinator hears, where the owner sees more */
@@ -127,6 +140,8 @@ const BID_TTL_MS = 60_000
 const HONOURED_MS = 2 * BID_TTL_MS
 /** Bids remembered for each connected coordinator, one for a job. */
 export const MOST_BIDS = 1000
+/** The same for all but the owner's together. Each can take 3 KiB, and hundreds of strangers can be connected. */
+const MOST_BIDS_IN_ALL = 16 * MOST_BIDS
 /** Leases that wait here for each slot at most. The worker declines more. */
 export const MAX_QUEUED_PER_SLOT = 128
 

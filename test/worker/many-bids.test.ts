@@ -1,0 +1,28 @@
+import { expect, it } from 'vitest'
+import { MOST_BIDS } from '../../src/worker/bidding.ts'
+import { announceOf, Bench } from './bench.ts'
+
+it('a worker keeps only so many bids for all strangers, and the host with most gives way', () => {
+  const bench = new Bench()
+  Object.assign(bench.state.config, { own: new Set(['own']) })
+  const announce = (peer: string, host: string): void => {
+    bench.peer = peer
+    bench.meet(0, '', host)
+    for (let job = 1; job < MOST_BIDS; job++) bench.say({ announce: announceOf(`j-${job}`) })
+  }
+  const bidsOf = (peer: string): number => bench.state.coordinators.get(peer)?.bids.size ?? 0
+  const strangers = Array.from({ length: 32 }, (_, key) => `stranger-${key}`)
+  announce('own', 'crowded')
+  announce('early', 'first')
+  for (const peer of strangers) announce(peer, 'crowded')
+  announce('late', 'second')
+
+  expect(strangers.reduce((sum, peer) => sum + bidsOf(peer), 0)).toBeLessThan(16 * MOST_BIDS)
+  expect(['own', 'early', 'late'].map(bidsOf)).toEqual([MOST_BIDS, MOST_BIDS, MOST_BIDS])
+  // an honest one behind the same router
+  bench.peer = 'neighbour'
+  bench.meet(0, '', 'crowded')
+  announce('another', 'crowded')
+  bench.peer = 'neighbour'
+  expect(bench.lease(0, 1n)?.decline).toBeUndefined()
+})
