@@ -210,3 +210,16 @@ it('chunks that were handed around cost a turn no look at all workers for each i
   for (const worker of workers.values()) expect(mayCheck(turn, job, chunk, worker)).toBe(true)
   expect(looks.mock.calls.length).toBeLessThan(hosts * hosts)
 })
+
+it('a job that has ended keeps nothing of why workers refused it: each can say kilobytes, to every job', () => {
+  const network = new SimulatedNetwork(1, { platforms: [] })
+  network.onCoordinator({ kind: 'peer-up', peer: 'stranger', role: 'worker' })
+  const reason = { code: 'BUSY', text: 'a'.repeat(2000) }
+  network.onCoordinator({ kind: 'message', peer: 'stranger', message: { refusal: { reason } } })
+  network.submit(simulatedJob(ID, { replicas: 1 }), 1)
+  network.run(1000)
+  const { explanations } = network.coordinator.jobs.get(ID) as Job
+  expect(explanations.get('stranger')).toEqual([reason])
+  network.onCoordinator({ kind: 'abort', jobId: ID })
+  expect(explanations.size).toBe(0)
+})
