@@ -1,11 +1,5 @@
 import type { Libp2p, PeerId, PeerInfo, Stream, StreamHandler } from '@libp2p/interface'
-import {
-  type KadDHT,
-  kadDHT,
-  type KadDHTComponents,
-  passthroughMapper,
-  removePrivateAddressesMapper
-} from '@libp2p/kad-dht'
+import { type KadDHT, kadDHT, type KadDHTComponents, removePrivateAddressesMapper } from '@libp2p/kad-dht'
 import type { Datastore, Pair, Query } from 'interface-datastore'
 import { CID } from 'multiformats/cid'
 import * as raw from 'multiformats/codecs/raw'
@@ -167,7 +161,7 @@ export function directoryService(local: boolean): (components: KadDHTComponents)
     alpha: 3,
     // each is dialled, at an address that a stranger gave
     routingTableUpdateMaxQueueSize: 128,
-    peerInfoMapper: local ? passthroughMapper : removePrivateAddressesMapper
+    peerInfoMapper: peer => withShortAddresses(local ? peer : removePrivateAddressesMapper(peer))
   })
   const datastore = new BoundedDatastore(KEPT_RECORDS)
   // libp2p looks up its components by name, and they cannot be copied
@@ -321,6 +315,15 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
     return known
   }
   return dht
+}
+
+/** One through a relay on IPv6, with both ids, has 104. */
+const ADDRESS_BYTES = 128
+
+/** Else twenty keys of a stranger could make every answer of this node so long that nobody takes it. */
+function withShortAddresses(peer: PeerInfo): PeerInfo {
+  const multiaddrs = peer.multiaddrs.filter(({ bytes }) => bytes.length <= ADDRESS_BYTES)
+  return withFirst({ ...peer, multiaddrs }, FOLLOWED.ofProvider)
 }
 
 function withFirst<T extends Named>(peer: T, addresses: number): T {
