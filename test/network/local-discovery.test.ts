@@ -1,9 +1,10 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import type { networkInterfaces } from 'node:os'
+import { setImmediate } from 'node:timers/promises'
 import type { MulticastDNSComponents } from '@libp2p/mdns'
 import { multiaddr } from '@multiformats/multiaddr'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { isNearby, localDiscovery } from '../../src/network/reach/local-discovery.ts'
 import { until } from './support/nodes.ts'
 import { announcement, dnsRecord, PTR, TXT } from './support/wire.ts'
@@ -17,6 +18,7 @@ async function listening(): Promise<{
   found: number[]
   send: (packet: Buffer, to?: string) => void
   heard: unknown[]
+  port: number
 }> {
   const free = createSocket('udp4').bind(0, '127.0.0.1')
   await once(free, 'listening')
@@ -41,7 +43,7 @@ async function listening(): Promise<{
   const heard: unknown[] = []
   ;(service as unknown as { mdns: NodeJS.EventEmitter }).mdns.on('response', packet => heard.push(packet))
   await until(() => heard.length > 0, 2000)
-  return { found, send: (packet, to = '127.0.0.1') => sender.send(packet, port, to), heard }
+  return { found, send: (packet, to = '127.0.0.1') => sender.send(packet, port, to), heard, port }
 }
 
 describe('discovery on the local network', () => {
@@ -74,6 +76,24 @@ describe('discovery on the local network', () => {
       return found.includes(3)
     }, 2000)
     expect(found.length).toBeLessThan(70)
+  })
+
+  it.runIf(process.platform === 'linux')('reads only so much of all hosts: one can pose as many', async () => {
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
+    onTestFinished(() => clock.mockRestore())
+    const { found, send, port } = await listening()
+    const long = announcement(at(2), dnsRecord(ROOT, TXT, Buffer.alloc(15_000, 99)))
+    for (let host = 2; host < 102; host++) {
+      const sender = createSocket('udp4').bind(0, `127.0.0.${host}`)
+      await new Promise(resolve => sender.send(long, port, '127.0.0.1', resolve))
+      await once(sender.close(), 'close')
+      await setImmediate()
+    }
+    clock.mockReturnValue(1000)
+    send(announcement(at(3)))
+    await until(() => found.includes(3))
+    expect(found).toContain(2)
+    expect(found.length).toBeLessThan(40)
   })
 
   it.runIf(process.platform === 'linux')('hears no packet to another address: its sender can be forged', async () => {

@@ -4,11 +4,14 @@ import { BlockList } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import type { PeerDiscovery, PeerInfo, Startable } from '@libp2p/interface'
 import { mdns, type MulticastDNSComponents, type MulticastDNSInit } from '@libp2p/mdns'
+import { TokenBucket } from '../../util/token-bucket.ts'
 import { scopeOf } from '../addresses.ts'
 import { HostRates } from '../limits/host-rates.ts'
 
 /** Packets of one host. A node answers each question of every other, and one answer now and then is enough. */
 const PACKETS = { perSecond: 10, atOnce: 32 } as const
+/** Of all hosts, as one can pose as many. A packet takes about a millisecond, and as much for each `bytes` in it. */
+const OF_ALL = { perSecond: 100, atOnce: 400, bytes: 1024 } as const
 
 /** The address of mDNS. No router passes on what is sent there. */
 const GROUP = '224.0.0.251'
@@ -47,8 +50,12 @@ function guard(socket: Socket, group = GROUP): void {
   if (process.platform === 'linux')
     Object.assign(socket, { bind: (port: number, _all: unknown, done: () => void) => bind(port, group, done) })
   const packets = new HostRates(PACKETS)
+  const all = new TokenBucket(OF_ALL.perSecond, OF_ALL.atOnce, performance.now())
   const isTaken = (packet: Buffer, { address }: RemoteInfo, now = performance.now()): boolean =>
-    isOfNode(packet) && packets.of(address, now).tryTake(now) && isNearby(address)
+    isOfNode(packet) &&
+    packets.of(address, now).tryTake(now) &&
+    all.tryTake(now, 1 + packet.length / OF_ALL.bytes) &&
+    isNearby(address)
   const emit = socket.emit.bind(socket) as (name: string | symbol, ...about: unknown[]) => boolean
   socket.emit = (name: string | symbol, ...about: unknown[]) =>
     (name !== 'message' || isTaken(...(about as [Buffer, RemoteInfo]))) && emit(name, ...about)
