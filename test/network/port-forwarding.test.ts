@@ -78,6 +78,12 @@ describe('a router', () => {
       (response: ServerResponse) => response.writeHead(302, { location: 'http://127.0.0.1:1/' }).end()
     ],
     [
+      'that names a thousand services',
+      'forwards no ports',
+      (response: ServerResponse) =>
+        response.end(DESCRIPTION.replace('/control?', '//192.0.2.1/?').repeat(500) + DESCRIPTION)
+    ],
+    [
       'that names a service of another machine',
       'forwards no ports',
       (response: ServerResponse) => response.end(DESCRIPTION.replace('/control?', 'http://192.0.2.1/control?'))

@@ -20,6 +20,8 @@ const MOST_FORWARDED = 32
 const ANSWER_MS = 5_000
 const GOODBYE_MS = 1_000
 const MOST_CHARS = 256 * 1024
+/** A router has a handful. The addresses of thousands would take a second to read. */
+const MOST_SERVICES = 64
 /** A router forgets a port after an hour. */
 const LEASE_SECONDS = 3600
 const AGAIN_MS = 10 * 60_000
@@ -179,7 +181,7 @@ async function serviceAt(description: URL, signal: AbortSignal): Promise<Service
 }
 
 export function serviceIn(text: string, description: URL): Service | undefined {
-  for (const part of text.split('<service>')) {
+  for (const part of text.split('<service>', 1 + MOST_SERVICES)) {
     const type = /<serviceType>\s*(urn:schemas-upnp-org:service:WAN(?:IP|PPP)Connection:\d)\s*</.exec(part)?.[1]
     const path = /<controlURL>\s*([^<\s]+)/.exec(part)?.[1]?.replaceAll('&amp;', '&')
     if (type === undefined || path === undefined || !URL.canParse(path, description)) continue
