@@ -47,6 +47,8 @@ export interface Chunk {
   // what went wrong
   /** workers that do not get this chunk again */
   excluded: readonly string[]
+  /** hosts that failed on it or declined it: see verification/unable-hosts.ts */
+  unable?: readonly { readonly host: string; readonly wasCheck: boolean }[]
   /** workers on which the app itself failed */
   appFailures: readonly string[]
   /** operators whose nodes failed, or workers that name none */

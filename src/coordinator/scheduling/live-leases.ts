@@ -10,6 +10,7 @@ import { chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { DISMISSED } from '../tables.ts'
 import type { Turn } from '../turn.ts'
+import { noteUnable } from '../verification/unable-hosts.ts'
 import { endAwards } from '../workers.ts'
 import { endAttempt, exclude, failChunk, findAttempt, noteNodeFailure, runHereInstead } from './attempts.ts'
 import { DISMISSAL, noteExpiry, noteReturn } from './eligibility.ts'
@@ -54,7 +55,10 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
     if (why.code === 'CREDIT_LIMIT') job.explanations.set(worker, [why])
     // not without end: the bids of all others run out meanwhile, and a coalition would have the job to itself
     job.nextRoundAt = Math.max(job.nextRoundAt, Math.min(turn.now, job.askedAt + REOPEN_MS) + REOPEN_MS)
-  } else exclude(chunk, worker)
+  } else {
+    exclude(chunk, worker)
+    noteUnable(found)
+  }
   endAttempt(turn, found, 'DECLINED', why)
 }
 

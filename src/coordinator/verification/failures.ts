@@ -17,10 +17,12 @@ import {
 } from '../scheduling/attempts.ts'
 import { chunkNumericClass } from '../scheduling/comparability.ts'
 import { canBeTaken } from '../scheduling/eligibility.ts'
-import { canRunReference, plannedReplicas } from '../scheduling/trust.ts'
+import { canRunReference, isAdaptive, passesFor, plannedReplicas } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { doubtWorker } from './strikes.ts'
+import { areMostUnable, failedChecks, isRefuted, noteUnable } from './unable-hosts.ts'
 
 interface Failure {
   readonly failureClass: string
@@ -60,10 +62,16 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   if (isHopeless && !attempt.trusted) {
     if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
     if (runHereInstead(turn, job, chunk)) return
-    // one has a result: a few that say it fails must not end the chunk while others can tell who is right
-    if (!isWornOut && attemptsIn(chunk, 'REVEALED').length > 0 && canBeTaken(turn.state, job, chunk)) return
+    if (othersMayTell(turn.state, job, chunk)) return
   }
-  if (isAppsFault || (attempt.trusted && failure.failureClass === 'app')) {
+  const isBelieved = attempt.trusted && failure.failureClass === 'app'
+  const crashesHere = attempt.trusted && isHopeless && failure.reason.code === 'SANDBOX_CRASHED'
+  // else results could be made up without risk wherever the app fails
+  const areMadeUp =
+    isBelieved || crashesHere ? failsAnywhere(turn, found, failure) : isHopeless && isRefuted(turn.state, job, chunk)
+  if (areMadeUp && chunk.state === 'ACTIVE')
+    for (const shown of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt: shown })
+  if (isAppsFault || isBelieved) {
     failChunk(turn, job, chunk, failure.reason.code, detail)
   } else if (endsNodes) {
     const text = `it ended the sandbox on workers of three different operators: ${detail}`
@@ -72,6 +80,20 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
     const text = `${failures} attempts ended without a result; the last: ${detail}`
     failChunk(turn, job, chunk, failure.reason.code, text)
   }
+}
+
+/** False where a trusted machine alone has failed, and may be too slow, too small or unfit for the app. */
+function failsAnywhere({ state, now }: Turn, { job, chunk, attempt }: Found, { reason: { code } }: Failure): boolean {
+  if (failedChecks(chunk) > 0) return true
+  return code !== 'TIMEOUT' && code !== 'MEMORY_EXCEEDED' && passesFor(state, job, attempt.worker, now) > 0
+}
+
+/** One has a result: a few that say it fails must not end the chunk while others can tell who is right. */
+function othersMayTell(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  // accomplices could wear the chunk out beforehand, so that too few checks fail to catch a liar
+  const failed = attemptsIn(chunk, 'FAILED').filter(({ isCheck }) => isCheck === true || !isAdaptive(job))
+  if (failed.length >= maxAttempts(job) || attemptsIn(chunk, 'REVEALED').length === 0) return false
+  return canBeTaken(state, job, chunk) && !areMostUnable(state, job, chunk)
 }
 
 /**
@@ -96,6 +118,7 @@ function blame(turn: Turn, { job, chunk, attempt }: Found, { failureClass, reaso
     job.explanations.set(worker, [reason])
   }
   if (failureClass !== 'transport') exclude(chunk, worker)
+  if (failureClass !== 'transport' && !attempt.trusted) noteUnable({ job, chunk, attempt })
   if (failureClass === 'app' && !chunk.appFailures.includes(worker)) chunk.appFailures = [...chunk.appFailures, worker]
   if (failureClass === 'node' && worker !== turn.state.self) {
     // machines of one operator are often alike, and may all lack the same

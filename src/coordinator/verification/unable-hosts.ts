@@ -1,0 +1,60 @@
+import { countedValue, hostOf, revealedAttempts } from '../attempt.ts'
+import { workersThere } from '../scheduling/credit.ts'
+import { COALITION, isAdaptive } from '../scheduling/trust.ts'
+import type { Chunk, Found, Job } from '../job-state.ts'
+import type { CoordinatorState } from '../state.ts'
+
+// On a chunk that honest hosts fail on, or have no room for, no result can contradict a lie. So these hosts count
+// against the results that it has. Else the lot would be drawn again until it falls on an accomplice.
+
+/** Hosts that a chunk remembers, the first ones: later ones must not push them out. */
+const MOST_UNABLE = 256
+
+/** A worker failed on a chunk or declined it, and does not get it again. */
+export function noteUnable({ job, chunk, attempt }: Found): void {
+  const { unable = [] } = chunk
+  const host = hostOf(attempt)
+  if (!isAdaptive(job) || unable.length >= MOST_UNABLE || unable.some(other => other.host === host)) return
+  chunk.unable = [...unable, { host, wasCheck: attempt.isCheck === true }]
+}
+
+/** How many hosts were drawn to check the chunk, and could not run it. */
+export function failedChecks({ unable = [] }: Chunk): number {
+  return unable.filter(({ wasCheck }) => wasCheck).length
+}
+
+/**
+ * How many checks of a value do not count until more hosts agree than may cheat together: one for each that failed, and
+ * all where an honest host is sure to be among those that cannot run the chunk.
+ */
+export function checksTakenAway(state: CoordinatorState, job: Job, chunk: Chunk, value: string): number {
+  if (chunk.unable === undefined) return 0
+  const liars = mostLiars(state, job, chunk)
+  if (revealedAttempts(chunk).filter(voter => countedValue(voter) === value).length > liars) return 0
+  return chunk.unable.length > liars ? Infinity : failedChecks(chunk)
+}
+
+/** True where so many cannot run the chunk that the rest may all cheat together. */
+export function areMostUnable(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  const hosts = hostsFor(state, job, chunk)
+  const unable = chunk.unable?.filter(({ host }) => hosts.has(host)).length ?? 0
+  return unable > 0 && hosts.size - unable <= mostLiars(state, job, chunk)
+}
+
+/** The lot falls on a coalition so many times in a row in less than 1 % of its tries. */
+const ENOUGH_FAILED = 4
+
+/** True where more checks failed than there are results, and too many to be those of a coalition. */
+export function isRefuted(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  const failed = failedChecks(chunk)
+  return failed > revealedAttempts(chunk).length && (failed >= ENOUGH_FAILED || failed > mostLiars(state, job, chunk))
+}
+
+/** After a break the liars are back first. */
+function mostLiars(state: CoordinatorState, job: Job, chunk: Chunk): number {
+  return COALITION * Math.max(hostsFor(state, job, chunk).size, job.record.mostHosts ?? 0)
+}
+
+function hostsFor(state: CoordinatorState, job: Job, chunk: Chunk): ReadonlySet<string> {
+  return new Set([...workersThere(state, job), ...revealedAttempts(chunk)].map(hostOf))
+}

@@ -1,0 +1,94 @@
+import { expect, it } from 'vitest'
+import type { JobRecord } from '../../src/coordinator/job-state.ts'
+import { reason, type ReasonCode } from '../../src/model/reasons.ts'
+import { isHostName } from '../../src/verification/worker-reputation.ts'
+import type { TaskResult } from '../../src/worker/state.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+import { failure, type WorkerBehaviour } from './simulated-worker.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const isBad = (chunk: number): boolean => chunk % 3 > 0
+const LIAR: Partial<WorkerBehaviour> = { lies: ({ chunk }) => isBad(chunk), coalition: 'x' }
+
+/** Ten proven hosts, of which so many behave in this way. */
+function tenHosts(odd: number, how: Partial<WorkerBehaviour>, platforms: readonly string[]): SimulatedNetwork {
+  const net = new SimulatedNetwork(1, { platforms, unchecked: true })
+  for (let i = 0; i < 10; i++) {
+    const name = i < odd ? `x${i}` : `w${i}`
+    net.addWorker(name, { taskMs: 1000, slots: 1, network: name, ...(i < odd ? { slots: 4, ...how } : {}) })
+  }
+  proveAll(net)
+  return net
+}
+
+function failAtHonest(net: SimulatedNetwork, how: object): void {
+  const hear = net.onWorker.bind(net)
+  const result = { ...failure('app'), ...how } as TaskResult
+  net.onWorker = (name, event) => {
+    const fails = name.startsWith('w') && event.kind === 'task-done' && isBad(Number(event.key.split('/')[2]))
+    hear(name, fails ? { ...event, result } : event)
+  }
+}
+
+function failHere(net: SimulatedNetwork, code: ReasonCode, failureClass: 'app' | 'node' = 'app'): void {
+  const hear = net.onCoordinator.bind(net)
+  const outcome = { ok: false, failureClass, reason: reason(code, ''), exitCode: 3, stderrTail: '' } as const
+  net.onCoordinator = event =>
+    hear(event.kind === 'reference-done' && isBad(event.attempt.chunk) ? { ...event, outcome } : event)
+}
+
+function run(net: SimulatedNetwork, chunks: number, forMs = 600_000): JobRecord {
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1, allowPartial: true }, 90_000_000_000n)
+  net.quiet(500)
+  net.submit(record, chunks)
+  net.run(forMs)
+  return record
+}
+
+const caughtHosts = (net: SimulatedNetwork): string[] => [...net.coordinator.reputations.keys()].filter(isHostName)
+
+it.each([
+  ['EXIT_NONZERO', []],
+  ['EXIT_NONZERO', ['wasm']],
+  ['TIMEOUT', ['wasm']]
+] as const)('a host is caught that makes up results where the app fails with %s (%j here)', (code, platforms) => {
+  const net = tenHosts(1, LIAR, platforms)
+  failAtHonest(net, { code })
+  failHere(net, code)
+  expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
+  expect(caughtHosts(net)).toEqual(['host x0'])
+})
+
+it('so it is where the app ends its sandbox', () => {
+  const net = tenHosts(1, LIAR, ['wasm'])
+  failAtHonest(net, failure('node'))
+  failHere(net, 'SANDBOX_CRASHED', 'node')
+  expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
+})
+
+it('its audit is not drawn again and again until an accomplice has it', () => {
+  const net = tenHosts(3, LIAR, [])
+  failAtHonest(net, {})
+  expect(run(net, 150).state).toBe('COMPLETED')
+  expect(caughtHosts(net).sort()).toEqual(['host x0', 'host x1', 'host x2'])
+})
+
+it('three liars of ten do not end a job with chunks for which the others have no room', () => {
+  const net = tenHosts(3, LIAR, [])
+  failAtHonest(net, { givenBack: reason('DISK_TOO_SMALL', '') })
+  expect(run(net, 60, 90_000).state).toBe('STALLED')
+})
+
+it.each([[[]], [['wasm']]])('three hosts of ten have nobody caught by saying that the app fails (%j here)', here => {
+  const net = tenHosts(3, { failsWith: 'app' }, here)
+  expect(run(net, 90).state).toBe('COMPLETED')
+  expect(caughtHosts(net)).toEqual([])
+})
+
+it('nobody is caught where the app fails at the coordinator alone', () => {
+  const net = tenHosts(0, {}, ['wasm'])
+  failHere(net, 'EXIT_NONZERO')
+  expect(run(net, 400).failed).toBeGreaterThan(0)
+  expect(caughtHosts(net)).toEqual([])
+})
