@@ -59,14 +59,16 @@ const UNHEARD: readonly (string | undefined)[] = [
 /** That may be true, or its decision was lost on the way, so it weighs little. */
 export const EXCUSED = 0.05
 /**
- * These come of what a user does, or the app: else one user could have all workers take an honest coordinator for
- * unfair. What it saw of such results, and never paid, lowers its credit all the same.
+ * These come of what a user does, the app or another worker: else one could have all workers take an honest coordinator
+ * for unfair. What it saw of such results, and never paid, lowers its credit all the same.
  */
 const CAUSED_BY_USERS: readonly (string | undefined)[] = [
   'JOB_ENDED',
   'CHUNK_FAILED',
   'BANNED',
   'LEASES_EXPIRED',
+  'MEMORY_EXCEEDED',
+  'NUMERIC_CLASS_DIFFERS',
   'RESULT_CHECKER_FAILED'
 ]
 

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import { RETURN_MS } from '../../src/coordinator/state.ts'
+import { unfairTo } from '../../src/worker/coordinator-fairness.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -95,4 +96,18 @@ it('audits in one numeric class let no results of another pass, which no worker 
   bringBack(honest)
   net.run(600_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})
+
+it('a stranger that claims the class of a worker, and leaves, does not turn it against the coordinator', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+  net.addWorker('rare', { taskMs: 1000, slots: 4, network: 'rare', numericClass: 'rare' })
+  net.addWorker('x', { taskMs: 1e8, slots: 8, network: 'x', numericClass: 'rare' })
+  const record = simulatedJob(ID, { estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
+  net.quiet(500)
+  net.submit(record, 30)
+  net.run(5000)
+  cut(net, ['x'])
+  net.run(400_000)
+  expect([record.state, unfairTo(net.worker('rare'), 'coordinator', net.now)]).toEqual(['COMPLETED', undefined])
 })

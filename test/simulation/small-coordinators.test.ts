@@ -5,6 +5,7 @@ import { obstacles } from '../../src/coordinator/scheduling/eligibility.ts'
 import { canRunReference } from '../../src/coordinator/scheduling/trust.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import { reason } from '../../src/model/reasons.ts'
+import { unfairTo } from '../../src/worker/coordinator-fairness.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -81,4 +82,10 @@ it.each([
   const job = newJob(jobOf(replicas, { determinism: 'fuzzy', comparator: 'compare', device_requirements: { gpu: 1 } }))
   const whyNot = [...net.coordinator.workers.values()].map(worker => obstacles(net.coordinator, job, worker, net.now))
   expect(whyNot.map(([first]) => first?.code)).toEqual(['GPU_MISSING', code])
+})
+
+it('a liar whose disputes the coordinator has to drop turns no worker against it', () => {
+  const net = run(jobOf(2, { ...LARGE, determinism: 'fuzzy', comparator: 'compare' }))
+  const honest = [...net.workers.keys()].filter(name => name !== 'liar')
+  expect(honest.filter(name => unfairTo(net.worker(name), 'coordinator', net.now) !== undefined)).toEqual([])
 })

@@ -66,7 +66,8 @@ export function endAttempt(
   }
   freePlace(turn, found)
   // the app or other workers may be the cause, and that happens only a few times to a chunk
-  if (to === 'FAILED' || (to === 'RECALLED' && why.code === 'SUPERSEDED')) earnLeases(job, attempt.worker, 1)
+  if (to === 'FAILED' || (to === 'RECALLED' && ['SUPERSEDED', 'MEMORY_EXCEEDED'].includes(why.code)))
+    earnLeases(job, attempt.worker, 1)
   const batch = job.batches.get(attempt.commitment?.batch?.id ?? '')
   if (batch !== undefined) batch.dirty = true
   if (to === 'EXPIRED' || to === 'RECALLED') turn.send(attempt.worker, { recall: { attempt: id, reason: why } })

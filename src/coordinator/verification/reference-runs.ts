@@ -182,7 +182,7 @@ function mayBeginAgain({ job, chunk }: Found): boolean {
 
 /** A result checker compares all results with one, so votes cannot end a dispute. The chunk has new runs instead. */
 function dropDispute(turn: Turn, { job, chunk }: Found): void {
-  const why = reason('SUPERSEDED', 'the coordinator has too little memory to tell which result is right')
+  const why = reason('MEMORY_EXCEEDED', 'the coordinator has too little memory to tell which result is right')
   chunk.disputed = false
   for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
   requeue(turn, job, chunk)
