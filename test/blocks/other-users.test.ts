@@ -82,19 +82,18 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await expect(textOf(fileBytes(join(app, 'key')))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 
-  it('nor machines of others, with map', async () => {
+  it('nor the commands of map, whose results they may read', async () => {
     const { home, theirs } = await folders()
     await writeFile(join(theirs, 'data'), 'ours')
     const files = [(await new FileFinder(theirs).below('data'))!]
     const settings: RunSettings = { token: 't', tries: 1, clock: false, env: {} }
-    const make = async () => await mapApp({} as Manifest, [], files, settings, { byOthers: true })
+    const make = async () => await mapApp({} as Manifest, [], files, settings)
     const { block, open } = await make()
     await rm(join(theirs, 'data'))
     await symlink(join(home, 'key'), join(theirs, 'data'))
     await expect(make()).rejects.toThrow(OF_THEM)
     await expect(textOf(open(block.files.find(({ path }) => path === 'files/0')!))).rejects.toThrow(OF_THEM)
-    await expect(textOf(readChunk({ commands: [], files }, { byOthers: true }))).rejects.toThrow(OF_THEM)
-    expect(await textOf(readChunk({ commands: [], files }))).toBe('1234')
+    await expect(textOf(readChunk({ commands: [], files }))).rejects.toThrow(OF_THEM)
   })
 
   it('nor a file that the coordinator has already, or would read where it is', async () => {

@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto'
-import { createReadStream } from 'node:fs'
 import { type BlockFolder, blockHash } from '../../blocks/block-folder.ts'
 import type { Manifest } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -69,21 +68,14 @@ export function chunkBytes({ files }: CommandChunk): number {
   return files.reduce((sum, { size }) => sum + size, 0)
 }
 
-interface Receivers {
-  /** machines of others may get the files */
-  readonly byOthers?: boolean
-}
-
-/** Own machines get files by any link; one of the others may belong to another user of this machine. */
-function readerFor({ byOthers }: Receivers): (...args: Parameters<typeof fileBytes>) => AsyncIterable<Uint8Array> {
-  return byOthers === true ? fileBytes : createReadStream
-}
-
-/** The bytes of the chunk's files, one after the other. */
-export async function* readChunk({ files }: CommandChunk, to: Receivers = {}): AsyncGenerator<Uint8Array> {
+/**
+ * The bytes of the chunk's files, one after the other. Not even own machines get one by a link of another user: the
+ * result comes to a folder that they may read.
+ */
+export async function* readChunk({ files }: CommandChunk): AsyncGenerator<Uint8Array> {
   for (const { hostPath, size } of files) {
     // a file may grow meanwhile, and the commands know where each begins
-    if (size > 0) yield* readerFor(to)(hostPath, { end: size - 1, highWaterMark: 256 * 1024 })
+    if (size > 0) yield* fileBytes(hostPath, { end: size - 1, highWaterMark: 256 * 1024 })
   }
 }
 
@@ -105,8 +97,7 @@ export async function mapApp(
   manifest: Manifest,
   chunks: readonly CommandChunk[],
   base: readonly LocalFile[],
-  settings: RunSettings,
-  to: Receivers = {}
+  settings: RunSettings
 ): Promise<BlockFolder> {
   const texts = new Map([
     ['main.sh', RUNNER],
@@ -125,11 +116,7 @@ export async function mapApp(
   for (const [i, { hostPath, size }] of base.entries()) {
     const path = `files/${i}`
     places.set(path, hostPath)
-    files.push({
-      path,
-      size,
-      sha256: await fileSha256(hostPath, undefined, to.byOthers === true ? openChecked : undefined)
-    })
+    files.push({ path, size, sha256: await fileSha256(hostPath, undefined, openChecked) })
   }
   files.sort((a, b) => comparePaths(a.path, b.path))
   return {
@@ -137,7 +124,7 @@ export async function mapApp(
     dir: '',
     open: ({ path }) => {
       const text = texts.get(path)
-      return text === undefined ? readerFor(to)(places.get(path) ?? '') : once(Buffer.from(text))
+      return text === undefined ? fileBytes(places.get(path) ?? '') : once(Buffer.from(text))
     }
   }
 }

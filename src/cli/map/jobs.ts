@@ -248,12 +248,12 @@ const UPLOADS_AT_ONCE = 4
 async function submitChunks(
   chunks: readonly CommandChunk[],
   { name, token, onStart }: { readonly name: string; readonly token: string; readonly onStart: (id: string) => void },
-  { manifest, base, settings, config, byOthers }: MapJobsOptions,
+  { manifest, base, settings, config }: MapJobsOptions,
   following: MapFollowing
 ): Promise<JobView> {
   const id = newJobId({ bytes: randomBytes })
   const { signal } = following
-  const app = await mapApp(manifest, chunks, base, { ...settings, token }, { byOthers })
+  const app = await mapApp(manifest, chunks, base, { ...settings, token })
   const total = chunks.reduce((sum, chunk) => sum + chunkBytes(chunk), 0)
   onStart(id)
   return await askLasting(following, async connected => {
@@ -268,12 +268,12 @@ async function submitChunks(
               signal.throwIfAborted()
               const path = `chunk-${String(i).padStart(7, '0')}`
               const size = chunkBytes(chunk)
-              const sha256 = await sha256Of(readChunk(chunk, { byOthers }))
+              const sha256 = await sha256Of(readChunk(chunk))
               if (await client.hasContent(sha256)) {
                 counter.skip(size)
                 return { path, size, sha256 }
               }
-              return { path, ...(await client.upload(counter.count(readChunk(chunk, { byOthers })), signal)) }
+              return { path, ...(await client.upload(counter.count(readChunk(chunk)), signal)) }
             })
         )
       )
