@@ -6,6 +6,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { pathProblem } from '../model/paths.ts'
 import { type InputFile, readContent, type Task } from '../model/task.ts'
 import { isDiskLow, RESERVE_BYTES } from '../util/files/disk-reserve.ts'
+import { fileBytes } from '../util/files/other-users.ts'
 import { removeFolder } from '../util/files/remove-tree.ts'
 import { diskFull, TaskFailure } from './failures.ts'
 import type { ResultArea, ResultAreas } from './result-area.ts'
@@ -131,8 +132,9 @@ async function makeReadable(folder: string, made: Set<string>): Promise<void> {
 
 async function placeFile(path: string, file: InputFile, share: boolean): Promise<void> {
   const content = await readContent(file)
-  if (content instanceof Uint8Array) {
-    await withinDisk(path, file.size, async () => await writeFile(path, content, { flag: 'wx' }))
+  if (content instanceof Uint8Array || content.isNamed === true) {
+    const data = content instanceof Uint8Array ? content : fileBytes(content.hostPath, { highWaterMark: 1024 ** 2 })
+    await withinDisk(path, file.size, async () => await writeFile(path, data, { flag: 'wx' }))
     await chmod(path, 0o555)
     return
   }

@@ -35,6 +35,8 @@ interface HostContent {
   readonly hostPath: string
   /** it is in a store of Nightshift: tasks get links to it, for which its permissions change */
   readonly isStored?: true
+  /** a user named it, so another one may put a link in its place */
+  readonly isNamed?: true
 }
 
 /** Content by its SHA-256 in hex. The store verifies it when it is written. */

@@ -91,7 +91,7 @@ async function cutByProgram(
         files: files.map(({ path, size }) => ({
           path,
           size,
-          content: { hostPath: isFolder ? join(input, path) : input }
+          content: { hostPath: isFolder ? join(input, path) : input, isNamed: true }
         }))
       },
       limits: engineLimits(timeout),

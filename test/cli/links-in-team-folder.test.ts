@@ -1,0 +1,25 @@
+import { chmod, readdir, readFile, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { nightshift } from '../support/command.ts'
+import { folder } from '../support/folder.ts'
+
+const OF_THEM = "by way of another user's folder or link"
+
+/** A team's folder, with a link to a closed one of this user. */
+async function folders(): Promise<{ mine: string; team: string }> {
+  const [mine, team] = [await folder({ 'pay.csv': 'name\nsecret\n' }), await folder({ 'open.csv': 'name\nada\n' })]
+  await chmod(team, 0o777)
+  await symlink(mine, join(team, 'link'))
+  return { mine, team }
+}
+
+it("a partitioner that is a program cuts a team's file, but none of this user behind a link there", async () => {
+  const { team } = await folders()
+  const out = join(team, 'chunks')
+  const cut = ['engine', 'test', 'key', '--param', 'column=name', '--allow-process-isolation', '--out', out, '--input']
+  expect((await nightshift(...cut, join(team, 'link/pay.csv'))).stderr).toContain(OF_THEM)
+  await nightshift(...cut, join(team, 'open.csv'))
+  const [chunk = ''] = await readdir(out)
+  expect(await readFile(join(out, chunk), 'utf8')).toBe('name\nada\n')
+})
