@@ -1,21 +1,13 @@
-import { readFile } from 'node:fs/promises'
 import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { fileBytes } from '../util/files/other-users.ts'
+import { fileBytes, fileText } from '../util/files/other-users.ts'
 import { linesIn } from '../util/files/text-lines.ts'
 
-/** The text of a file that the user named. */
+/** The text of a file that the user named. It may go to others: no link of theirs leads to one of this user. */
 export async function givenText(file: string): Promise<string> {
-  return await readFile(file, 'utf8').catch((error: unknown) => {
-    throw unreadable(file, error)
-  })
-}
-
-/** The same for one that is copied to where other users may read it: no link of theirs leads to one of this user. */
-export async function textToCopy(file: string): Promise<string> {
-  return await text(fileBytes(file)).catch((error: unknown) => {
+  return await fileText(file).catch((error: unknown) => {
     throw error instanceof NightshiftError ? error : unreadable(file, error)
   })
 }

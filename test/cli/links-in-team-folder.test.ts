@@ -1,6 +1,7 @@
 import { chmod, readdir, readFile, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
+import { completeRecipe } from '../../src/images/recipes/recipe.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 
@@ -22,4 +23,15 @@ it("a partitioner that is a program cuts a team's file, but none of this user be
   await nightshift(...cut, join(team, 'open.csv'))
   const [chunk = ''] = await readdir(out)
   expect(await readFile(join(out, chunk), 'utf8')).toBe('name\nada\n')
+})
+
+it('no key is read by such a link, as the coordinator that gets it may be theirs', async () => {
+  const file = join((await folders()).team, 'link/pay.csv')
+  expect((await nightshift('login', '127.0.0.1:9', '--key-file', file)).stderr).toContain(OF_THEM)
+})
+
+it('nor the requirements of an image, by which their app would get the cached packages of another', async () => {
+  const { team } = await folders()
+  await expect(completeRecipe(team, { python: 'link/pay.csv' })).rejects.toThrow(OF_THEM)
+  await completeRecipe(team, { python: 'open.csv' })
 })

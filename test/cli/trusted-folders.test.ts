@@ -219,7 +219,8 @@ it.runIf(process.platform === 'linux')(
       await expect(requireTrustInPackages(name), name).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
     }
     type('n\n')
-    const recipe = (await readRecipe(`${link}/mine`)) ?? expect.unreachable()
+    await expect(readRecipe(`${link}/mine`)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+    const recipe = await completeRecipe(`${link}/mine`, {})
     await expect(requireTrustInRecipe(recipe)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
     type('y\n')
     await requireTrustInPackages(`${link}/other`)

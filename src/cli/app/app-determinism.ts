@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { mkdtemp, open } from 'node:fs/promises'
+import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -11,7 +11,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { fileBytes, withHeldFolder } from '../../util/files/other-users.ts'
+import { fileBytes, openChecked, withHeldFolder } from '../../util/files/other-users.ts'
 import { removeTree } from '../../util/files/remove-tree.ts'
 import { checkResultFolder, folderBelow, moveResult } from '../job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
@@ -162,7 +162,7 @@ async function differencesOf([first, ...others]: readonly KeptRun[]): Promise<re
 const SEARCHED_BYTES = 256 * 1024
 
 async function beginningOf(dir: string, file: { readonly path: string }): Promise<Uint8Array> {
-  const handle = await open(pathIn(dir, file))
+  const handle = await openChecked(pathIn(dir, file))
   try {
     const { buffer, bytesRead } = await handle.read(Buffer.alloc(SEARCHED_BYTES), 0, SEARCHED_BYTES, 0)
     return buffer.subarray(0, bytesRead)

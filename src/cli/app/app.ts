@@ -13,7 +13,7 @@ import { counted } from '../../model/words.ts'
 import { deadline } from '../../util/deadline.ts'
 import { blockToSend, ifItRuns, sayElsewhere } from '../connection.ts'
 import { pushBlock } from '../../api/client/uploads.ts'
-import { textToCopy } from '../user-input.ts'
+import { givenText } from '../user-input.ts'
 import {
   addCommand,
   ALLOW_PROCESS_ISOLATION,
@@ -145,7 +145,7 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
   const files =
     requirements === undefined
       ? await scaffoldBlock(kind, dir, { name, platform: command.platform })
-      : await scaffoldBlock(kind, dir, { name, requirements: await textToCopy(requirements) })
+      : await scaffoldBlock(kind, dir, { name, requirements: await givenText(requirements) })
   await trustFolder(dir)
   printResult(
     command.output,

@@ -1,9 +1,10 @@
-import { lstat, mkdir, readdir, readFile } from 'node:fs/promises'
+import { lstat, mkdir, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
+import { fileText } from '../../util/files/other-users.ts'
 import { warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
 import { quoted } from '../map/replacement.ts'
@@ -110,7 +111,7 @@ async function sayProblems(out: string): Promise<void> {
   const found = (await readdir(out, { recursive: true })).filter(path => path.endsWith(PROBLEM)).sort()
   if (found.length > 0) say(`${counted(found.length, 'file')} could not be used:`)
   for (const path of found.slice(0, MOST_PROBLEMS)) {
-    const [why = ''] = (await readFile(join(out, path), 'utf8')).split('\n')
+    const [why = ''] = (await fileText(join(out, path))).split('\n')
     say(`  ${escapeControls(why.slice(0, 300))}`)
   }
   if (found.length > MOST_PROBLEMS)

@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto'
-import { readFile } from 'node:fs/promises'
 import { basename, posix, resolve } from 'node:path'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { ownImage, readRecipe } from '../../images/recipes/recipe.ts'
 import type { Manifest } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { fileText } from '../../util/files/other-users.ts'
 import { bringImage, pullImage } from '../image.ts'
 import type { LocalFile } from './files.ts'
 import type { MapCommand } from './options.ts'
@@ -60,7 +60,7 @@ export async function neededTools({ commands, base }: PreparedMap) {
 
 /** Modules that a script cannot do without: an import inside of something may be optional. */
 async function importsOf({ hostPath }: LocalFile): Promise<readonly string[]> {
-  const text = await readFile(hostPath, 'utf8')
+  const text = await fileText(hostPath)
   return [...text.matchAll(/^(?:import|from)[ \t]+([\w., \t]+)/gm)].flatMap(([line, names = '']) =>
     (line.startsWith('from') ? [names.split(/\s/)[0] ?? ''] : names.split(','))
       .map(name => name.trim().split(/[.\s]/)[0] ?? '')

@@ -7,6 +7,7 @@ import { promisify } from 'node:util'
 import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { fileText } from '../../util/files/other-users.ts'
 import { PACKAGES_FOLDER } from '../runner/python-harness.ts'
 
 const run = promisify(execFile)
@@ -43,7 +44,7 @@ export async function readBlockWithPackages(
   const mark = createHash('sha256').update(`${python}\n${requirements.text}`).digest('hex')
   // pip gets no link: one through /proc/self that stays in the folder for this process leads anywhere for another
   const folder = join(await realpath(join(dir, 'app')), PACKAGES_FOLDER)
-  const before = await readFile(join(folder, RECORD), 'utf8').catch(() => undefined)
+  const before = await fileText(join(folder, RECORD)).catch(() => undefined)
   if (before !== undefined && (JSON.parse(before) as Fetched).for === mark) return found
   await requireTrust(dir)
   say(`fetching the packages of ${requirements.path}`)
@@ -59,7 +60,7 @@ function namesPackages(requirements: string): boolean {
 
 async function firstFile(paths: readonly string[]): Promise<{ path: string; text: string } | undefined> {
   for (const path of paths) {
-    const text = await readFile(path, 'utf8').catch(() => undefined)
+    const text = await fileText(path).catch(() => undefined)
     if (text !== undefined) return { path, text }
   }
   return undefined

@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto'
-import { readFile, realpath, stat } from 'node:fs/promises'
+import { realpath, stat } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../model/errors.ts'
 import { futurePlace } from '../../util/files/folder-files.ts'
-import { folderContains, isLedAway } from '../../util/files/other-users.ts'
+import { fileText, folderContains, isLedAway } from '../../util/files/other-users.ts'
 
 const Name = Type.String({ minLength: 1, maxLength: 256 })
 /** apt takes a name with a hyphen at its start for an option, and a path for a package that may have such a name. */
@@ -118,7 +118,7 @@ export async function readRecipe(named: string): Promise<Recipe | undefined> {
   if (place === undefined) return undefined
   const dir = (await isLedAway(path, place)) ? path : place
   const file = join(dir, RECIPE)
-  const text = await plainText(file).catch(() => undefined)
+  const text = await plainText(file).catch(throwIfUnsafe)
   if (text !== undefined) return await completeRecipe(dir, parse(text, file))
   return (await stat(join(dir, REQUIREMENTS)).catch(() => undefined))?.isFile() === true
     ? await completeRecipe(dir, { python: REQUIREMENTS })
@@ -140,6 +140,7 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
   const texts: Record<string, string> = {}
   for (const name of names)
     texts[name] = await plainText(join(dir, name)).catch((cause: unknown) => {
+      throwIfUnsafe(cause)
       throw new NightshiftError('NS_E_IMAGE', `the recipe names ${name}, which cannot be read in ${dir}`, { cause })
     })
   return { ...recipe, dir: resolve(dir), texts }
@@ -177,7 +178,11 @@ async function plainText(file: string): Promise<string> {
   const info = await stat(file)
   if (!info.isFile() || info.size > MOST_TEXT_BYTES)
     throw new NightshiftError('NS_E_IMAGE', `${file} is not a file, or too large`)
-  return info.size === 0 ? '' : await readFile(file, 'utf8')
+  return info.size === 0 ? '' : await fileText(file)
+}
+
+function throwIfUnsafe(error: unknown): undefined {
+  if (error instanceof NightshiftError && error.code === 'NS_E_PATH_UNSAFE') throw error
 }
 
 function parse(text: string, file: string): unknown {

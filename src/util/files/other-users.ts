@@ -165,6 +165,12 @@ export async function* fileBytes(
   }
 }
 
+/** The text of such a file. */
+export async function fileText(path: string): Promise<string> {
+  const file = await openChecked(path)
+  return await file.readFile('utf8').finally(async () => await file.close())
+}
+
 /** The text of a file that this user wrote; undefined for that of another. */
 export async function ownText(path: string): Promise<string | undefined> {
   const file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK)
