@@ -1,9 +1,11 @@
 import { open } from 'node:fs/promises'
+import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { findCoordinator } from '../api/client/connect.ts'
 import { readTemplate } from '../blocks/template.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../service/templates.ts'
+import { withHeldFolder } from '../util/files/other-users.ts'
 import { requireTrustInTemplate, requireTrustToReplaceTemplate, showsName, trustFolder } from './consent.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
@@ -38,7 +40,7 @@ async function create(id: string, { app, output, out }: FileCommand & { readonly
     params: { partitioner: { count: 1000 }, app: {}, assembler: {} },
     config: { taskTimeout: 300 }
   })
-  await trustFolder(file)
+  await trustFolder(resolve(file))
   printResult(
     output,
     { id, file },
@@ -49,7 +51,8 @@ async function create(id: string, { app, output, out }: FileCommand & { readonly
 
 /** Never writes over a file that somebody may have changed. */
 async function writeNew(path: string, template: object): Promise<string> {
-  const file = await open(path, 'wx').catch((error: unknown) => {
+  const file = await withHeldFolder(path, async held => await open(held, 'wx')).catch((error: unknown) => {
+    if (error instanceof NightshiftError) throw error
     const isThere = (error as NodeJS.ErrnoException).code === 'EEXIST'
     throw new NightshiftError('NS_E_USAGE', isThere ? `${path} exists already` : errorMessage(error), {
       remedy: 'choose another file with --out'

@@ -35,3 +35,15 @@ it('nor the requirements of an image, by which their app would get the cached pa
   await expect(completeRecipe(team, { python: 'link/pay.csv' })).rejects.toThrow(OF_THEM)
   await completeRecipe(team, { python: 'open.csv' })
 })
+
+it.runIf(process.platform === 'linux').each(['template new night --app hello', 'key network'])(
+  '"%s" writes to the folder of a team, but not where a link there leads',
+  async command => {
+    const { mine, team } = await folders()
+    const write = async (name: string) => await nightshift(...command.split(' '), '--out', join(team, name))
+    expect((await write('link/new')).stderr).toContain(OF_THEM)
+    expect(await readdir(mine)).toEqual(['pay.csv'])
+    expect((await write('new')).code).toBe(0)
+    expect((await write('new')).stderr).toContain(`${join(team, 'new')} exists already`)
+  }
+)

@@ -1,7 +1,9 @@
 import type { Command } from 'commander'
 import { findCoordinator } from '../../api/client/connect.ts'
 import type { KeyView } from '../../api/routes/accounts.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import { createNetworkKey } from '../../network/network-key.ts'
+import { withHeldFolder } from '../../util/files/other-users.ts'
 import { addCommand, type Run, someTime, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
 
@@ -64,7 +66,10 @@ async function revoke(id: string, { data, output }: CommandOptions): Promise<voi
 }
 
 async function makeNetworkKey({ out, output }: CommandOptions & { readonly out: string }): Promise<void> {
-  await createNetworkKey(out)
+  await withHeldFolder(out, createNetworkKey).catch((cause: unknown) => {
+    if (cause instanceof NightshiftError) throw cause
+    throw new NightshiftError('NS_E_CONFIG', `${out} cannot be written`, { remedy: 'choose another folder', cause })
+  })
   printResult(
     output,
     { file: out },
