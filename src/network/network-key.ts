@@ -5,6 +5,7 @@ import { byteStream } from '@libp2p/utils'
 import { NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import { obeyedText } from '../util/files/other-users.ts'
+import { checkNoTeamFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 
 /** Has a connection of a private network encrypt all that is sent on it. Resolves with what decrypts all that comes. */
@@ -77,6 +78,8 @@ export async function readNetworkKey(file: string): Promise<Uint8Array> {
       remedy: `let only its owner read it: chmod 600 ${file}`
     })
   }
+  // with a key of theirs, others would be in the private network, whose apps may run without isolation
+  await checkNoTeamFolder(file)
   const text = size > KEY_BYTES * 2 ? '' : await obeyedText(file)
   if (!FORMAT.test(text)) {
     throw new NightshiftError('NS_E_CONFIG', `${file} is not a network key`, {

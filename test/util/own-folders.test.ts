@@ -1,6 +1,7 @@
 import { chmod, lchown, mkdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { createNetworkKey, readNetworkKey } from '../../src/network/network-key.ts'
 import { readOwnerSettings } from '../../src/node/owner-watch.ts'
 import { claimOwnFolders, privateFolder } from '../../src/util/files/private-folder.ts'
 import { cacheFolder } from '../../src/util/paths.ts'
@@ -116,4 +117,13 @@ it('no worker starts with settings that others may write to, as they can name a 
   await readOwnerSettings(dir, { file })
   await chmod(dir, 0o755)
   await expect(readOwnerSettings(dir, { file })).rejects.toThrow(`other users may write to ${file},`)
+})
+
+it("no node takes a network key from a team's folder, where others could put theirs in its place", async () => {
+  const dir = await folder()
+  const file = join(dir, 'home.key')
+  await createNetworkKey(file)
+  await readNetworkKey(file)
+  await chmod(dir, 0o777)
+  await expect(readNetworkKey(file)).rejects.toThrow(`other users may write to ${dir},`)
 })

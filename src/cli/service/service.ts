@@ -195,9 +195,9 @@ async function checkOptions(role: ServiceRole, options: readonly string[]): Prom
     )
   }
   // in a user namespace the service cannot tell the group of a team from that of root
-  const { data, config } = command.opts<{ data?: string; config?: string }>()
+  const { data, config, networkKey } = command.opts<{ data?: string; config?: string; networkKey?: string }>()
   if (data !== undefined) await checkNoTeamFolder(dirname(resolve(data)))
-  if (config !== undefined) await checkNoTeamFolder(config)
+  for (const file of [config, networkKey]) if (file !== undefined) await checkNoTeamFolder(file)
 }
 
 /** Drains the node first. */
