@@ -4,7 +4,7 @@ import { NightshiftError } from '../model/errors.ts'
 import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
-import { ownText } from '../util/files/other-users.ts'
+import { isFreeForAll, ownText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder, checkOwnFolder } from '../util/files/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
 
@@ -33,7 +33,7 @@ async function checkLinks(dir: string): Promise<void> {
   const isLinked = (await lstat(dir)).isSymbolicLink()
   if (isLinked) {
     await checkNoOtherNode(dir)
-    await checkNoTeamFolder(dir)
+    await checkPlace(dir)
     // as a node does: the closed data folder does not hide what is written there
     process.umask(0o077)
   }
@@ -47,6 +47,15 @@ async function checkLinks(dir: string): Promise<void> {
         { remedy: 'put what it leads to in its place, if you mean it' }
       )
   }
+}
+
+/** A disk for scratch is emptied now and then, and another user may be the first to make the folder again. */
+async function checkPlace(dir: string): Promise<void> {
+  if (await isFreeForAll(dir))
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${dir} leads to a folder that any user can make`, {
+      remedy: 'make that folder, or remove the link'
+    })
+  await checkNoTeamFolder(dir)
 }
 
 /** A stranger's database would become the mirror of that node, and its database at the next repair. */
@@ -71,7 +80,7 @@ export async function openNodeStore(
   options: { readonly snapshotBytes?: number } = {}
 ): Promise<Store> {
   // each may be a link, as to a second disk
-  for (const dir of Object.values(storeFolders(dataDir))) await checkNoTeamFolder(dir)
+  for (const dir of Object.values(storeFolders(dataDir))) await checkPlace(dir)
   return await openDurableStore({
     ...storeFolders(dataDir),
     ...options,

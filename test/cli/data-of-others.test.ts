@@ -83,3 +83,15 @@ it.each(['state', 'mirror'])("no %s is opened that a link has in a team's folder
   await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
   await expect(openNodeStore(data, await loadIdentity(data), createLogger('silent', {}))).rejects.toThrow(refusal)
 })
+
+it.runIf(process.getuid?.() === 0)(
+  'nor a mirror in a folder that another user made first in a shared one',
+  async () => {
+    const { data, disk } = await linkedData('mirror', 0o1777)
+    await checkDataFolder(data)
+    await chown(join(disk, 'mirror'), 54321, 54321)
+    const refusal = `${join(disk, 'mirror')} belongs to another user`
+    await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
+    await expect(openNodeStore(data, await loadIdentity(data), createLogger('silent', {}))).rejects.toThrow(refusal)
+  }
+)
