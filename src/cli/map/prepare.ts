@@ -1,6 +1,7 @@
 import { isatty } from 'node:tty'
 import { NightshiftError } from '../../model/errors.ts'
 import type { CommandRun } from './chunks.ts'
+import { keptApart } from './elsewhere.ts'
 import { FileFinder, type LocalFile, type NamedFile } from './files.ts'
 import { gridAxis, type InputSource, readInputs, separated } from './inputs.ts'
 import type { MapCommand } from './options.ts'
@@ -77,13 +78,14 @@ export async function prepareMap(words: MapWords, options: MapCommand, cwd: stri
     },
     async paths => await finder.named(paths)
   )
+  const given = { words: behind.before, mark: options.replace }
+  const base = await baseFiles(finder, given, options.basefile ?? [])
   const all: Arguments[] = []
   for (const [i, { values, names }] of rows.entries())
-    all.push({ seq: i + 1, values: await finder.withFiles(values), names })
+    all.push({ seq: i + 1, values: await finder.withFiles(values.map(value => keptApart(value, base, cwd))), names })
   const [first] = all
   if (first === undefined)
     throw new NightshiftError('NS_E_INPUT_UNREADABLE', 'the input is empty: there is nothing to run')
-  const given = { words: behind.before, mark: options.replace }
   const template = completed(given, first)
   const commands: MappedCommand[] = []
   for (const args of all) {
@@ -93,7 +95,7 @@ export async function prepareMap(words: MapWords, options: MapCommand, cwd: stri
   return {
     template,
     commands,
-    base: await baseFiles(finder, template, options.basefile ?? []),
+    base,
     lists: sources.flatMap(source => ('file' in source ? (finder.list(source.file) ?? []) : [])),
     inputName: inputName(sources),
     isOnline: all.every(({ values }) => values.some(({ text }) => /^(https?|ftp):\/\//.test(text)))
