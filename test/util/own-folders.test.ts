@@ -1,6 +1,7 @@
 import { chmod, lchown, mkdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { Apt } from '../../src/images/recipes/debian.ts'
 import { createNetworkKey, readNetworkKey } from '../../src/network/network-key.ts'
 import { readOwnerSettings } from '../../src/node/owner-watch.ts'
 import { claimOwnFolders, privateFolder } from '../../src/util/files/private-folder.ts'
@@ -126,4 +127,12 @@ it("no node takes a network key from a team's folder, where others could put the
   await readNetworkKey(file)
   await chmod(dir, 0o777)
   await expect(readNetworkKey(file)).rejects.toThrow(`other users may write to ${dir},`)
+})
+
+it('the lists of apt are closed to others in a cache that they may enter, whatever the umask', async () => {
+  const [cacheDir, before] = [await folder(), process.umask(0o002)]
+  onTestFinished(() => void process.umask(before))
+  const apt = new Apt({ cacheDir, signal: AbortSignal.abort(), tell: () => undefined })
+  await expect(apt.unpack(['busybox'], await folder())).rejects.toThrow('aborted')
+  expect((await stat(join(cacheDir, 'apt'))).mode & 0o077).toBe(0)
 })

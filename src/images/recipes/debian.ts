@@ -80,7 +80,8 @@ export class Apt {
   async #choose(names: readonly string[]): Promise<readonly DebianPackage[]> {
     const { cacheDir, signal } = this.#options
     const status = join(cacheDir, 'apt', 'empty-status')
-    await mkdir(join(cacheDir, 'apt'), { recursive: true })
+    // by the umask, a group could put a link in the place of that file
+    await mkdir(join(cacheDir, 'apt'), { recursive: true, mode: 0o700 })
     await writeFile(status, '')
     const { code, stdout, tail } = await runTool(
       'apt-get',
