@@ -1,6 +1,7 @@
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { Writable } from 'node:stream'
 import { promisify } from 'node:util'
 import { bubblewrapArgs } from './bubblewrap.ts'
@@ -141,11 +142,14 @@ async function inNamespaces(
 }
 
 async function namespaceArgs(): Promise<readonly string[]> {
+  const libraries = await nodeLibraries()
   return [
     ...(await bubblewrapArgs(FILTER)),
     '--as-pid-1',
     ...Object.entries(ENVIRONMENT).flatMap(([name, value]) => ['--setenv', name, value]),
-    ...(await nodeLibraries()).flatMap(path => ['--ro-bind', path, path]),
+    ...[...libraries, ...nodeScripts()].flatMap(path => ['--ro-bind', path, path]),
+    // outside, Node may find them by its own place, as that of conda does, or by the system's list of them
+    ...['--setenv', 'LD_LIBRARY_PATH', [...new Set(libraries.map(path => dirname(path)))].join(':')],
     '--ro-bind',
     process.execPath,
     `${ROOT}/node`,
@@ -199,13 +203,19 @@ function nodeFlags(readable: readonly string[]): string[] {
   ]
 }
 
-let libraries: Promise<readonly string[]> | undefined
+let linked: Promise<readonly string[]> | undefined
 
-/** The shared libraries of this Node, the only files of the system that a runner sees. */
+/** The shared libraries of this Node. With its scripts they are the only files of the system that a runner sees. */
 function nodeLibraries(): Promise<readonly string[]> {
-  libraries ??= run('ldd', [process.execPath]).then(
+  linked ??= run('ldd', [process.execPath]).then(
     ({ stdout }) => [...stdout.matchAll(/(?:=> |^\s+)(\/\S+) \(0x/gm)].map(match => match[1] ?? ''),
     () => ['/lib', '/lib64', '/usr/lib'].filter(path => existsSync(path))
   )
-  return libraries
+  return linked
+}
+
+/** The Node of Debian and others has some of its own scripts in files, and does not start without them. */
+function nodeScripts(): readonly string[] {
+  const { defines = [] } = process.config.target_defaults as { defines?: readonly string[] }
+  return defines.flatMap(text => /^NODE_SHARED_BUILTIN_\w+=(\/.+)/.exec(text)?.[1] ?? [])
 }
