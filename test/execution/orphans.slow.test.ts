@@ -122,7 +122,8 @@ describe.skipIf(process.platform !== 'linux')('containers of an engine', () => {
       expect(asked).toEqual([])
       killed.kill('SIGKILL')
       const all = 'GET /containers/json?all=1&filters={"label":["nightshift.process=mark"]}'
-      await vi.waitFor(() => expect(asked).toEqual([all, 'DELETE /containers/c0ffee?force=1&v=1']), 10_000)
+      const one = ['GET /containers/c0ffee/json', 'DELETE /containers/c0ffee?force=1&v=1']
+      await vi.waitFor(() => expect(asked).toEqual([all, ...one]), 10_000)
     } finally {
       engine.close()
       await rm(dir, { recursive: true })

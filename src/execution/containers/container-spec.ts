@@ -31,6 +31,12 @@ const VOLUME_MIB = 16
 
 const MAX_VOLUMES = 16
 
+/**
+ * Docker forgets a container so long after its runtime has said that there is nothing to kill, see `killFirstProcess`.
+ * The usual ten seconds are over before it kills the first process by itself.
+ */
+const GIVE_UP_SECONDS = 60
+
 const EMPTY_FOLDER = 'ro,nosuid,nodev,size=1m,mode=755'
 
 /** Where an engine's usual runtime is that of NVIDIA, an image could take all GPUs by this variable. */
@@ -97,6 +103,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
     AttachStdout: true,
     AttachStderr: true,
     Tty: false,
+    ...(engine.name === 'docker' ? { StopTimeout: GIVE_UP_SECONDS } : {}),
     NetworkDisabled: container.network === 'none' && engine.name === 'docker',
     Healthcheck: { Test: ['NONE'] },
     HostConfig: {

@@ -14,7 +14,7 @@ import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { nanoCpus } from './container-spec.ts'
-import { abortable, engineGone, type EngineInfo, engineIsGone, statusOf } from './engine.ts'
+import { abortable, engineGone, type EngineInfo, engineIsGone, killFirstProcess, statusOf } from './engine.ts'
 import type { Full, ResultArea } from '../result-area.ts'
 import type { SocketLimits } from './socket-limits.ts'
 import type { UsageReader } from './usage.ts'
@@ -222,6 +222,8 @@ class RunningContainer implements Watched {
   /** The engine knows it a little later than the kernel, which may also hide the process from this node. */
   async #hasEnded(): Promise<boolean> {
     if (existsSync(`/proc/${this.#firstProcess ?? 0}/ns/net`)) return false
+    // it looks the same where only its first thread has ended
+    await killFirstProcess(this.#container)
     return await abortable(this.#container.wait(), deadline(END_KNOWN_MS)).then(
       () => true,
       () => false
@@ -251,7 +253,7 @@ class RunningContainer implements Watched {
 
   /** The wait for its end tells what goes wrong. */
   async kill(): Promise<void> {
-    await this.#container.kill({ signal: 'SIGKILL' }).catch(() => undefined)
+    await Promise.allSettled([killFirstProcess(this.#container), this.#container.kill({ signal: 'SIGKILL' })])
   }
 
   async #fullness(): Promise<Full | undefined> {

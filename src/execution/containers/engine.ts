@@ -8,7 +8,7 @@ import Docker from 'dockerode'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { cancelledFailure, diskFull, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
-import { isAlive } from '../processes.ts'
+import { isAlive, processFile, signalProcess } from '../processes.ts'
 
 /** Properties of an engine that change how containers are created. */
 export interface EngineInfo {
@@ -229,10 +229,27 @@ export async function createContainer(
   return await engine.api.createContainer({ _query: {}, _body: spec } as Docker.ContainerCreateOptions)
 }
 
+/**
+ * Kills the first process of a container, and with it all others. An app can end only the first thread of that process.
+ * Runtimes then take the container for ended and kill nothing, so it would run on for good.
+ * @returns false where it has ended, or is out of this node's reach
+ */
+export async function killFirstProcess(container: Docker.Container): Promise<boolean> {
+  const pid = (await container.inspect().catch(() => undefined))?.State.Pid ?? 0
+  const [, parent = 0] = /\nPPid:\t(\d+)/.exec((await processFile(pid, 'status')) ?? '') ?? []
+  // an engine in a virtual machine has other processes than this node
+  return (await processFile(parent, 'cmdline'))?.includes(container.id) === true && signalProcess(pid, 'SIGKILL')
+}
+
+/** Podman fails to remove a container that is just ending. A paused one may not end before it is removed. */
+const ENDING_MS = 1000
+
 /** Removes a container with its volumes. A container that is gone already is no error. */
 export async function removeContainer(engine: ContainerEngine, id: string): Promise<void> {
+  const container = engine.api.getContainer(id)
+  if (await killFirstProcess(container)) await abortable(container.wait(), deadline(ENDING_MS)).catch(() => undefined)
   try {
-    await engine.api.getContainer(id).remove({ force: true, v: true })
+    await container.remove({ force: true, v: true })
   } catch (error) {
     const status = statusOf(error)
     // 404: it is gone; 409: it is being removed
@@ -240,7 +257,7 @@ export async function removeContainer(engine: ContainerEngine, id: string): Prom
   }
 }
 
-/** Removes all containers with a label. It needs nothing but Node, as the node is gone. */
+/** Removes all containers with a label, as `removeContainer` does. It needs nothing but Node, as the node is gone. */
 const REMOVE = `
 const [socketPath, filters] = process.argv.slice(1)
 const ask = (method, path, then = () => {}) => {
@@ -250,8 +267,17 @@ const ask = (method, path, then = () => {}) => {
       answer.on('data', part => (text += part)).on('end', () => then(text)))
     .end()
 }
+const read = (pid, file) => require('node:fs').readFileSync('/proc/' + pid + '/' + file, 'utf8')
 ask('GET', '/containers/json?all=1&filters=' + encodeURIComponent(filters), text => {
-  for (const { Id } of JSON.parse(text)) ask('DELETE', '/containers/' + Id + '?force=1&v=1')
+  for (const { Id } of JSON.parse(text))
+    ask('GET', '/containers/' + Id + '/json', text => {
+      try {
+        const { Pid } = JSON.parse(text).State
+        const [, parent] = /\\nPPid:.([0-9]+)/.exec(read(Pid, 'status'))
+        if (read(parent, 'cmdline').includes(Id)) process.kill(Pid, 'SIGKILL')
+      } catch {}
+      setTimeout(ask, ${ENDING_MS}, 'DELETE', '/containers/' + Id + '?force=1&v=1')
+    })
 })`
 
 /**

@@ -1,0 +1,99 @@
+import { execFileSync, spawnSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { LABEL, removeContainer } from '../../src/execution/containers/engine.ts'
+import * as processes from '../../src/execution/processes.ts'
+import { folder } from '../support/folder.ts'
+import { SLOW } from '../support/full.ts'
+import { HAS_ENGINE, openRig, SOCKET, WHY_NOT } from './support/engine.ts'
+import { busyboxLayer, makeImage, tar } from './support/image.ts'
+
+/** Its code starts a thread and ends the first one. Where there is an init process, it has that run the code. */
+const STAYS = `
+#include <fcntl.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+extern char code[], after[];
+asm("code: mov $56, %eax; mov $0x10900, %edi; xor %esi, %esi; syscall; test %eax, %eax; jz 1f;"
+    "mov $60, %eax; syscall; 1: mov $34, %eax; syscall; jmp 1b; after:");
+int main() {
+  char call[256] = "";
+  if (getpid() == 1) write(1, "done", 4), ((void (*)())code)();
+  int calls = open("/proc/1/syscall", O_RDONLY), memory = open("/proc/1/mem", O_RDWR), size;
+  // until it waits for a signal
+  while ((size = pread(calls, call, 255, 0)) > 0 && strncmp(call, "128 ", 4) && strncmp(call, "0 ", 2));
+  if (size > 0) call[size] = 0, size = pwrite(memory, code, after - code, strtoul(strrchr(call, ' '), 0, 16));
+  kill(1, SIGCHLD);
+  write(1, size > 0 ? "done" : "shut", 4);
+  pause();
+}`
+
+const canRun =
+  WHY_NOT === undefined &&
+  HAS_ENGINE &&
+  `${process.platform} ${process.arch}` === 'linux x64' &&
+  spawnSync('cc', ['--version']).status === 0
+
+async function start(skip: (why: string) => never) {
+  const cwd = await folder({ 'stays.c': STAYS })
+  execFileSync('cc', ['-w', '-static', '-o', 'stays', 'stays.c'], { cwd })
+  const layer = await tar([{ name: 'stays', content: readFileSync(join(cwd, 'stays')) }])
+  const rig = await openRig()
+  onTestFinished(async () => await rig.close())
+  const [ending, onLog] = [new AbortController(), vi.fn()]
+  const options = { signal: ending.signal, onLog, limits: { wallMs: 600_000 } }
+  const ran = rig.run(makeImage([await busyboxLayer(), layer]), 'exec /stays', options)
+  await vi.waitFor(() => expect(onLog).toHaveBeenCalled(), 60_000)
+  if (onLog.mock.lastCall?.[1] !== 'done') skip('this kernel keeps apps from their init process')
+  const engine = await rig.engine()
+  const [listed] = await engine.api.listContainers({ filters: { label: [LABEL.task] } })
+  const { Id, State } = await engine.api.getContainer(listed?.Id ?? '').inspect()
+  const mark = processes.processMark(State.Pid) ?? ''
+  const isThere = (): boolean => processes.processMark(State.Pid) === mark
+  onTestFinished(() => {
+    if (isThere()) process.kill(State.Pid, 'SIGKILL')
+  })
+  await vi.waitUntil(() => !processes.isAlive(mark), 30_000)
+  expect(isThere()).toBe(true)
+  const end = async (): Promise<void> => {
+    ending.abort()
+    await ran
+  }
+  return { engine, id: Id, isThere, end }
+}
+
+describe.runIf(canRun)('a container without the first thread of its first process', () => {
+  it('ends with its task', async ({ skip }) => {
+    const { end, isThere } = await start(skip)
+    await end()
+    expect(isThere()).toBe(false)
+  })
+
+  it('ends when it is removed as a leftover', async ({ skip }) => {
+    const { engine, id, isThere } = await start(skip)
+    await removeContainer(engine, id)
+    expect(isThere()).toBe(false)
+  })
+
+  it('ends with its node', async ({ skip }) => {
+    const { isThere } = await start(skip)
+    const script = `const { guardContainers } = await import('./src/execution/containers/engine.ts')
+      guardContainers(...${JSON.stringify([SOCKET, processes.processMark()])})`
+    execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
+    await vi.waitUntil(() => !isThere(), 30_000)
+  })
+
+  it.runIf(SLOW && SOCKET?.includes('podman') === false)(
+    'is ended by a Docker on another machine',
+    async ({ skip }) => {
+      const { end, isThere } = await start(skip)
+      const spy = vi.spyOn(processes, 'signalProcess').mockReturnValue(false)
+      onTestFinished(() => spy.mockRestore())
+      await end()
+      expect(isThere()).toBe(false)
+    }
+  )
+})
