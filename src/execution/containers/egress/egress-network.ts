@@ -61,6 +61,8 @@ const NEW_CONNECTIONS = 200
 /** The engine answers there, inside the network of each task, and keeps 64 KiB for each connection for some seconds. */
 const NAME_SERVER = '127.0.0.11'
 const NAME_PACKETS = 100
+/** One packet can hold a hundred questions, also by UDP. So many bytes are those of `NAME_PACKETS` usual ones. */
+const NAME_BYTES = '--hashlimit-above 10kb/s --hashlimit-burst 100kb'
 
 /** Names the servers that systemd's own, which is on loopback, asks. */
 const SYSTEMD_RESOLVER = '/run/systemd/resolve/resolv.conf'
@@ -180,6 +182,7 @@ async function fenceFromInside(pid: number, routers: RouterAddresses): Promise<v
   const script = [
     '*filter',
     `-I INPUT -d ${NAME_SERVER} ${dropAbove(NAME_PACKETS, 'dstip')}`,
+    `-I INPUT 2 -d ${NAME_SERVER} -m hashlimit --hashlimit-name nightshift-b ${NAME_BYTES} -j DROP`,
     // its own address is a private one too
     ...['-o lo -j RETURN', ...closingRules(closedRanges(routers))].map(rule => `-A OUTPUT ${rule}`),
     'COMMIT'

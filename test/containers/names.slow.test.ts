@@ -1,0 +1,45 @@
+import { execFile, spawnSync } from 'node:child_process'
+import { promisify } from 'node:util'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { openRig, WHY_NOT } from './support/engine.ts'
+import { busyboxLayer, makeImage } from './support/image.ts'
+
+/** Asks for a name that the engine knows itself, so many times in each packet, until no answer comes. */
+const ASKS = `
+import socket, sys
+name, together, most = sys.argv[1].encode(), int(sys.argv[2]), int(sys.argv[3])
+question = bytes([0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, len(name)]) + name + bytes([0, 0, 1, 0, 1])
+UDP_SEGMENT = 103
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.setsockopt(socket.SOL_UDP, UDP_SEGMENT, len(question))
+server.settimeout(5)
+count = 0
+try:
+    while count < most:
+        server.sendto(question * together, ('127.0.0.11', 53))
+        for _ in range(together): count += len(server.recv(512)) > 0
+except OSError: pass
+print(count)`
+
+it.skipIf(WHY_NOT !== undefined || spawnSync('python3', ['-V']).status !== 0)(
+  'a task cannot have its engine look up names without end by putting many into one packet',
+  async ({ skip }) => {
+    const rig = await openRig({ egress: true })
+    onTestFinished(async () => await rig.close())
+    if (rig.executor.features?.egress !== true) skip('tasks get no network here')
+    const onLog = vi.fn()
+    const options = { container: { network: 'egress' }, limits: { wallMs: 90_000 }, onLog } as const
+    void rig.run(makeImage([await busyboxLayer()]), 'echo up; sleep 90', options)
+    await vi.waitFor(() => expect(onLog).toHaveBeenCalled(), 60_000)
+    const { api } = await rig.engine()
+    const [listed] = await api.listContainers({ filters: { network: ['nightshift-egress'] } })
+    const { State, Name } = await api.getContainer(listed?.Id ?? '').inspect()
+    const inside = async (...words: string[]): Promise<string> =>
+      (await promisify(execFile)('nsenter', [`--net=/proc/${State.Pid}/ns/net`, ...words])).stdout
+    await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)
+    const answers = async (together: number, most: number): Promise<number> =>
+      Number(await inside('python3', '-c', ASKS, Name.slice(1), String(together), String(most)))
+    expect(await answers(1, 500)).toBe(500)
+    expect(await answers(64, 20_000)).toBeLessThan(20_000)
+  }
+)
