@@ -24,6 +24,7 @@ import { imageRoutes } from './routes/images.ts'
 import { jobDetailRoutes } from './routes/job-details.ts'
 import { jobRoutes } from './routes/jobs.ts'
 import { ledgerRoutes } from './routes/ledger.ts'
+import { fileLinks, type Signed } from './routes/links.ts'
 import { liveRoutes } from './routes/live.ts'
 import { logRoutes } from './routes/logs.ts'
 import { machineRoutes } from './routes/machines.ts'
@@ -164,10 +165,14 @@ function pageAccess({ sessions, people, coordinator }: Service): PageAccess {
 /** Time between two looks at those who have a lasting answer, milliseconds. */
 const LOOK_MS = 2000
 
-/** Ends an answer or an upload that goes on after its user lost the right to it. */
-function endLostRights(server: FastifyInstance, { people }: Service, page: PageAccess): void {
+/** Ends an answer or an upload that goes on after its user lost the right to it, also one by a link of theirs. */
+function endLostRights(server: FastifyInstance, service: Service, page: PageAccess): void {
+  const { people } = service
+  const links = fileLinks(service)
   const watch = (request: FastifyRequest, { raw }: FastifyReply): void => {
-    const { user, keyId } = request as Partial<Asking>
+    const { user, keyId }: Partial<Asking> = asksForSignature(request)
+      ? links.check(request, request.query as Signed)
+      : request
     // the reader may have gone before there was an answer
     if (user === undefined || raw.destroyed) return
     const session = sessionOf(request, page)
@@ -177,10 +182,10 @@ function endLostRights(server: FastifyInstance, { people }: Service, page: PageA
     raw.once('close', () => clearInterval(looking))
   }
   server.addHook('preHandler', async (request, reply) => {
-    if (request.routeOptions.config.isStream === true) watch(request, reply)
+    if (request.routeOptions.config.isStream === true || asksForSignature(request)) watch(request, reply)
   })
   server.addHook('onSend', async (request, reply, payload) => {
-    if (payload instanceof Readable) watch(request, reply)
+    if (payload instanceof Readable && !asksForSignature(request)) watch(request, reply)
   })
 }
 

@@ -1,5 +1,6 @@
+import { request as httpRequest } from 'node:http'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { readEndpoint } from '../../src/api/endpoint.ts'
 import { localNetwork } from '../support/network.ts'
 import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
@@ -61,3 +62,23 @@ it('a link ends with the key that asked for it: its thief could still change the
   expect(await sendTo(link.replace(/&keyId=[^&]+/, ''))).toBe(401)
   expect(await sendTo(own)).toBe(200)
 }, 60_000)
+
+it.each([
+  ['her key has ended', 'POST', '/api_keys/ID/revoke', {}],
+  ['she is shut out', 'PATCH', '/users/eve', { disabled: true }]
+])(
+  "an upload by a member's link ends when %s: it could still change the input, or keep the disk full",
+  async (_, method, path, change) => {
+    const { network, post, keys } = await coordinator()
+    const key = JSON.parse(await post('/auth/api_key', keys.member, { name: 'b' })) as { apiKey: string; id: string }
+    const link = /http:[^"]+signature=[^"]+/.exec(await post('/computing/jobs', key.apiKey, JOB))?.[0] ?? ''
+    const held = httpRequest(link, { method: 'PUT', agent: false }).on('error', () => undefined)
+    held.write('a')
+    const size = async () => (await fetch(link, { method: 'HEAD' })).headers.get('upload-offset')
+    await vi.waitUntil(async () => (await size()) === '1', { timeout: 20_000, interval: 250 })
+
+    await network.api.call(method, `/v1/auth${path.replace('ID', key.id)}`, change)
+    await vi.waitUntil(() => held.destroyed, 20_000)
+  },
+  60_000
+)

@@ -41,12 +41,16 @@ export function fileLinks({ key, people, jobList }: Service) {
       make(request, `/v1/computing/files/${jobId}/${path.split('/').map(encodeURIComponent).join('/')}`, sha256),
     /** where all output files of a job are read as one zip archive */
     archive: (request: FastifyRequest, jobId: string) => make(request, `/v1/computing/archives/${jobId}`),
-    /** @throws NS_E_UNAUTHORIZED when the address was changed, its time is over, or its user has lost the right */
-    check: (request: FastifyRequest, link: Signed): void => {
+    /**
+     * Says who asked for a link.
+     * @throws NS_E_UNAUTHORIZED when the address was changed, its time is over, or its user has lost the right
+     */
+    check: (request: FastifyRequest, link: Signed): { readonly user: User; readonly keyId: string | undefined } => {
       const { by, keyId, until, signature } = link
       const [path = ''] = request.url.split('?')
       const isValid = until > Date.now() && key.isSigned(signedText(path, link), signature)
-      if (isValid && people.isStill(people.user(by), keyId) && mayUse(people.user(by), request)) return
+      const user = isValid ? people.user(by) : undefined
+      if (user !== undefined && people.isStill(user, keyId) && mayUse(user, request)) return { user, keyId }
       throw new NightshiftError('NS_E_UNAUTHORIZED', 'this link is not valid, or not any more', {
         remedy: 'ask for the job again: its answer has a new link'
       })
