@@ -27,6 +27,16 @@ export async function answerInOrder({ raw: { socket } }: FastifyRequest, { raw }
   waiting.delete(socket)
 }
 
+const MOST_HEADERS = 500
+
+/** Node shows only the first thousand, but obeys all: the limits for long bodies would not see a length behind them. */
+export async function requireFewHeaders({ raw: { rawHeaders } }: FastifyRequest): Promise<void> {
+  if (rawHeaders.length > 2 * MOST_HEADERS)
+    throw new NightshiftError('NS_E_TOO_LARGE', 'the request has too many headers', {
+      remedy: `send at most ${MOST_HEADERS}`
+    })
+}
+
 /** HTTP/1.0 knows no such header, and health checks of proxies still speak it. */
 export async function requireHost({ raw: { httpVersion, headers } }: FastifyRequest): Promise<void> {
   if (httpVersion === '1.1' && headers.host === undefined)

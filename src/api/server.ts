@@ -14,7 +14,14 @@ import { writeEndpoint } from './endpoint.ts'
 import { encryptInTurns } from './read-turns.ts'
 import { isTyped, sendPage } from './routes/page.ts'
 import { type PageAccess, sessionOf } from './routes/sessions.ts'
-import { answerInOrder, CountedAnswer, endSilentBody, endWithHead, requireHost } from './request-limits.ts'
+import {
+  answerInOrder,
+  CountedAnswer,
+  endSilentBody,
+  endWithHead,
+  requireFewHeaders,
+  requireHost
+} from './request-limits.ts'
 import { JoiningRequest, readBodies } from './request-body.ts'
 import { answerBrokenRequest, errorBody, fromHttp, sendError } from './errors.ts'
 
@@ -125,6 +132,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   server.addHook('onRequest', async ({ url }, reply) => {
     if (!isOpenFile(url)) void reply.header('cache-control', 'no-store')
   })
+  server.addHook('onRequest', requireFewHeaders)
   server.addHook('onRequest', requireHost)
   // a copy: a hash that stays in memory would keep all of the address that it was cut out of
   server.addHook('onRequest', async request => void (request.params = structuredClone(request.params)))

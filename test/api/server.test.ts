@@ -50,6 +50,21 @@ it('a part of a path does not keep all of its address in memory, as hashes that 
   expect(before - heapBytes()).toBeLessThan(1.5 * 2 ** 20)
 })
 
+it('reads no body whose length is hidden behind very many headers: it would count as a short one', async () => {
+  const server = createApi('coordinator', createLogger('error', {}))
+  onTestFinished(async () => await server.close())
+  server.post('/', async () => ({}))
+  const { port } = new URL(await listenAtHost(server, '127.0.0.1', 0))
+  const answerBehind = async (headers: number): Promise<string> => {
+    const client = connect(Number(port), '127.0.0.1')
+    const padding = 'a: b\r\n'.repeat(headers)
+    client.write(`POST / HTTP/1.1\r\nHost: a\r\nContent-Type: text/plain\r\n${padding}Content-Length: 1\r\n\r\na`)
+    return String(await once(client, 'data'))
+  }
+  expect(await answerBehind(200)).toContain('200 OK')
+  for (const headers of [998, 2100]) expect(await answerBehind(headers)).toContain('NS_E_TOO_LARGE')
+})
+
 it('tells a proxy to keep no answer for others, and to hold no lasting one back', async () => {
   const server = createApi('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
