@@ -65,7 +65,8 @@ async function placeIn(queue: LimitFunction): Promise<() => void> {
       remedy: 'ask again when the earlier ones are answered'
     })
   return await new Promise(begin => {
-    void queue(async () => await new Promise<void>(end => begin(end)))
+    // not at once: hundreds of requests that came together would be answered before anything else runs
+    void queue(async () => await new Promise<void>(end => begin(() => void setImmediate(end))))
   })
 }
 

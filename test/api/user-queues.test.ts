@@ -149,3 +149,28 @@ it('no command begins whose client goes between its body and the last look at it
   await answered
   expect(command).not.toHaveBeenCalled()
 })
+
+it('other work gets its turn between the requests of a user, also when they all come at once', async () => {
+  const server = fastify({ forceCloseConnections: true })
+  onTestFinished(async () => await server.close())
+  server.decorateRequest('user')
+  server.addHook('onRequest', async request => {
+    request.user = { id: 'eve', name: '', email: '', role: 'member', createdAt: 0 }
+  })
+  queueRequests(server)
+  let [inTurn, most] = [0, 0]
+  server.get('/', async () => {
+    if (inTurn === 0) setImmediate(() => (inTurn = 0))
+    most = Math.max(most, ++inTurn)
+    return {}
+  })
+  const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
+  const clients = Array.from({ length: 100 }, () => connect(Number(port), '127.0.0.1'))
+  const ask = async (client: Socket): Promise<unknown> => {
+    client.write('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')
+    return await once(client, 'data')
+  }
+  // only at the second time has the server taken all connections
+  for (let i = 0; i < 2; i++) await Promise.all(clients.map(ask))
+  expect(most).toBeLessThanOrEqual(16)
+})
