@@ -47,7 +47,7 @@ export const TRANSACTION_ORDERINGS: Orderings<TransactionView> = {
 /** What moved money in or out of a user's purse, newest first. Money that was only set aside is none of it. */
 export async function transactionsOf(ledger: LedgerAccess, userId: string): Promise<readonly TransactionView[]> {
   const own = userAccount(userId)
-  let balance = Number(ledger.accounts().find(({ id }) => id === own)?.balance ?? 0)
+  let balance = Number(ledger.account(own).balance)
   const found: TransactionView[] = []
   for (const { seq, at, transfers } of await ledger.transactions(MAX_ENTRIES, own)) {
     for (const [i, { kind, debit, credit, amount: text, ref }] of transfers.entries()) {

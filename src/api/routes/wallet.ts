@@ -72,11 +72,11 @@ export function balanceRoute(server: Routes, { coordinator: { ledger } }: Servic
     { schema: { hide: url !== '/balance', summary: 'What you have', response: Balance } },
     async ({ user }) => {
       const accountId = userAccount(user.id)
-      const account = ledger.accounts().find(({ id }) => id === accountId)
+      const account = ledger.account(accountId)
       return {
         accountId,
-        totalBalance: Number(account?.balance ?? 0),
-        availableBalance: Number(account?.available ?? 0),
+        totalBalance: Number(account.balance),
+        availableBalance: Number(account.available),
         amountDue: 0
       }
     }

@@ -27,12 +27,18 @@ export class LedgerAccess {
   accounts() {
     return [...this.#io.state.ledger.accounts()]
       .sort((a, b) => (a.id < b.id ? -1 : 1))
-      .map(account => ({
-        id: account.id,
-        balance: formatByc(balance(account)),
-        available: formatByc(available(account)),
-        pending: formatByc(account.creditsPending - account.debitsPending)
-      }))
+      .map(({ id }) => this.account(id))
+  }
+
+  /** An account that was never used is empty. */
+  account(id: string) {
+    const account = this.#io.state.ledger.account(id)
+    return {
+      id,
+      balance: formatByc(balance(account)),
+      available: formatByc(available(account)),
+      pending: formatByc(account.creditsPending - account.debitsPending)
+    }
   }
 
   /**
