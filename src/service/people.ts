@@ -243,8 +243,9 @@ export class People {
       this.#ended.delete(id)
       old.push(id)
     }
-    await store.batch([ENDED_TOKENS.put(found.id, found.endsAt), ...old.map(id => ENDED_TOKENS.delete(id))])
+    // first here, as the disk may be full
     this.#ended.set(found.id, found.endsAt)
+    await store.batch([ENDED_TOKENS.put(found.id, found.endsAt), ...old.map(id => ENDED_TOKENS.delete(id))])
   }
 
   /**

@@ -42,3 +42,20 @@ it.each([
   },
   60_000
 )
+
+it('a token that is signed out on a full disk works no more', async () => {
+  const { api, close } = await localNetwork(0)
+  onTestFinished(async () => {
+    delete disk.free
+    await close()
+  })
+  const key = await api.call('POST', '/v1/auth/api_key', { name: 'a' })
+  const { token } = (await api.call('POST', '/v1/auth/access_token', key as object)) as { token: string }
+  disk.free = 0.49 * RESERVE_BYTES
+  const template = { id: 'a', app: 'a', notes: 'a'.repeat(CHECKED_BYTES) }
+  await expect(api.call('POST', '/v1/dev/templates', template)).rejects.toThrow('no space')
+
+  // its user is told, as it would work again after a restart
+  await expect(api.as(token).call('POST', '/v1/auth/signout', {})).rejects.toThrow('no space')
+  await expect(api.as(token).call('GET', '/v1/auth/user')).rejects.toThrow('no valid access token')
+}, 60_000)
