@@ -16,11 +16,13 @@ export function tolerantInput(schema: TSchema, value: unknown): unknown {
   const result = respelled(value, Object.keys(properties))
   for (const [key, property] of Object.entries(properties)) {
     // clients send null for what they leave out
-    if (result[key] === null) delete result[key]
+    if (result[key] === null && !takesNull(property)) delete result[key]
     else if (key in result) result[key] = tolerantInput(property, result[key])
   }
   return result
 }
+
+const takesNull = ({ anyOf = [] }: TSchema): boolean => (anyOf as TSchema[]).some(({ type }) => type === 'null')
 
 /** @throws NS_E_USAGE when two keys are one */
 function respelled(value: Record<string, unknown>, keys: readonly string[]): Record<string, unknown> {

@@ -24,6 +24,11 @@ it('a request that names a field twice, in two spellings, is refused as such', (
   )
 })
 
+it('null stands for a field that is left out, but not where it means something, as "no limit" does', () => {
+  const schema = Type.Object({ name: Type.String(), limit: Type.Union([Type.String(), Type.Null()]) })
+  expect(tolerantInput(schema, { name: null, limit: null })).toEqual({ limit: null })
+})
+
 it('keeps nothing of a body that it has refused', async () => {
   const server = createApi('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
