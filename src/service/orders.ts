@@ -1,6 +1,6 @@
 import { createHmac } from 'node:crypto'
 import type { JobAccess } from '../coordinator/access/jobs.ts'
-import { inputNotUploaded } from '../coordinator/io/submit.ts'
+import { inputNotUploaded, type RequireRight } from '../coordinator/io/submit.ts'
 import { kindOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Submission } from '../model/job.ts'
@@ -88,22 +88,24 @@ export class Orders {
     wanted: OrderChange,
     {
       id = newJobId(this.#context.random),
-      startsNow = false
-    }: { readonly id?: string; readonly startsNow?: boolean } = {}
+      startsNow = false,
+      requireRight
+    }: { readonly id?: string; readonly startsNow?: boolean; readonly requireRight?: RequireRight } = {}
   ): Promise<OrderedJob> {
     if (this.#list.order(id) !== undefined || this.#context.jobs.has(id)) {
       const there = this.#list.get(user, id)
       requireOwn(user, there.order)
       if (there.job !== undefined) return there
       const changed = await this.change(user, id, wanted)
-      return startsNow ? await this.run(user, id) : changed
+      return startsNow ? await this.run(user, id, {}, requireRight) : changed
     }
     if (!startsNow && this.#list.drafts().filter(order => order.user === user.id).length >= MAX_DRAFTS)
       throw new NightshiftError('NS_E_TOO_LARGE', `${MAX_DRAFTS} jobs wait to be run, and more are not allowed`, {
         remedy: 'run some of them, or delete them'
       })
     const order = await this.#orderOf(user, wanted, id)
-    return startsNow ? await this.#start(order) : await this.#withId(order, async () => await this.#save(order))
+    if (startsNow) return await this.#start(order, requireRight)
+    return await this.#withId(order, async () => await this.#save(order))
   }
 
   /** Hashes of the blocks that jobs to come name, as drafts and templates say. */
@@ -179,9 +181,9 @@ export class Orders {
   }
 
   /** Starts the job, or a failed job again. A job that runs already goes on. */
-  async run(user: User, id: string, config: Params = {}): Promise<OrderedJob> {
+  async run(user: User, id: string, config: Params = {}, requireRight?: RequireRight): Promise<OrderedJob> {
     const { order, job } = this.#list.get(user, id)
-    if (job === undefined) return await this.#start({ ...order, config: { ...order.config, ...config } })
+    if (job === undefined) return await this.#start({ ...order, config: { ...order.config, ...config } }, requireRight)
     return job.state === 'FAILED' ? await this.retry(user, id) : this.#list.get(user, id)
   }
 
@@ -197,11 +199,11 @@ export class Orders {
     return await work().finally(() => this.#busy.delete(order))
   }
 
-  async #start(order: Order): Promise<OrderedJob> {
-    return await this.#withId(order, async () => await this.#submit(order))
+  async #start(order: Order, requireRight?: RequireRight): Promise<OrderedJob> {
+    return await this.#withId(order, async () => await this.#submit(order, requireRight))
   }
 
-  async #submit(wanted: Order): Promise<OrderedJob> {
+  async #submit(wanted: Order, requireRight?: RequireRight): Promise<OrderedJob> {
     const { jobs, uploads, places } = this.#context
     const order = places.sealedIn(wanted.user, wanted)
     this.#list.requireRoom(order)
@@ -216,7 +218,7 @@ export class Orders {
     for (const location of [request.dataSource, request.dataDestination])
       if (location !== undefined) await places.open(order, location)
     this.#noteUpload(order)
-    await jobs.submit(request, { id, user })
+    await jobs.submit(request, { id, user, requireRight })
     return await this.#noteStart(order)
   }
 
@@ -257,13 +259,13 @@ export class Orders {
   }
 
   /** Runs what failed or is missing of a job, with a mended app if one is named. */
-  async retry(user: User, id: string, app?: string): Promise<OrderedJob> {
+  async retry(user: User, id: string, app?: string, requireRight?: RequireRight): Promise<OrderedJob> {
     const { order } = this.#list.get(user, id)
     const { jobs, catalog } = this.#context
     if (app === undefined) await jobs.retry(order.id)
     else {
       this.#list.requireRoom(order)
-      await jobs.retry(order.id, await catalog.resolve(this.#userOf(order), app, 'app'))
+      await jobs.retry(order.id, await catalog.resolve(this.#userOf(order), app, 'app'), requireRight)
       await this.#noteStart(order)
     }
     return this.#list.get(user, id)

@@ -6,6 +6,7 @@ import { JobFeed } from '../job-feed.ts'
 import { readerGone, SHORT_BODY_BYTES, takeLongBodies } from '../server.ts'
 import { listText } from '../list-text.ts'
 import { ReadQueues } from '../user-queues.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import type { OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import type { User } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
@@ -63,7 +64,7 @@ const Retry = Type.Object({
 
 /** Jobs: to make, run, change and find them. */
 export function jobRoutes(server: Routes, service: Service): void {
-  const { orders, jobList } = service
+  const { orders, jobList, people } = service
   const links = fileLinks(service)
   const feed = new JobFeed(service)
   const [lists, sizings] = [new ReadQueues(4), new ReadQueues(1)]
@@ -86,6 +87,10 @@ export function jobRoutes(server: Routes, service: Service): void {
   }
   const reply = (request: FastifyRequest, ordered: OrderedJob): Static<typeof JobReply> =>
     jobReply(ordered, { uploadUrl: links.upload(request, ordered.order.id), ignored: request.ignored })
+  const rightOf = (user: User, keyId: string | undefined) => (): void => {
+    if (!people.isStill(user, keyId))
+      throw new NightshiftError('NS_E_UNAUTHORIZED', 'the key or the right of this request ended while it waited')
+  }
   takeLongBodies(server)
 
   server.post(
@@ -109,7 +114,11 @@ export function jobRoutes(server: Routes, service: Service): void {
       const { jobId = '', run = false, ...rest } = request.body
       const key = request.headers['idempotency-key']
       const id = jobId !== '' || key === undefined ? jobId : orders.idFor(request.user, String(key))
-      const options = { startsNow: run, ...(id === '' ? {} : { id }) }
+      const options = {
+        startsNow: run,
+        requireRight: rightOf(request.user, request.keyId),
+        ...(id === '' ? {} : { id })
+      }
       return reply(request, await orders.create(request.user, changeOf(rest), options))
     }
   )
@@ -193,8 +202,8 @@ export function jobRoutes(server: Routes, service: Service): void {
   verb<Static<typeof ConfigInput>>(
     'run',
     { summary: 'Run a job, or a failed one again', body: ConfigInput, response: GenericResponse },
-    async ({ user, params, body, ignored }) => {
-      await orders.run(user, params.id, configOf(body))
+    async ({ user, keyId, params, body, ignored }) => {
+      await orders.run(user, params.id, configOf(body), rightOf(user, keyId))
       return { ...DONE, message: ignored }
     }
   )
@@ -210,8 +219,8 @@ export function jobRoutes(server: Routes, service: Service): void {
     '/jobs/:id/retry',
     { schema: { summary: 'Run what failed or is missing', params: ById, body: Retry, response: JobReply } },
     async request => {
-      const { user, params, body } = request
-      return reply(request, await orders.retry(user, params.id, body.app))
+      const { user, keyId, params, body } = request
+      return reply(request, await orders.retry(user, params.id, body.app, rightOf(user, keyId)))
     }
   )
   server.delete(

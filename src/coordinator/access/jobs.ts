@@ -13,7 +13,13 @@ import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { bytesOf } from '../io/job-content.ts'
 import type { LogLine } from '../io/job-logs.ts'
 import { countChunks } from '../io/partition.ts'
-import { requireUnusedId, resolveJobRequest, resolveMendedApp, type Submitter } from '../io/submit.ts'
+import {
+  requireUnusedId,
+  resolveJobRequest,
+  resolveMendedApp,
+  type RequireRight,
+  type Submitter
+} from '../io/submit.ts'
 import { noteShown, noteUploadsUsed } from '../io/user-content.ts'
 import { newJob } from '../jobs.ts'
 import { keptUntil } from '../removal.ts'
@@ -56,6 +62,7 @@ export class JobAccess {
 
   async submit(request: Submission, submitter?: Submitter): Promise<JobView> {
     const record = await resolveJobRequest(this.#io, request, submitter)
+    submitter?.requireRight?.()
     const { reserve } = this.#io
     const bytes = JSON.stringify(record.spec).length
     await reserve.record(bytes, async () => {
@@ -144,9 +151,10 @@ export class JobAccess {
   }
 
   /** @param app name of a mended app, which runs what is left of the job; chunks that are done are kept */
-  async retry(id: string, app?: string): Promise<JobView> {
+  async retry(id: string, app?: string, requireRight?: RequireRight): Promise<JobView> {
     const job = this.#find(id)
     const mended = app === undefined ? undefined : await resolveMendedApp(this.#io, job, app)
+    requireRight?.()
     // all chunks that are left are written again, and the specification with a mended app
     const written = mended === undefined ? {} : { ...job.record.spec, ...mended }
     const bytes = job.record.chunkCount * CHUNK_BYTES + JSON.stringify(written).length

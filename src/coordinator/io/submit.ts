@@ -22,7 +22,11 @@ export interface Submitter {
   readonly user?: string
   /** the job's id, where one was given out before */
   readonly id?: string
+  readonly requireRight?: RequireRight
 }
+
+/** Throws when who asked has lost the right since: a registry of theirs can hold a start back for half an hour. */
+export type RequireRight = () => void
 
 /**
  * Makes a job that can run of a request: finds its blocks and images, and checks its parameters, input and budget.
