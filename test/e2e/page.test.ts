@@ -209,6 +209,13 @@ describe.skipIf(!hasBrowser)('the page', () => {
     await enter(page, 'Limits')
     await page.getByText('While it is idle').waitFor()
     expect(await barriers(page)).toEqual([])
+    await page.getByLabel('Never run these apps').fill('miner* ')
+    const read = async () => (await askNode<{ settings: object }>(lent, 'GET', '/v1/owner/settings')).settings
+    // as "config set" does while the page is open
+    await askNode(lent, 'PUT', '/v1/owner/settings', { ...(await read()), gpu: 'never' })
+    await page.getByRole('button', { name: 'Keep these limits' }).click()
+    await page.getByText('These limits are in force').waitFor()
+    expect(await read()).toMatchObject({ gpu: 'never', apps: { deny: ['miner*'] } })
   })
 
   it.runIf(SLOW)('gives a machine no more work until it is taken back, and new ByteChips by a coupon', async () => {

@@ -34,11 +34,11 @@ export function WorkerHoursPage() {
       />
       <Panel>
         <Answer of={answer}>
-          {({ settings, rules }) => (
+          {({ rules }) => (
             <Painter
               key={JSON.stringify(rules.schedule)}
               first={weekOf(rules.schedule)}
-              settings={settings}
+
               save={save}
             />
           )}
@@ -50,11 +50,10 @@ export function WorkerHoursPage() {
 
 interface PainterProps {
   readonly first: Week
-  readonly settings: OwnerSettings
-  readonly save: (settings: OwnerSettings, done: string) => Promise<void>
+  readonly save: (changed: OwnerSettings, done: string) => Promise<void>
 }
 
-function Painter({ first, settings, save }: PainterProps) {
+function Painter({ first, save }: PainterProps) {
   const [hours, setHours] = useState(first)
   /** what the hours become that the pointer goes over */
   const [brush, setBrush] = useState<boolean>()
@@ -120,7 +119,7 @@ function Painter({ first, settings, save }: PainterProps) {
       <Group mt="lg">
         <Button
           disabled={!isChanged}
-          onClick={() => void save({ ...settings, schedule: scheduleOfWeek(hours) }, 'It keeps to these hours now')}
+          onClick={() => void save({ schedule: scheduleOfWeek(hours) }, 'It keeps to these hours now')}
         >
           Keep these hours
         </Button>

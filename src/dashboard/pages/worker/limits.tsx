@@ -18,20 +18,17 @@ export function WorkerLimitsPage() {
           'A quarter while I work': 'nightshift config set inUse.cpu 25 inUse.memory 25'
         }}
       />
-      <Answer of={answer}>
-        {({ settings, rules }) => <Limits key={JSON.stringify(rules)} settings={settings} rules={rules} save={save} />}
-      </Answer>
+      <Answer of={answer}>{({ rules }) => <Limits key={JSON.stringify(rules)} rules={rules} save={save} />}</Answer>
     </>
   )
 }
 
 interface LimitsProps {
-  readonly settings: OwnerSettings
   readonly rules: OwnerRules
-  readonly save: (settings: OwnerSettings, done: string) => Promise<void>
+  readonly save: (changed: OwnerSettings, done: string) => Promise<void>
 }
 
-function Limits({ settings, rules, save }: LimitsProps) {
+function Limits({ rules, save }: LimitsProps) {
   const [changed, setChanged] = useState<OwnerSettings>({})
   const now = { ...rules, ...changed } as OwnerRules
   const change = (part: OwnerSettings): void => setChanged({ ...changed, ...part })
@@ -125,7 +122,7 @@ function Limits({ settings, rules, save }: LimitsProps) {
       <div>
         <Button
           disabled={Object.keys(changed).length === 0}
-          onClick={() => void save({ ...settings, ...changed }, 'These limits are in force')}
+          onClick={() => void save(changed, 'These limits are in force')}
         >
           Keep these limits
         </Button>
@@ -151,7 +148,12 @@ function Names({ value, onChange, ...about }: NamesProps) {
       value={text}
       onChange={event => {
         setText(event.currentTarget.value)
-        onChange(event.currentTarget.value.split(/\s*\n\s*/).filter(name => name !== ''))
+        onChange(
+          event.currentTarget.value
+            .trim()
+            .split(/\s*\n\s*/)
+            .filter(name => name !== '')
+        )
       }}
     />
   )

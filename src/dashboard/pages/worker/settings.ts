@@ -1,7 +1,8 @@
 import type { UseQueryResult } from '@tanstack/react-query'
 import type { OwnerRules, OwnerSettings } from '../../../model/owner-rules.ts'
+import { ask } from '../../connection.ts'
 import { useAnswer } from '../../data.ts'
-import { act } from '../../parts/act.ts'
+import { act, showError } from '../../parts/act.ts'
 
 export type Schedule = OwnerRules['schedule']
 
@@ -12,10 +13,17 @@ interface Answered {
   readonly rules: OwnerRules
 }
 
+const PATH = '/v1/owner/settings'
+
 export function useOwnerSettings(): {
   readonly answer: UseQueryResult<Answered>
-  readonly save: (settings: OwnerSettings, done: string) => Promise<void>
+  readonly save: (changed: OwnerSettings, done: string) => Promise<void>
 } {
-  const answer = useAnswer<Answered>('/v1/owner/settings')
-  return { answer, save: async (settings, done) => await act('PUT', '/v1/owner/settings', done, settings) }
+  return { answer: useAnswer<Answered>(PATH), save }
+}
+
+/** Reads the settings again, as the owner may have changed others since the page was opened. */
+async function save(changed: OwnerSettings, done: string): Promise<void> {
+  const now = await ask<Answered>('GET', PATH).catch(showError)
+  if (now !== undefined) await act('PUT', PATH, done, { ...now.settings, ...changed })
 }
