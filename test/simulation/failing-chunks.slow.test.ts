@@ -74,6 +74,17 @@ it('its audit is not drawn again and again until an accomplice has it', () => {
   expect(caughtHosts(net).sort()).toEqual(['host x0', 'host x1', 'host x2'])
 })
 
+it('a lie does not count for having waited long for a run at the coordinator', () => {
+  const net = tenHosts(3, LIAR, ['wasm'])
+  failAtHonest(net, {})
+  const hear = net.onCoordinator.bind(net)
+  net.onCoordinator = event => (event.kind === 'reference-done' ? undefined : hear(event))
+  run(net, 90, 90_000)
+  const waiting = net.coordinator.jobs.get(ID)?.chunks.filter(({ audit }) => audit === 'trusted') ?? []
+  expect(waiting).not.toEqual([])
+  expect(waiting.filter(({ quorum, epoch }) => quorum > epoch + 1).map(({ index }) => index)).toEqual([])
+})
+
 it('three liars of ten do not end a job with chunks for which the others have no room', () => {
   const net = tenHosts(3, LIAR, [])
   failAtHonest(net, { givenBack: reason('DISK_TOO_SMALL', '') })

@@ -239,6 +239,8 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
   const isWide = chunk.quorum >= mostRunsOf(state, job, chunk)
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
+  // else each look at a chunk that waits for its turn here would count as a run, and after many no check is missed
+  if (hasReference && chunk.audit === 'trusted') return { kind: 'wait', for: 'run' }
   if (hasReference && (isWide || mayRunReference(state, job))) return { kind: 'run-reference' }
   if (!isWide) return { kind: 'run-again' }
   return {
