@@ -49,6 +49,8 @@ export interface Chunk {
   excluded: readonly string[]
   /** hosts that failed on it or declined it: see verification/unable-hosts.ts */
   unable?: readonly { readonly host: string; readonly wasCheck: boolean }[]
+  /** a trusted machine failed where a proven host has a result: that one is caught unless others get it too */
+  failedAtTrusted?: true
   /** workers on which the app itself failed */
   appFailures: readonly string[]
   /** operators whose nodes failed, or workers that name none */

@@ -12,8 +12,13 @@ const isBad = (chunk: number): boolean => chunk % 3 > 0
 const LIAR: Partial<WorkerBehaviour> = { lies: ({ chunk }) => isBad(chunk), coalition: 'x' }
 
 /** Ten proven hosts, of which so many behave in this way. */
-function tenHosts(odd: number, how: Partial<WorkerBehaviour>, platforms: readonly string[]): SimulatedNetwork {
-  const net = new SimulatedNetwork(1, { platforms, unchecked: true })
+function tenHosts(
+  odd: number,
+  how: Partial<WorkerBehaviour>,
+  platforms: readonly string[],
+  trusted: readonly string[] = []
+): SimulatedNetwork {
+  const net = new SimulatedNetwork(1, { platforms, trusted, unchecked: true })
   for (let i = 0; i < 10; i++) {
     const name = i < odd ? `x${i}` : `w${i}`
     net.addWorker(name, { taskMs: 1000, slots: 1, network: name, ...(i < odd ? { slots: 4, ...how } : {}) })
@@ -102,4 +107,30 @@ it('nobody is caught where the app fails at the coordinator alone', () => {
   failHere(net, 'EXIT_NONZERO')
   expect(run(net, 400).failed).toBeGreaterThan(0)
   expect(caughtHosts(net)).toEqual([])
+})
+
+it('nor where three hosts of ten say so too', () => {
+  const net = tenHosts(3, { failsWith: 'app' }, ['wasm'])
+  failHere(net, 'TIMEOUT')
+  expect(run(net, 300).state).toBe('COMPLETED')
+  expect(caughtHosts(net)).toEqual([])
+})
+
+it.each([[[]], [['wasm']]])('nobody is caught where the app fails now and then at trusted workers (%j here)', here => {
+  const net = tenHosts(0, {}, here, ['w0', 'w1', 'w2'])
+  const hear = net.onWorker.bind(net)
+  net.onWorker = (name, event) => {
+    const fails = event.kind === 'task-done' && net.coordinator.config.trusted.has(name) && net.random.fraction() < 0.5
+    hear(name, fails ? { ...event, result: failure('app') } : event)
+  }
+  expect(run(net, 300).state).toBe('COMPLETED')
+  expect(caughtHosts(net)).toEqual([])
+})
+
+it.each([2, 9])('a host that makes up results is caught beside %i trusted workers', count => {
+  const trusted = Array.from({ length: count }, (_, i) => `w${i + 1}`)
+  const net = tenHosts(1, LIAR, [], trusted)
+  failAtHonest(net, {})
+  expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
+  expect(caughtHosts(net)).toEqual(['host x0'])
 })

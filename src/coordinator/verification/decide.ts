@@ -39,6 +39,7 @@ import {
   resultCheckerIsBroken,
   verdictAbout
 } from './checker-verdicts.ts'
+import { failuresHere } from './unable-hosts.ts'
 import {
   areEnough,
   lacksChecks,
@@ -241,7 +242,8 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
   // else each look at a chunk that waits for its turn here would count as a run, and after many no check is missed
   if (hasReference && chunk.audit === 'trusted') return { kind: 'wait', for: 'run' }
-  if (hasReference && (isWide || mayRunReference(state, job))) return { kind: 'run-reference' }
+  const isWorthTrying = mayRunReference(state, job) && failuresHere(state, chunk) === 0
+  if (hasReference && (isWide || isWorthTrying)) return { kind: 'run-reference' }
   if (!isWide) return { kind: 'run-again' }
   return {
     kind: 'fail',

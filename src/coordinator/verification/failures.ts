@@ -12,6 +12,7 @@ import {
   failChunk,
   findAttempt,
   noteNodeFailure,
+  requeue,
   retryLater,
   runHereInstead
 } from '../scheduling/attempts.ts'
@@ -21,8 +22,8 @@ import { canRunReference, isAdaptive, passesFor, plannedReplicas } from '../sche
 import { type Chunk, chunksAt, type Found, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { doubtWorker } from './strikes.ts'
-import { areMostUnable, failedChecks, isRefuted, noteUnable } from './unable-hosts.ts'
+import { doubtWorker, restsOnRecord } from './strikes.ts'
+import { areMostUnable, failedChecks, failuresHere, isRefuted, noteUnable } from './unable-hosts.ts'
 
 interface Failure {
   readonly failureClass: string
@@ -59,19 +60,22 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   const endsNodes = chunk.nodeFailures.length >= 3
   const isWornOut = failures >= maxAttempts(job)
   const isHopeless = isAppsFault || endsNodes || isWornOut
-  if (isHopeless && !attempt.trusted) {
+  const isBelieved = attempt.trusted && failure.failureClass === 'app'
+  const crashesHere = attempt.trusted && isHopeless && failure.reason.code === 'SANDBOX_CRASHED'
+  if ((isBelieved || crashesHere) && failsAnywhere(turn, found, failure) && hasProvenResult(turn, found))
+    chunk.failedAtTrusted = true
+  const isInDoubt = chunk.failedAtTrusted === true
+  if (isInDoubt && askOthers(turn, found)) return
+  if (isHopeless && !attempt.trusted && !isInDoubt) {
     if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
     if (runHereInstead(turn, job, chunk)) return
     if (othersMayTell(turn.state, job, chunk)) return
   }
-  const isBelieved = attempt.trusted && failure.failureClass === 'app'
-  const crashesHere = attempt.trusted && isHopeless && failure.reason.code === 'SANDBOX_CRASHED'
   // else results could be made up without risk wherever the app fails
-  const areMadeUp =
-    isBelieved || crashesHere ? failsAnywhere(turn, found, failure) : isHopeless && isRefuted(turn.state, job, chunk)
+  const areMadeUp = isInDoubt || (isHopeless && isRefuted(turn.state, job, chunk))
   if (areMadeUp && chunk.state === 'ACTIVE')
     for (const shown of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt: shown })
-  if (isAppsFault || isBelieved) {
+  if (isAppsFault || isBelieved || isInDoubt) {
     failChunk(turn, job, chunk, failure.reason.code, detail)
   } else if (endsNodes) {
     const text = `it ended the sandbox on workers of three different operators: ${detail}`
@@ -86,6 +90,27 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
 function failsAnywhere({ state, now }: Turn, { job, chunk, attempt }: Found, { reason: { code } }: Failure): boolean {
   if (failedChecks(chunk) > 0) return true
   return code !== 'TIMEOUT' && code !== 'MEMORY_EXCEEDED' && passesFor(state, job, attempt.worker, now) > 0
+}
+
+function hasProvenResult(turn: Turn, { job, chunk }: Found): boolean {
+  return chunk.state === 'ACTIVE' && attemptsIn(chunk, 'REVEALED').some(shown => restsOnRecord(turn, job, shown))
+}
+
+/**
+ * Has more hosts run a chunk before one is caught for its result: an app may fail now and then, at trusted machines
+ * too. False where enough have failed, or nobody is left to ask.
+ */
+function askOthers(turn: Turn, { job, chunk, attempt }: Found): boolean {
+  const { state } = turn
+  const here = failuresHere(state, chunk)
+  if (here === 0 && runHereInstead(turn, job, chunk)) return true
+  // a dispute would only come here again
+  if (here > (chunk.disputed ? 0 : 1)) return false
+  if (isRefuted(state, job, chunk) || !othersMayTell(state, job, chunk)) return false
+  if (attempt.worker === state.self) chunk.audit = 'any'
+  chunk.quorum = Math.max(chunk.quorum, attemptsIn(chunk, 'REVEALED').length + 1)
+  requeue(turn, job, chunk)
+  return true
 }
 
 /** One has a result: a few that say it fails must not end the chunk while others can tell who is right. */

@@ -120,7 +120,7 @@ function jobsLike({ jobs }: CoordinatorState, { appClass, record }: Job): readon
 }
 
 /** True for a run of a worker that is proven, or was when it got it: a liar can be rid of its passes in another job. */
-function restsOnRecord({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
+export function restsOnRecord({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
   if (!isAdaptive(job) || attempt.trusted) return false
   const { worker, network, ofNewcomer, commitment } = attempt
   return ofNewcomer !== true || commitment?.batch !== undefined || isProven(state, job, worker, now, network)

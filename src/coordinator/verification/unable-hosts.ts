@@ -1,4 +1,4 @@
-import { countedValue, hostOf, revealedAttempts } from '../attempt.ts'
+import { attemptsIn, countedValue, hostOf, revealedAttempts } from '../attempt.ts'
 import { workersThere } from '../scheduling/credit.ts'
 import { COALITION, isAdaptive } from '../scheduling/trust.ts'
 import type { Chunk, Found, Job } from '../job-state.ts'
@@ -23,15 +23,24 @@ export function failedChecks({ unable = [] }: Chunk): number {
   return unable.filter(({ wasCheck }) => wasCheck).length
 }
 
+/** How often the coordinator itself has failed on the chunk. */
+export function failuresHere({ self }: CoordinatorState, chunk: Chunk): number {
+  return attemptsIn(chunk, 'FAILED').filter(({ worker }) => worker === self).length
+}
+
+/** A trusted machine that fails counts as so many checks. */
+const CHECKS_OF_TRUSTED = 3
+
 /**
  * How many checks of a value do not count until more hosts agree than may cheat together: one for each that failed, and
  * all where an honest host is sure to be among those that cannot run the chunk.
  */
 export function checksTakenAway(state: CoordinatorState, job: Job, chunk: Chunk, value: string): number {
-  if (chunk.unable === undefined) return 0
+  const { unable = [], failedAtTrusted = false } = chunk
+  if (unable.length === 0 && !failedAtTrusted) return 0
   const liars = mostLiars(state, job, chunk)
   if (revealedAttempts(chunk).filter(voter => countedValue(voter) === value).length > liars) return 0
-  return chunk.unable.length > liars ? Infinity : failedChecks(chunk)
+  return unable.length > liars ? Infinity : failedChecks(chunk) + (failedAtTrusted ? CHECKS_OF_TRUSTED : 0)
 }
 
 /** True where so many cannot run the chunk that the rest may all cheat together. */

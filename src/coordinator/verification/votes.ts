@@ -177,7 +177,8 @@ const MOST_CONTESTED = 5 * MOST_REPLICAS
 
 export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
   if (lacksChecks(state, job, chunk)) return MOST_CONTESTED
-  if (!chunk.disputed && (chunk.unable !== undefined || checksForOne(state, job, chunk) > 1)) return MOST_CONTESTED
+  const hasFailed = chunk.unable !== undefined || chunk.failedAtTrusted === true
+  if (!chunk.disputed && (hasFailed || checksForOne(state, job, chunk) > 1)) return MOST_CONTESTED
   // the two further checks must not fail a chunk that had copies
   if (!chunk.disputed) return MOST_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)
   const values = revealedAttempts(chunk).map(countedValue)
