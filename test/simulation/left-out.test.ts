@@ -90,12 +90,14 @@ it('strangers that never had a result accepted do not stop a job for proven work
 const OPEN = simulatedJob(ID, { replicas: undefined, estimate: 1 })
 
 /** The others answer each round that they wait for their pay, although they are owed nothing. */
-function withoutCredit(net: SimulatedNetwork): SimulatedNetwork {
+const withoutCredit = (net: SimulatedNetwork): SimulatedNetwork => refusing(net, 'CREDIT_LIMIT')
+
+function refusing(net: SimulatedNetwork, code: string): SimulatedNetwork {
   const hear = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
     if (event.kind !== 'message' || !event.peer.startsWith('out') || event.message.bid === undefined) return hear(event)
     const { jobId, round } = event.message.bid
-    hear({ ...event, message: { noBid: { jobId, round, reason: { code: 'CREDIT_LIMIT', text: 'pay first' } } } })
+    hear({ ...event, message: { noBid: { jobId, round, reason: { code, text: 'not now' } } } })
   }
   return net
 }
@@ -144,3 +146,15 @@ it.each(['TRAFFIC_QUOTA', 'DISK_QUOTA'])('three liars of ten do not win where th
   expect(record.reason?.text).toContain('may cheat together')
   expect(run(atQuota(tenHosts(0, 4), code), OPEN).state).toBe('COMPLETED')
 })
+
+it.each(['COORDINATOR_UNFAIR', 'IMAGE_UNAVAILABLE', 'PRICE_SCRIPT_FAILED', 'CIRCUIT_OPEN'])(
+  'three liars of ten do not win where the others are kept away by %s',
+  code => {
+    const net = refusing(tenHosts(3, 0), code)
+    const record = run(net, OPEN)
+    expect(net.wrong(ID)).toEqual([])
+    expect(record.reason?.text).toContain('may cheat together')
+    expect(run(refusing(tenHosts(0, 4), code), OPEN).state).toBe('COMPLETED')
+    expect(run(refusing(tenHosts(0, 2, ['wasm']), code), OPEN).state).toBe('COMPLETED')
+  }
+)

@@ -12,16 +12,24 @@ import { COALITION, isAdaptive, reputationOf } from './trust.ts'
 
 /** A stranger can use these up at all honest workers. */
 const QUOTAS: readonly (ReasonCode | undefined)[] = ['TRAFFIC_QUOTA', 'DISK_QUOTA']
+/** These keep honest workers away for a while, and never a liar. Others can bring them about too. */
+const TROUBLES: readonly (ReasonCode | undefined)[] = [
+  'COORDINATOR_UNFAIR',
+  'IMAGE_UNAVAILABLE',
+  'PRICE_SCRIPT_FAILED',
+  'CIRCUIT_OPEN'
+]
 
-/** Workers that could run the job, if they were proven, asked less, gave credit or had some of their quota left. */
+/** Workers that could run the job, if they were proven, asked less, gave credit, had quota left or no such trouble. */
 export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...job.explanations].flatMap(([peer, [why]]) => {
     const worker = state.workers.get(peer)
     // one that has rejected the coordinator for its debts makes no offer
     if (why?.code === 'CREDIT_LIMIT') return worker === undefined || hasPayToCome(state, peer) ? [] : [worker]
     const isAtQuota = QUOTAS.includes(why?.code)
+    const isKeptOut = isAtQuota || why?.code === 'NOT_ESTABLISHED' || TROUBLES.includes(why?.code)
     // without a result, strangers could stop a job that is not for them just by being there
-    const hasWorked = (isAtQuota || why?.code === 'NOT_ESTABLISHED') && reputationOf(state, peer).successes > 0
+    const hasWorked = isKeptOut && reputationOf(state, peer).successes > 0
     if (worker?.offer === undefined || (!hasWorked && why?.code !== 'PRICE_TOO_HIGH')) return []
     return mismatches(job.needs, worker.offer).every(({ code }) => isAtQuota && code === 'DISK_TOO_SMALL')
       ? [worker]
@@ -69,7 +77,7 @@ function hostsExpected({ record, round, missingSince }: Job): number {
 
 export const MANY_LEFT_OUT: Reason = reason(
   'NO_MATCHING_WORKER',
-  'many workers are not proven, too dear, or out of credit or quota, and the others may cheat together: ' +
+  'many workers are not proven, too dear, out of credit or quota, or in trouble, and the others may cheat together: ' +
     'submit with --trust open, a higher --max-price or --replicas, ' +
     'or trust a worker with "coordinator --trust <peer>"'
 )
