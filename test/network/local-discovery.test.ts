@@ -46,6 +46,13 @@ async function listening(): Promise<{
   return { found, send: (packet, to = '127.0.0.1') => sender.send(packet, port, to), heard, port }
 }
 
+async function sendFrom(host: number, packet: Buffer, port: number): Promise<void> {
+  const sender = createSocket('udp4').bind(0, `127.0.0.${host}`)
+  await new Promise(resolve => sender.send(packet, port, '127.0.0.1', resolve))
+  await once(sender.close(), 'close')
+  await setImmediate()
+}
+
 describe('discovery on the local network', () => {
   it.each([
     ['a text that is cut off, after which the library would begin again', dnsRecord(ROOT, TXT, Buffer.of(), 1)],
@@ -70,7 +77,7 @@ describe('discovery on the local network', () => {
 
   it('reads only so many packets of one host', async () => {
     const { found, send } = await listening()
-    for (let i = 0; i < 100; i++) send(announcement(at(2)))
+    for (let i = 0; i < 100; i++) send(announcement(at(100 + i)))
     await until(() => {
       send(announcement(at(3)))
       return found.includes(3)
@@ -82,18 +89,27 @@ describe('discovery on the local network', () => {
     const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
     onTestFinished(() => clock.mockRestore())
     const { found, send, port } = await listening()
-    const long = announcement(at(2), dnsRecord(ROOT, TXT, Buffer.alloc(15_000, 99)))
-    for (let host = 2; host < 102; host++) {
-      const sender = createSocket('udp4').bind(0, `127.0.0.${host}`)
-      await new Promise(resolve => sender.send(long, port, '127.0.0.1', resolve))
-      await once(sender.close(), 'close')
-      await setImmediate()
-    }
+    const long = dnsRecord(ROOT, TXT, Buffer.alloc(15_000, 99))
+    for (let host = 100; host < 200; host++) await sendFrom(host, announcement(at(host), long), port)
     clock.mockReturnValue(1000)
     send(announcement(at(3)))
     await until(() => found.includes(3))
-    expect(found).toContain(2)
+    expect(found).toContain(100)
     expect(found.length).toBeLessThan(40)
+  })
+
+  it.runIf(process.platform === 'linux')('hears the slowest of a hundred nodes, and later all again', async () => {
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
+    onTestFinished(() => clock.mockRestore())
+    const { found, send, port } = await listening()
+    for (let question = 0; question < 5; question++)
+      for (let host = 100; host < 200; host++) await sendFrom(host, announcement(at(host)), port)
+    await sendFrom(200, announcement(at(200)), port)
+    await until(() => found.includes(200))
+    clock.mockReturnValue(10_000)
+    send(announcement(at(100)))
+    await until(() => found.at(-1) === 100)
+    expect(found).toHaveLength(102)
   })
 
   it.runIf(process.platform === 'linux')('hears no packet to another address: its sender can be forged', async () => {

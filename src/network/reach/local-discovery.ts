@@ -1,9 +1,11 @@
+import { createHash } from 'node:crypto'
 import type { RemoteInfo, Socket } from 'node:dgram'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { BlockList } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import type { PeerDiscovery, PeerInfo, Startable } from '@libp2p/interface'
 import { mdns, type MulticastDNSComponents, type MulticastDNSInit } from '@libp2p/mdns'
+import { BoundedMap } from '../../util/bounded-map.ts'
 import { TokenBucket } from '../../util/token-bucket.ts'
 import { scopeOf } from '../addresses.ts'
 import { HostRates } from '../limits/host-rates.ts'
@@ -12,6 +14,11 @@ import { HostRates } from '../limits/host-rates.ts'
 const PACKETS = { perSecond: 10, atOnce: 32 } as const
 /** Of all hosts, as one can pose as many. A packet takes about a millisecond, and as much for each `bytes` in it. */
 const OF_ALL = { perSecond: 100, atOnce: 400, bytes: 1024 } as const
+/**
+ * The same answer is read once in this time. A hundred nodes give a thousand a second, and the quickest would use up
+ * the rate each time.
+ */
+const SAME_ANSWER = { ms: 8000, remembered: 2048 } as const
 
 /** The address of mDNS. No router passes on what is sent there. */
 const GROUP = '224.0.0.251'
@@ -51,11 +58,16 @@ function guard(socket: Socket, group = GROUP): void {
     Object.assign(socket, { bind: (port: number, _all: unknown, done: () => void) => bind(port, group, done) })
   const packets = new HostRates(PACKETS)
   const all = new TokenBucket(OF_ALL.perSecond, OF_ALL.atOnce, performance.now())
-  const isTaken = (packet: Buffer, { address }: RemoteInfo, now = performance.now()): boolean =>
-    isOfNode(packet) &&
-    packets.of(address, now).tryTake(now) &&
-    all.tryTake(now, 1 + packet.length / OF_ALL.bytes) &&
-    isNearby(address)
+  const answeredAt = new BoundedMap<string, number>(SAME_ANSWER.remembered)
+  const isTaken = (packet: Buffer, { address }: RemoteInfo, now = performance.now()): boolean => {
+    if (!isOfNode(packet)) return false
+    const key = createHash('sha256').update(address).update(packet).digest('base64')
+    if (now - (answeredAt.get(key) ?? -Infinity) < SAME_ANSWER.ms) return false
+    if (!packets.of(address, now).tryTake(now) || !all.tryTake(now, 1 + packet.length / OF_ALL.bytes)) return false
+    const isAnswer = packet.readUInt16BE(4) === 0
+    if (isAnswer) answeredAt.set(key, now)
+    return isNearby(address)
+  }
   const emit = socket.emit.bind(socket) as (name: string | symbol, ...about: unknown[]) => boolean
   socket.emit = (name: string | symbol, ...about: unknown[]) =>
     (name !== 'message' || isTaken(...(about as [Buffer, RemoteInfo]))) && emit(name, ...about)
