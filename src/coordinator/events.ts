@@ -184,7 +184,13 @@ export type CoordinatorEffect =
   | { readonly kind: 'drop-receipt'; readonly sha256: string }
   /** deletes what nothing needs any more: what is left of removed and ended jobs, and of uploads */
   | { readonly kind: 'tidy' }
-  | { readonly kind: 'log'; readonly attempt: AttemptId; readonly stream: string; readonly text: string }
+  | {
+      readonly kind: 'log'
+      readonly attempt: AttemptId
+      readonly worker: string
+      readonly stream: string
+      readonly text: string
+    }
   | { readonly kind: 'changed'; readonly jobId: string }
   /** there is a later start of this coordinator: this one must end */
   | { readonly kind: 'superseded'; readonly incarnation: number; readonly worker: string }

@@ -10,7 +10,7 @@ import type { Draw } from '../verification/audit-draw.ts'
 import type { Median } from '../util/median.ts'
 import type { TokenBucket } from '../util/token-bucket.ts'
 import type { Policy } from '../verification/worker-reputation.ts'
-import type { Attempt } from './attempt.ts'
+import { type Attempt, isPaid } from './attempt.ts'
 import type { Award, Awards } from './awards.ts'
 
 export interface Chunk {
@@ -78,9 +78,22 @@ export function newChunk(index: number, input: BlobRef, quorum: number): Chunk {
   }
 }
 
-/** What is left in memory of a decided chunk. Its result and attempts are in the store. */
-export function retired({ index, input, epoch, quorum, app }: Chunk): Chunk {
-  return { ...newChunk(index, input, quorum), state: 'DECIDED', epoch, ...(app === undefined ? {} : { app }) }
+/**
+ * What stays in memory of a chunk that is in the store. Of one that is decided, or waits for a retry of its job, that
+ * is little: each failure can have kilobytes of a stranger's text, and costs nothing.
+ */
+export function inMemory({ record }: Job, chunk: Chunk): Chunk {
+  const { index, input, epoch, quorum, app, state } = chunk
+  const isGivenUp = state === 'FAILED' || (state === 'PENDING' && record.state === 'FAILED')
+  if (state !== 'DECIDED' && !isGivenUp) return chunk
+  // a retry goes on with these
+  const attempts = isGivenUp && chunk.attempts.some(isPaid) ? chunk.attempts.filter(isPaid) : NONE
+  return { ...newChunk(index, input, quorum), state, epoch, attempts, ...(app === undefined ? {} : { app }) }
+}
+
+/** Keeps the error of a chunk if it is the first of its job that has one. */
+export function noteFailure(job: Job, { index, error }: Chunk): void {
+  if (error !== undefined && index < (job.firstFailed?.index ?? Infinity)) job.firstFailed = { index, error }
 }
 
 /** True for a chunk that has its result and is not paid yet: a late result may still contradict it. */
@@ -211,6 +224,7 @@ export interface Job {
 
   // chunks, and where they stand by index
   chunks: Chunk[]
+  firstFailed?: Pick<Chunk, 'index' | 'error'>
   /** chunks from here on were never leased */
   freshFrom: number
   /** need one more attempt, oldest first */

@@ -110,7 +110,7 @@ export function advanceJob(turn: Turn, job: Job): void {
   if (record.verified + record.failed < record.chunkCount || job.late.size > 0) return
   if (record.doubted !== undefined) return
   if (record.failed > 0 && (!record.spec.config.allowPartial || record.verified === 0)) {
-    const failed = job.chunks.find(chunk => chunk.state === 'FAILED')
+    const failed = job.firstFailed
     failJob(turn, job, {
       code: 'NS_E_CHUNK_FAILED',
       message:
@@ -158,6 +158,7 @@ export function retryJob(turn: Turn, job: Job, mended?: MendedApp): void {
     return fresh
   })
   record.failed = 0
+  delete job.firstFailed
   setState(turn, job, 'RUNNING')
   indexChunks(job)
   advanceJob(turn, job)

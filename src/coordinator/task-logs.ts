@@ -19,10 +19,11 @@ const CUT = '\n[log cut here: more of this host is kept when it has further resu
 /** Keeps what a task printed, as far as its host has room. */
 export function keepTaskLog(turn: Turn, found: Found, { stream, text }: Log): void {
   const attempt = idOf(found)
-  if (isNamed(turn.state, found.attempt.worker)) return turn.effect({ kind: 'log', attempt, stream, text })
+  const { worker } = found.attempt
+  if (isNamed(turn.state, worker)) return turn.effect({ kind: 'log', attempt, worker, stream, text })
   if (addRoom(found, 0) <= 0) return
   const left = addRoom(found, -LINE_BYTES - Buffer.byteLength(JSON.stringify(text)))
-  turn.effect({ kind: 'log', attempt, stream, text: left > 0 ? text : text + CUT })
+  turn.effect({ kind: 'log', attempt, worker, stream, text: left > 0 ? text : text + CUT })
 }
 
 export function earnLogRoom(found: Found): void {

@@ -93,13 +93,9 @@ export class EffectRunner {
       case 'note':
         this.#notes.write(effect.level, effect.about, effect.text)
         break
-      case 'log': {
-        const { jobId, chunk, epoch } = effect.attempt
-        const attempts = io.state.jobs.get(jobId)?.chunks[chunk]?.attempts
-        const worker = attempts?.find(attempt => attempt.epoch === epoch)?.worker
-        io.logs.add(effect.attempt, worker ?? 'unknown', effect.stream, effect.text)
+      case 'log':
+        io.logs.add(effect.attempt, effect.worker, effect.stream, effect.text)
         break
-      }
       case 'stop':
         this.#stopJob(effect.jobId)
         break

@@ -6,7 +6,7 @@ import { type Evidence, evidenceToWire } from '../../verification/evidence.ts'
 import { withNodeFailure } from '../../verification/worker-reputation.ts'
 import { type Attempt, attemptsIn, become, type EndedAttempt, holdersOf, isOfHost, openAttempts } from '../attempt.ts'
 import { appPlace } from '../job-app.ts'
-import { type Chunk, type Found, idOf, type Job, newChunk } from '../job-state.ts'
+import { type Chunk, type Found, idOf, type Job, newChunk, noteFailure } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { REJECTED } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -201,6 +201,7 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
   }
   job.wanting.delete(chunk.index)
   job.active.delete(chunk.index)
+  noteFailure(job, chunk)
   job.record.failed++
   turn.saveChunk(job, chunk)
 }

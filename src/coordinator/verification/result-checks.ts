@@ -49,8 +49,8 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
   const { chunk: index, values, verdict, text = '', unavailableAt } = checked
   turn.state.resultChecks.delete(`${job.record.id}/${index}`)
   const chunk = job.chunks[index]
-  // of a decided chunk only the value is in memory: its record in the store stays as it is
-  if (chunk === undefined || chunk.state === 'DECIDED' || jobEnded(job.record.state)) return
+  // of a chunk that is decided or has failed little is in memory: its record in the store stays as it is
+  if (chunk === undefined || chunk.state === 'DECIDED' || chunk.state === 'FAILED' || jobEnded(job.record.state)) return
   delete job.resultCheckTrouble
   const about = { job: job.record.id, chunk: index }
   if (unavailableAt.length > 0) {

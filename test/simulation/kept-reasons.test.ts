@@ -1,0 +1,59 @@
+import { expect, it } from 'vitest'
+import type { Job } from '../../src/coordinator/job-state.ts'
+import { CHUNKS } from '../../src/coordinator/tables.ts'
+import type { Message, Offer } from '../../src/protocol/control.ts'
+import { SAMPLES } from '../network/support/samples.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const LONG = 'a'.repeat(2000)
+const OFFER = {
+  ...(SAMPLES.find(({ offer }) => offer !== undefined)?.offer as Offer),
+  slotsTotal: 256,
+  memoryMiB: 8192,
+  validForMs: 600_000,
+  freeFor: 0
+}
+
+/** Connects a stranger on a host of its own, who says of every chunk that it fails. */
+function addFailing(net: SimulatedNetwork, peer: string): void {
+  const onWorker = net.onWorker.bind(net)
+  const say = (message: Message): void => net.onCoordinator({ kind: 'message', peer, message })
+  const failure = { failureClass: 'app', reason: { code: 'APP_FAILED', text: LONG }, exitCode: 1, stderrTail: '' }
+  net.onWorker = (name, event) => {
+    if (name !== peer || event.kind !== 'message') return onWorker(name, event)
+    const { announce, lease } = event.message
+    if (announce !== undefined) say({ bid: { ...announce, price: 1n, slots: 16, validForMs: 60_000 } })
+    if (lease !== undefined) say({ failed: { attempt: lease.attempt, ...failure } })
+  }
+  net.onCoordinator({ kind: 'peer-up', peer, role: 'worker', network: `host of ${peer}` })
+  say({ offer: OFFER })
+}
+
+function attemptsInMemory({ coordinator }: SimulatedNetwork): number {
+  return [...coordinator.jobs.values()].flatMap(({ chunks }) => chunks.flatMap(({ attempts }) => attempts)).length
+}
+
+it('only the database has why the chunks of a job have failed, but for the first', () => {
+  const net = new SimulatedNetwork(1, { platforms: [] })
+  for (const peer of ['x', 'y']) addFailing(net, peer)
+  net.submit(simulatedJob(ID, { replicas: 1 }), 20)
+  net.run(20_000)
+  const { record, chunks } = net.coordinator.jobs.get(ID) as Job
+  expect(record.error?.message).toContain('20 of 20 chunks failed; chunk 0: APP_FAILED: aaa')
+  expect(attemptsInMemory(net)).toBe(0)
+  expect(chunks.filter(({ error }) => error !== undefined)).toEqual([])
+  const stored = CHUNKS.decode(net.written().find(({ key }) => key === CHUNKS.key([ID, 19]))?.value ?? '')
+  expect(stored).toMatchObject({ error: { message: `APP_FAILED: ${LONG}` }, attempts: { length: 2 } })
+})
+
+it('a job that has failed keeps no attempts of the chunks that still waited', () => {
+  const net = new SimulatedNetwork(1, { platforms: [] })
+  addFailing(net, 'x')
+  const record = simulatedJob(ID, { replicas: 1, jobTimeout: 3 })
+  net.submit(record, 20)
+  net.run(20_000)
+  expect(record).toMatchObject({ state: 'FAILED', executions: 20 })
+  expect(attemptsInMemory(net)).toBe(0)
+})
