@@ -16,6 +16,7 @@ import { onBid, onNoBid, runAuction } from './scheduling/auction.ts'
 import { leaseExtraRun } from './scheduling/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
 import { noteUndecided } from './scheduling/credit.ts'
+import { countLeftovers } from './scheduling/leftovers.ts'
 import { countHosts } from './scheduling/missing-hosts.ts'
 import { copyStragglers } from './scheduling/stragglers.ts'
 import {
@@ -268,6 +269,7 @@ function handleTick(turn: Turn): void {
   state.tickedAt = now
   if (stoodStill) state.heardSince = now
   noteUndecided(turn)
+  countLeftovers(state)
   const jobs = jobsOfTurn(state)
   for (const job of jobs) {
     if (endAtTimeout(turn, job)) continue

@@ -137,6 +137,7 @@ export function freshState(
     jobs: new Map(),
     openJobs: new Set(),
     newJobs: new Map(),
+    leftovers: new Map(),
     tidiedAt: 0,
     workers: new Map(),
     ownMachines: new Set(config.own),

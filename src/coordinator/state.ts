@@ -126,6 +126,8 @@ export interface CoordinatorState {
   readonly openJobs: Set<Job>
   /** by member: how many jobs they may still begin */
   readonly newJobs: Map<string, TokenBucket>
+  /** see scheduling/leftovers.ts */
+  readonly leftovers: Map<string, number>
   /** when content that nothing needs was last looked for */
   tidiedAt: number
   /** whose chunks are leased next */

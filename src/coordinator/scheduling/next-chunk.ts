@@ -21,6 +21,7 @@ import {
 } from './credit.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
+import { hasLeftTooMany } from './leftovers.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
 import { COALITION, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
 import { isFreeWithin } from './work-left.ts'
@@ -133,7 +134,7 @@ function newcomerOf(chunk: Chunk): Attempt | undefined {
 
 function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
   const { freshFrom, chunks, wanting, active } = job
-  if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING) return false
+  if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING || hasLeftTooMany(turn.state, job, worker)) return false
   if (!needsCreditForChecks(turn.state, job)) return true
   const { mostUndecided, isFairDraw } = factsOf(turn, job)
   if (mostUndecided === Infinity) return true

@@ -1,0 +1,31 @@
+import { attemptsIn } from '../attempt.ts'
+import { chunksAt, type Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
+import { isNamed } from './trust.ts'
+
+// An attempt that came to nothing stays in memory until its chunk is decided, with kilobytes of its worker's text.
+// To fail costs a stranger nothing, and the coordinator runs such chunks one at a time, if at all.
+
+/** Of one host. Users count apart, as the app of one can make all hosts fail. */
+const MOST = { inJob: 512, forUser: 4096 } as const
+/** Stands for a host that is not known, or not any more: its attempts count for all. */
+const ANY = ''
+
+/** At each tick: counts these attempts. */
+export function countLeftovers({ openJobs, leftovers }: CoordinatorState): void {
+  leftovers.clear()
+  for (const job of openJobs)
+    for (const chunk of chunksAt(job, new Set([...job.wanting, ...job.active])))
+      for (const { network = ANY, trusted } of attemptsIn(chunk, 'FAILED', 'DECLINED', 'EXPIRED'))
+        for (const key of trusted ? [] : [`${network} job ${job.record.id}`, `${network} user ${job.record.user}`])
+          leftovers.set(key, (leftovers.get(key) ?? 0) + 1)
+}
+
+/** True while a stranger begins no further chunk. No job has to wait for that with none under way. */
+export function hasLeftTooMany(state: CoordinatorState, job: Job, { peer, network = ANY }: WorkerView): boolean {
+  const { leftovers } = state
+  if (leftovers.size === 0 || isNamed(state, peer) || job.wanting.size + job.active.size === 0) return false
+  const count = (where: string): number =>
+    [...new Set([network, ANY])].reduce((sum, host) => sum + (leftovers.get(`${host} ${where}`) ?? 0), 0)
+  return count(`job ${job.record.id}`) >= MOST.inJob || count(`user ${job.record.user}`) >= MOST.forUser
+}
