@@ -75,6 +75,8 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.awards.clear()
   job.extraAwards.clear()
   job.explanations.clear()
+  job.outcomes.clear()
+  job.expiries.clear()
   job.secondWorkers.clear()
   job.deliveredAt.clear()
   job.hostMs.clear()

@@ -96,12 +96,24 @@ type OfferedMachine = Pick<
   'platforms' | 'cores' | 'memoryMiB' | 'diskMiB' | 'gpus' | 'isolation' | 'egress' | 'arch' | 'runtimes'
 >
 
+/** An offer can have 16,000 characters in a list, and each job that waits looks at it in every turn. */
+const LISTED_CHARS = 200
+
+function listed(names: readonly string[]): string {
+  let text = ''
+  for (const name of names) {
+    if (text.length + name.length > LISTED_CHARS) return `${text} …`
+    text += text === '' ? name : `, ${name}`
+  }
+  return text
+}
+
 /** Every reason why a machine does not fit; empty when it fits. */
 export function mismatches(needs: RequirementsView, offer: OfferedMachine): readonly Reason[] {
   const reasons: Reason[] = []
   if (!offer.platforms.includes(needs.platform)) {
     reasons.push(
-      reason('PLATFORM_MISSING', `needs platform ${needs.platform}, offers ${offer.platforms.join(', ') || 'none'}`)
+      reason('PLATFORM_MISSING', `needs platform ${needs.platform}, offers ${listed(offer.platforms) || 'none'}`)
     )
   }
   // with a part of a core it runs what asks for one, slowly: its speed says so
@@ -114,7 +126,7 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
     reasons.push(reason('DISK_TOO_SMALL', `needs ${needs.minDiskMiB} MiB of disk, offers ${offer.diskMiB} MiB`))
   const gpus = offer.gpus.map(model => ({ model }))
   if (pickGpus(gpus, needs.gpus) === undefined)
-    reasons.push(reason('GPU_MISSING', `needs GPU ${needs.gpus.join(', ')}, offers ${offer.gpus.join(', ') || 'none'}`))
+    reasons.push(reason('GPU_MISSING', `needs GPU ${needs.gpus.join(', ')}, offers ${listed(offer.gpus) || 'none'}`))
   if (gpus.length < needs.gpuCount)
     reasons.push(reason('GPU_MISSING', `needs ${needs.gpuCount} GPUs, offers ${gpus.length}`))
   const isolation = isolationOf(needs.platform, offer)
@@ -138,7 +150,7 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
     reasons.push(
       reason(
         'RUNTIME_MISSING',
-        `needs the container runtime ${needs.runtime}, offers ${offer.runtimes.join(', ') || 'none by name'}`
+        `needs the container runtime ${needs.runtime}, offers ${listed(offer.runtimes) || 'none by name'}`
       )
     )
   }

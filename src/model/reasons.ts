@@ -119,9 +119,9 @@ export function reason(code: ReasonCode, text: string): Reason {
 const GAP = ' … '
 
 /** A text may quote megabytes of what a user, an app or a server said. No node takes a message with so much. */
-export function shortened(text: string): string {
-  if (text.length <= LIMITS.reasonChars) return text
-  const half = Math.floor((LIMITS.reasonChars - GAP.length) / 2)
+export function shortened(text: string, most: number = LIMITS.reasonChars): string {
+  if (text.length <= most) return text
+  const half = Math.floor((most - GAP.length) / 2)
   // a copy, as what was cut out of a text keeps all of it in memory
   return structuredClone(text.slice(0, half) + GAP + text.slice(-half))
 }

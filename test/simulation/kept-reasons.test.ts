@@ -1,6 +1,8 @@
 import { expect, it } from 'vitest'
+import { handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
 import type { Job } from '../../src/coordinator/job-state.ts'
 import { CHUNKS } from '../../src/coordinator/tables.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
 import type { Message, Offer } from '../../src/protocol/control.ts'
 import { SAMPLES } from '../network/support/samples.ts'
 import { simulatedJob } from './jobs.ts'
@@ -83,4 +85,41 @@ it('a host that fails on all chunks leaves only so many in all jobs together', (
   net.submit(record, 50)
   net.quiet(500)
   expect(record.executions).toBe(1)
+})
+
+it('a job that waits repeats little of a long offer: it looks at each in every turn', () => {
+  const net = new SimulatedNetwork(1, { platforms: [] })
+  const platforms = Array.from({ length: 64 }, () => 'a'.repeat(256))
+  net.onCoordinator({ kind: 'peer-up', peer: 'x', role: 'worker' })
+  net.onCoordinator({ kind: 'message', peer: 'x', message: { offer: { ...OFFER, platforms } } })
+  net.submit(simulatedJob(ID), 1)
+  expect(net.coordinator.jobs.get(ID)?.explanations.get('x')?.[0]?.text.length).toBeLessThan(400)
+})
+
+it('all jobs that wait keep only so much of why strangers refuse them, and all that own machines say', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], trusted: ['x0'], unchecked: true })
+  const { jobs } = net.coordinator
+  for (let i = 0; i < 60; i++) net.submit(simulatedJob(`j-${i}`), 1)
+  const turn = new Turn(net.coordinator, net.now)
+  const message = { refusal: { reason: { code: 'BUSY', text: LONG } } }
+  for (let i = 0; i < 200; i++) {
+    handleCoordinatorEvent(turn, { kind: 'peer-up', peer: `x${i}`, role: 'worker' })
+    handleCoordinatorEvent(turn, { kind: 'message', peer: `x${i}`, message })
+  }
+  net.onCoordinator({ kind: 'tick' })
+  const kept = [...jobs.values()].flatMap(({ explanations }) => [...explanations.values()].flat())
+  expect(kept.filter(({ code }) => code === 'BUSY')).toHaveLength(60 * 200)
+  expect(kept.reduce((sum, { text }) => sum + text.length, 0)).toBeLessThan(5_000_000)
+  expect(jobs.get('j-0')?.explanations.get('x0')?.[0]?.text).toBe(LONG)
+})
+
+it('a job that has ended keeps nothing of each bidder', () => {
+  const net = new SimulatedNetwork(1)
+  net.addWorker('x', { taskMs: 100_000, isSilent: () => true })
+  net.submit(simulatedJob(ID, { replicas: 1 }), 1)
+  net.run(15_000)
+  const { outcomes, expiries } = net.coordinator.jobs.get(ID) as Job
+  expect([outcomes.size, expiries.size]).toEqual([1, 1])
+  net.onCoordinator({ kind: 'abort', jobId: ID })
+  expect([outcomes.size, expiries.size]).toEqual([0, 0])
 })

@@ -15,6 +15,7 @@ import { jobFinal } from '../../model/states.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Refusal, Resume, ResumeReply, Incarnation as WireIncarnation } from '../../protocol/control.ts'
 import { fromHex } from '../../util/hex.ts'
+import { explain } from '../scheduling/explanations.ts'
 import type { CoordinatorState } from '../state.ts'
 import { HAS_ADOPTED, INCARNATION, UNKNOWN_RECEIPTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -82,7 +83,7 @@ export function onRejected(turn: Turn, worker: string, refusal: Refusal): void {
   delete view.offer
   for (const job of turn.state.openJobs) {
     // the next round says why of the others: the job may not be for them at all
-    if (job.awards.has(worker)) job.explanations.set(worker, [view.rejection])
+    if (job.awards.has(worker)) explain(turn.state, job, worker, [view.rejection])
     job.awards.delete(worker)
   }
   turn.warn(`a worker rejected this coordinator: ${view.rejection.text}`, { worker, code: view.rejection.code })

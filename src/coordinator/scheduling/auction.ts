@@ -20,6 +20,7 @@ import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { obstacles } from './eligibility.ts'
 import { costTerms, estimatedMs, timesShown, valuePerMs, workMs } from './estimates.ts'
+import { explain, keptReason } from './explanations.ts'
 import { countHosts } from './missing-hosts.ts'
 import { COALITION, independentAmong, plannedReplicas, worksForFree } from './trust.ts'
 
@@ -39,7 +40,7 @@ export function runAuction(turn: Turn, job: Job): void {
     if (!worker.connected || job.awards.has(worker.peer)) continue
     const why = obstacles(turn.state, job, worker, turn.now)
     if (why.length === 0) asked.push(worker.peer)
-    else job.explanations.set(worker.peer, why)
+    else explain(turn.state, job, worker.peer, why)
   }
   if (asked.length === 0) return
   job.roundNumber++
@@ -142,7 +143,7 @@ export function onBid(turn: Turn, worker: string, bid: Bid): void {
 export function onNoBid(turn: Turn, worker: string, refusal: NoBid): void {
   const job = turn.state.jobs.get(refusal.jobId)
   if (job?.round?.number !== refusal.round) return
-  job.round = withRefusal(job.round, worker, reasonFromWire(refusal.reason))
+  job.round = withRefusal(job.round, worker, keptReason(turn.state, worker, reasonFromWire(refusal.reason)))
   const price = refusal.extraPrice
   if (price === undefined || price > priceCeilingFor(turn.state, job, worker)) job.extraAwards.delete(worker)
   else
@@ -176,7 +177,7 @@ function endRound(turn: Turn, job: Job): void {
     job.extraAwards.delete(bid.worker)
     job.explanations.delete(bid.worker)
   }
-  for (const [worker, why] of refusals) if (isHere(worker)) job.explanations.set(worker, [why])
+  for (const [worker, why] of refusals) if (isHere(worker)) explain(turn.state, job, worker, [why])
   for (const [worker, outcome] of outcomes) {
     if (!isHere(worker)) continue
     job.outcomes.set(worker, outcome)

@@ -14,6 +14,7 @@ import { noteUnable } from '../verification/unable-hosts.ts'
 import { endAwards } from '../workers.ts'
 import { endAttempt, exclude, failChunk, findAttempt, noteNodeFailure, runHereInstead } from './attempts.ts'
 import { DISMISSAL, noteExpiry, noteReturn } from './eligibility.ts'
+import { explain } from './explanations.ts'
 
 /** A worker that is silent for so long loses its chunks, see `endsAt`. */
 export const LEASE_TTL_MS = 10_000
@@ -52,7 +53,7 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
     if (!turn.state.ownMachines.has(worker)) noteReturn(turn, job, worker)
     job.awards.delete(worker)
     // it counts among those that could check a result, see credit.ts
-    if (why.code === 'CREDIT_LIMIT') job.explanations.set(worker, [why])
+    if (why.code === 'CREDIT_LIMIT') explain(turn.state, job, worker, [why])
     // not without end: the bids of all others run out meanwhile, and a coalition would have the job to itself
     job.nextRoundAt = Math.max(job.nextRoundAt, Math.min(turn.now, job.askedAt + REOPEN_MS) + REOPEN_MS)
   } else {

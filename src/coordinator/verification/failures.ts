@@ -19,6 +19,7 @@ import {
 import { chunkNumericClass } from '../scheduling/comparability.ts'
 import { canBeTaken } from '../scheduling/eligibility.ts'
 import { canRunReference, isAdaptive, passesFor, plannedReplicas } from '../scheduling/trust.ts'
+import { explain } from '../scheduling/explanations.ts'
 import { type Chunk, chunksAt, type Found, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -140,7 +141,7 @@ function blame(turn: Turn, { job, chunk, attempt }: Found, { failureClass, reaso
   if (reason.code === 'IMAGE_UNAVAILABLE' || reason.code === 'IMAGE_REFUSED') {
     // it gets no more chunks of the job until it bids again
     job.awards.delete(worker)
-    job.explanations.set(worker, [reason])
+    explain(turn.state, job, worker, [reason])
   }
   if (failureClass !== 'transport') exclude(chunk, worker)
   if (failureClass !== 'transport' && !attempt.trusted) noteUnable({ job, chunk, attempt })
