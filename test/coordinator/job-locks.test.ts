@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import { JobContentLocks } from '../../src/coordinator/io/job-locks.ts'
+import { JobContentLocks, LOCK_MS } from '../../src/coordinator/io/job-locks.ts'
 
 it('looks for old locks only now and then, as each look passes all that were removed before', () => {
   let now = 0
@@ -10,4 +10,17 @@ it('looks for old locks only now and then, as each look passes all that were rem
   looks.mockRestore()
   expect(count).toBeLessThan(20)
   expect(['0', '2000000', '2999000'].map(name => locks.isLocked(name))).toEqual([false, false, true])
+})
+
+it('locks that have run out go also in a job that gets no new ones: thousands of jobs can wait', async () => {
+  let now = 0
+  const locks = new JobContentLocks({ now: () => now })
+  await locks.lock('old', 'waits')
+  now = LOCK_MS / 2
+  await locks.lock('young', 'waits')
+  now = LOCK_MS
+  await locks.lock('new', 'runs')
+  // one that is still in memory would count again
+  now = 0
+  expect(['old', 'young', 'new'].map(sha256 => locks.isLocked(sha256))).toEqual([false, true, true])
 })

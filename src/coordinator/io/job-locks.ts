@@ -14,6 +14,8 @@ export const LOCK_MS = 600_000
 const MAX_LOCKS = 100_000
 /** Old locks go when so many new ones have come: each look for the oldest passes all that were removed lately. */
 const LOCKS_PER_LOOK = 1000
+/** Those of all jobs are looked at this often: one that waits would keep megabytes of them for good. */
+const SWEEP_MS = LOCK_MS / 2
 const UPLOADS = ''
 
 /** Keeps content that no stored record names yet from being removed. */
@@ -30,6 +32,7 @@ export class JobContentLocks {
   readonly #locks = new ContentLocks()
   /** see `noting` */
   readonly #notes = new Set<HashSet>()
+  #sweptAt = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -107,11 +110,17 @@ export class JobContentLocks {
     this.#until.set(jobId, ends)
     const isKnown = ends.delete(sha256)
     ends.set(sha256, now + LOCK_MS)
-    if (isKnown || ends.size % LOCKS_PER_LOOK !== 0) return
-    for (const [oldest, until] of ends) {
-      if (until > now && ends.size <= MAX_LOCKS) break
-      ends.delete(oldest)
-    }
+    if (!isKnown && ends.size % LOCKS_PER_LOOK === 0) dropOld(ends, now)
+    if (Math.abs(now - this.#sweptAt) < SWEEP_MS) return
+    this.#sweptAt = now
+    for (const ofJob of this.#until.values()) dropOld(ofJob, now)
+  }
+}
+
+function dropOld(ends: Map<string, number>, now: number): void {
+  for (const [oldest, until] of ends) {
+    if (until > now && ends.size <= MAX_LOCKS) break
+    ends.delete(oldest)
   }
 }
 
