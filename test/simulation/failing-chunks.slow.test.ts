@@ -116,6 +116,26 @@ it('nor where three hosts of ten say so too', () => {
   expect(caughtHosts(net)).toEqual([])
 })
 
+it('nor where it fails at the coordinator after a restart, before the others are back', () => {
+  const net = tenHosts(3, { failsWith: 'app' }, ['wasm'])
+  const hear = net.onCoordinator.bind(net)
+  let wasRestarted = false
+  net.onCoordinator = event => {
+    if (wasRestarted || event.kind !== 'reference-done') return hear(event)
+    const chunk = net.coordinator.jobs.get(ID)?.chunks[event.attempt.chunk]
+    if (chunk?.unable?.some(({ wasCheck }) => wasCheck) !== true) return hear(event)
+    wasRestarted = true
+    for (const peer of net.workers.keys()) hear({ kind: 'peer-down', peer })
+    net.coordinator.heardSince = net.now
+    const why = reason('TIMEOUT', '')
+    hear({ ...event, outcome: { ok: false, failureClass: 'app', reason: why, exitCode: 3, stderrTail: '' } })
+    for (const peer of net.workers.keys()) net.reconnect(peer)
+  }
+  const record = run(net, 300)
+  expect([wasRestarted, caughtHosts(net)]).toEqual([true, []])
+  expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+})
+
 it.each([[[]], [['wasm']]])('nobody is caught where the app fails now and then at trusted workers (%j here)', here => {
   const net = tenHosts(0, {}, here, ['w0', 'w1', 'w2'])
   const hear = net.onWorker.bind(net)

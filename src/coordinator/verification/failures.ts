@@ -25,6 +25,7 @@ import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { doubtWorker, restsOnRecord } from './strikes.ts'
 import { areMostUnable, failedChecks, failuresHere, isRefuted, noteUnable } from './unable-hosts.ts'
+import { wasBreak } from './votes.ts'
 
 interface Failure {
   readonly failureClass: string
@@ -107,7 +108,9 @@ function askOthers(turn: Turn, { job, chunk, attempt }: Found): boolean {
   if (here === 0 && runHereInstead(turn, job, chunk)) return true
   // a dispute would only come here again
   if (here > (chunk.disputed ? 0 : 1)) return false
-  if (isRefuted(state, job, chunk) || !othersMayTell(state, job, chunk)) return false
+  // a run here begins before any worker is back; should no others come, a second one decides
+  const areAway = attempt.worker === state.self && wasBreak(state, chunk, turn.now)
+  if (isRefuted(state, job, chunk) || !(areAway || othersMayTell(state, job, chunk))) return false
   if (attempt.worker === state.self) chunk.audit = 'any'
   chunk.quorum = Math.max(chunk.quorum, attemptsIn(chunk, 'REVEALED').length + 1)
   requeue(turn, job, chunk)

@@ -145,10 +145,13 @@ export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value:
  * their way back after a break of the coordinator. Else two that cheat together would wait for such a moment.
  */
 export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
-  const { heardSince } = state
-  const wasBreak = now < heardSince + RETURN_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < heardSince)
-  if (job.round !== undefined || wasBreak || hostsAreMissing(job)) return true
+  if (job.round !== undefined || wasBreak(state, chunk, now) || hostsAreMissing(job)) return true
   return canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk)
+}
+
+/** True for a chunk that was begun before a break of the coordinator, while workers find their way back. */
+export function wasBreak({ heardSince }: CoordinatorState, chunk: Chunk, now: number): boolean {
+  return now < heardSince + RETURN_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < heardSince)
 }
 
 /** How many workers run a chunk that a worker on probation has, when there are only these. */
