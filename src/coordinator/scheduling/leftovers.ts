@@ -15,10 +15,17 @@ const ANY = ''
 export function countLeftovers({ openJobs, leftovers }: CoordinatorState): void {
   leftovers.clear()
   for (const job of openJobs)
-    for (const chunk of chunksAt(job, new Set([...job.wanting, ...job.active])))
+    for (const chunk of chunksAt(job, triedChunks(job)))
       for (const { network = ANY, trusted } of attemptsIn(chunk, 'FAILED', 'DECLINED', 'EXPIRED'))
         for (const key of trusted ? [] : [`${network} job ${job.record.id}`, `${network} user ${job.record.user}`])
           leftovers.set(key, (leftovers.get(key) ?? 0) + 1)
+}
+
+/** After a retry a million chunks can wait, of which few have an attempt. */
+function triedChunks({ chunks, wanting, active }: Job): ReadonlySet<number> {
+  const tried = new Set(active)
+  for (const index of wanting) if (chunks[index]?.attempts.length !== 0) tried.add(index)
+  return tried
 }
 
 /** True while a stranger begins no further chunk. No job has to wait for that with none under way. */
