@@ -1,6 +1,10 @@
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
 import { CHECKED_BYTES, RESERVE_BYTES } from '../../src/util/files/disk-reserve.ts'
 import { localNetwork } from '../support/network.ts'
+
+// test files share the modules that they load, and these are for this one alone
+vi.hoisted(() => vi.resetModules())
+afterAll(() => void vi.resetModules())
 
 const disk = vi.hoisted((): { free?: number } => ({}))
 vi.mock(import('node:fs/promises'), async original => {
