@@ -9,7 +9,7 @@ import { openAttempts } from './attempt.ts'
 import { settleJob } from './payment/settlement.ts'
 import { countSpending } from './payment/monthly-limit.ts'
 import { endAttempt } from './scheduling/attempts.ts'
-import { chunksAt, inMemory, type Job } from './job-state.ts'
+import { chunksAt, keptChunk, type Job } from './job-state.ts'
 import { OUTPUTS, UNCLEANED } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { dropLateResults } from './verification/apply.ts'
@@ -67,7 +67,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   returnEscrow(turn, job)
   job.record.endedAt = turn.now
   setState(turn, job, state)
-  for (const chunk of chunksAt(job, job.wanting)) job.chunks[chunk.index] = inMemory(job, chunk)
+  for (const chunk of chunksAt(job, job.wanting)) job.chunks[chunk.index] = keptChunk(job, chunk)
   job.active.clear()
   job.resultChecksDue.clear()
   for (const key of turn.state.resultChecks)

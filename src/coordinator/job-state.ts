@@ -82,7 +82,7 @@ export function newChunk(index: number, input: BlobRef, quorum: number): Chunk {
  * What stays in memory of a chunk that is in the store. Of one that is decided, or waits for a retry of its job, that
  * is little: each failure can have kilobytes of a stranger's text, and costs nothing.
  */
-export function inMemory({ record }: Job, chunk: Chunk): Chunk {
+export function keptChunk({ record }: Job, chunk: Chunk): Chunk {
   const { index, input, epoch, quorum, app, state } = chunk
   const isGivenUp = state === 'FAILED' || (state === 'PENDING' && record.state === 'FAILED')
   if (state !== 'DECIDED' && !isGivenUp) return chunk

@@ -16,7 +16,7 @@ import { loadChannels } from './payment/receipts.ts'
 import { addUnpaid, notePaid } from './payment/settlement.ts'
 import { endAttempt } from './scheduling/attempts.ts'
 import { countHosts } from './scheduling/missing-hosts.ts'
-import { type Chunk, chunksAt, idOf, inMemory, isStored, type Job, noteFailure } from './job-state.ts'
+import { type Chunk, chunksAt, idOf, keptChunk, isStored, type Job, noteFailure } from './job-state.ts'
 import { type KnownMachine, type CoordinatorConfig, type CoordinatorState, RETURN_MS } from './state.ts'
 import {
   BATCHES,
@@ -163,7 +163,7 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
   if (task !== undefined) job.task = { ref: task }
   for await (const chunk of CHUNKS.values(store, job.record.id)) {
     correctTimes(chunk, now)
-    job.chunks[chunk.index] = inMemory(job, chunk)
+    job.chunks[chunk.index] = keptChunk(job, chunk)
     noteFailure(job, chunk)
     if (chunk.state === 'DECIDED') {
       notePaid(state, job, chunk)

@@ -5,7 +5,7 @@ import type { PostedHold } from '../ledger/payment-channel.ts'
 import type { Write } from '../model/services.ts'
 import { isHostName, strikesInWindow, type WorkerReputation } from '../verification/worker-reputation.ts'
 import type { CoordinatorEffect } from './events.ts'
-import { type Chunk, inMemory, type Job } from './job-state.ts'
+import { type Chunk, keptChunk, type Job } from './job-state.ts'
 import type { CoordinatorState, Incident } from './state.ts'
 import { CHUNKS, INCIDENTS, JOBS, LONG_LISTS, longListOf, REMOVED, REPUTATIONS } from './tables.ts'
 
@@ -150,7 +150,7 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
     }
     const writes = super.writes()
     for (const [chunk, job] of this.#dirtyChunks)
-      if (job.chunks[chunk.index] === chunk) job.chunks[chunk.index] = inMemory(job, chunk)
+      if (job.chunks[chunk.index] === chunk) job.chunks[chunk.index] = keptChunk(job, chunk)
     this.#dirtyChunks.clear()
     this.#dirtyJobs.clear()
     return writes

@@ -1,6 +1,6 @@
 import { type Attempt, countedValue } from '../../../src/coordinator/attempt.ts'
 import { attemptsWanted } from '../../../src/coordinator/scheduling/eligibility.ts'
-import { type Chunk, inMemory, type Job, type JobRecord } from '../../../src/coordinator/job-state.ts'
+import { type Chunk, keptChunk, type Job, type JobRecord } from '../../../src/coordinator/job-state.ts'
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { CHUNKS, JOBS, RESULTS } from '../../../src/coordinator/tables.ts'
 import { balance, escrowAccount, type Hold, peerAccount } from '../../../src/ledger/accounts.ts'
@@ -159,7 +159,7 @@ export class CoordinatorAudit {
     for (const chunk of job.chunks) {
       const text = this.#node.disk.peek(CHUNKS.key([record.id, chunk.index]))
       if (chunk.state === 'DECIDED' && text !== undefined && CHUNKS.decode(text).state === 'DECIDED') continue
-      const is = text === undefined ? 'nothing' : essenceOf(inMemory(job, CHUNKS.decode(text)))
+      const is = text === undefined ? 'nothing' : essenceOf(keptChunk(job, CHUNKS.decode(text)))
       must(
         is === essenceOf(chunk),
         'what is decided is on the disk',
