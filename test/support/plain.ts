@@ -1,5 +1,5 @@
 import { tmpdir } from 'node:os'
-import { afterAll } from 'vitest'
+import { afterAll, beforeEach } from 'vitest'
 import { removeFolders } from './folder.ts'
 
 // What a test starts writes to pipes that the test reads; a CI that forces colours means its own log.
@@ -10,3 +10,10 @@ process.env.NIGHTSHIFT_TRUSTED_FOLDERS = tmpdir()
 
 // here, as what files of tests share is loaded once for all of them
 afterAll(removeFolders)
+
+// commands change the umask of their process, which later tests share
+beforeEach(() => {
+  const umask = process.umask(0o077)
+  process.umask(umask)
+  return () => void process.umask(umask)
+})
