@@ -73,6 +73,7 @@ async function linkedData(name: string, mode: number): Promise<{ data: string; d
 
 it('a command writes nothing that others may read to a database on another disk', async () => {
   const { data, disk } = await linkedData('state', 0o755)
+  await loadIdentity(data)
   await nightshift('ledger', 'verify', '--data', data)
   expect((await stat(join(disk, 'state/CURRENT'))).mode & 0o077).toBe(0)
 })
