@@ -33,12 +33,13 @@ it.skipIf(WHY_NOT !== undefined || spawnSync('python3', ['-V']).status !== 0)(
     await vi.waitFor(() => expect(onLog).toHaveBeenCalled(), 60_000)
     const { api } = await rig.engine()
     const [listed] = await api.listContainers({ filters: { network: ['nightshift-egress'] } })
-    const { State, Name } = await api.getContainer(listed?.Id ?? '').inspect()
+    const { State, Id } = await api.getContainer(listed?.Id ?? '').inspect()
     const inside = async (...words: string[]): Promise<string> =>
       (await promisify(execFile)('nsenter', [`--net=/proc/${State.Pid}/ns/net`, ...words])).stdout
     await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)
+    // by its id: an engine passes questions for a name that it made up on to the servers of the machine
     const answers = async (together: number, most: number): Promise<number> =>
-      Number(await inside('python3', '-c', ASKS, Name.slice(1), String(together), String(most)))
+      Number(await inside('python3', '-c', ASKS, Id.slice(0, 12), String(together), String(most)))
     expect(await answers(1, 500)).toBe(500)
     expect(await answers(64, 20_000)).toBeLessThan(20_000)
   }
