@@ -288,18 +288,21 @@ describe.skipIf(!hasBrowser)('the page', () => {
     }
   )
 
-  it("says whose a member's app is, as its name can look like one's own", async () => {
-    await askNode(coordinator, 'POST', '/v1/auth/users', { id: 'mal' })
-    const key = await askNode(coordinator, 'POST', '/v1/auth/api_key', { name: 'his', userId: 'mal' })
+  it("says whose a member's app is, as its name can look like one's own", async ({ task }) => {
+    // a second try finds those of the first
+    const tries = task.result?.retryCount ?? 0
+    const [id, name] = [`mal${tries}`, `payro1l${tries}`]
+    await askNode(coordinator, 'POST', '/v1/auth/users', { id })
+    const key = await askNode(coordinator, 'POST', '/v1/auth/api_key', { name: 'his', userId: id })
     const his = await connect({ url: network.coordinator.apiUrl, key: (key as { apiKey: string }).apiKey })
     await his.post('/v1/dev/blocks', {
-      manifest: { name: 'payro1l', version: '1.0', platform: 'python-wasm', entrypoint: 'main.py' },
+      manifest: { name, version: '1.0', platform: 'python-wasm', entrypoint: 'main.py' },
       files: [{ path: 'main.py', ...(await his.upload(Readable.from(['pass']))) }]
     })
     const page = await open(coordinator)
     await page.getByRole('link', { name: 'Apps and engines' }).first().click()
-    expect(await page.getByText('payro1l').textContent()).toContain('of mal: payro1l')
-    await page.getByRole('link', { name: 'Run payro1l@1.0' }).click()
-    expect(await page.getByLabel('App or template').first().inputValue()).toBe('of mal: payro1l@1.0')
+    expect(await page.getByText(name).textContent()).toContain(`of ${id}: ${name}`)
+    await page.getByRole('link', { name: `Run ${name}@1.0` }).click()
+    expect(await page.getByLabel('App or template').first().inputValue()).toBe(`of ${id}: ${name}@1.0`)
   })
 })
