@@ -6,6 +6,18 @@ import { ReadQueues, queueRequests } from '../../src/api/user-queues.ts'
 
 const SILENCE_MS = 300
 
+/** All its requests are those of one member. */
+function queuedServer() {
+  const server = fastify({ forceCloseConnections: true })
+  onTestFinished(async () => await server.close())
+  server.decorateRequest('user')
+  server.addHook('onRequest', async request => {
+    request.user = { id: 'eve', name: '', email: '', role: 'member', createdAt: 0 }
+  })
+  queueRequests(server)
+  return server
+}
+
 it('a command of a user waits for the others as long as they take', async () => {
   const server = fastify({ forceCloseConnections: true })
   const begun: (() => void)[] = []
@@ -35,13 +47,7 @@ it('a command of a user waits for the others as long as they take', async () => 
 })
 
 it('of commands with long bodies one of a user is carried out at a time', async () => {
-  const server = fastify({ forceCloseConnections: true })
-  onTestFinished(async () => await server.close())
-  server.decorateRequest('user')
-  server.addHook('onRequest', async request => {
-    request.user = { id: 'eve', name: '', email: '', role: 'member', createdAt: 0 }
-  })
-  queueRequests(server)
+  const server = queuedServer()
   let [open, most] = [0, 0]
   server.post('/', { bodyLimit: 32 * 1024 * 1024 }, async () => {
     most = Math.max(most, ++open)
@@ -151,13 +157,7 @@ it('no command begins whose client goes between its body and the last look at it
 })
 
 it('other work gets its turn between the requests of a user, also when they all come at once', async () => {
-  const server = fastify({ forceCloseConnections: true })
-  onTestFinished(async () => await server.close())
-  server.decorateRequest('user')
-  server.addHook('onRequest', async request => {
-    request.user = { id: 'eve', name: '', email: '', role: 'member', createdAt: 0 }
-  })
-  queueRequests(server)
+  const server = queuedServer()
   let [inTurn, most] = [0, 0]
   server.get('/', async () => {
     if (inTurn === 0) setImmediate(() => (inTurn = 0))
