@@ -72,8 +72,9 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
 
 /** @throws NS_E_FORBIDDEN where containers of this user could harm the coordinator */
 export function requireContainersFor(io: CoordinatorIo, user: string): void {
+  if (user === io.state.config.user) return
   const exposure = io.executors.get('docker')?.exposure
-  if (exposure === undefined || user === io.state.config.user) return
+  if (exposure === undefined) return
   throw new NightshiftError('NS_E_FORBIDDEN', `this coordinator runs containers only for its owner: ${exposure.text}`, {
     remedy: `ask its operator to ${exposure.remedy}; or to start it with --no-containers`
   })

@@ -34,14 +34,7 @@ export function WorkerHoursPage() {
       />
       <Panel>
         <Answer of={answer}>
-          {({ rules }) => (
-            <Painter
-              key={JSON.stringify(rules.schedule)}
-              first={weekOf(rules.schedule)}
-
-              save={save}
-            />
-          )}
+          {({ rules }) => <Painter key={JSON.stringify(rules.schedule)} first={weekOf(rules.schedule)} save={save} />}
         </Answer>
       </Panel>
     </>
