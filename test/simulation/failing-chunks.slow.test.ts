@@ -154,3 +154,37 @@ it.each([2, 9])('a host that makes up results is caught beside %i trusted worker
   expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
   expect(caughtHosts(net)).toEqual(['host x0'])
 })
+
+/** Thirty new hosts and a coordinator that cannot run the app. So many say at once that it fails. */
+function thirtyHosts(failing: number, failsWith: 'app' | 'node'): SimulatedNetwork {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (let i = 0; i < 30; i++) {
+    const how = i < failing ? { taskMs: 1, slots: 8, failsWith } : { taskMs: 1000, slots: 1 }
+    net.addWorker(`w${i}`, { network: `w${i}`, ...how })
+  }
+  return net
+}
+
+it.each([
+  [2, 'app'],
+  [9, 'app'],
+  [9, 'node']
+] as const)('%i hosts of thirty fail no chunk by blaming the %s', (failing, failsWith) => {
+  expect(run(thirtyHosts(failing, failsWith), 40)).toMatchObject({ state: 'COMPLETED', failed: 0 })
+})
+
+it('a broken app fails soon among thirty hosts, and not each of its chunks at ten of them', () => {
+  const net = thirtyHosts(30, 'app')
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n)
+  let runs = 0
+  const hear = net.onWorker.bind(net)
+  net.onWorker = (name, event) => {
+    if (event.kind === 'task-done') runs++
+    hear(name, event)
+  }
+  net.quiet(500)
+  net.submit(record, 300)
+  net.run(60_000)
+  expect(record).toMatchObject({ state: 'FAILED', failed: 300 })
+  expect(runs).toBeLessThan(7 * 300)
+})

@@ -24,7 +24,7 @@ import { type Chunk, chunksAt, type Found, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { doubtWorker, restsOnRecord } from './strikes.ts'
-import { areMostUnable, failedChecks, failuresHere, isRefuted, noteUnable } from './unable-hosts.ts'
+import { areMostUnable, failedChecks, failuresHere, isRefuted, mayBeSabotage, noteUnable } from './unable-hosts.ts'
 import { wasBreak } from './votes.ts'
 
 interface Failure {
@@ -72,6 +72,11 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
     if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
     if (runHereInstead(turn, job, chunk)) return
     if (othersMayTell(turn.state, job, chunk)) return
+    if (!isWornOut && mayBeSabotage(turn.state, job, chunk)) {
+      // the next host has no reason to wait, and the owner of a broken app wants to know
+      chunk.retryAtMs = turn.now
+      return
+    }
   }
   // else results could be made up without risk wherever the app fails
   const areMadeUp = isInDoubt || (isHopeless && isRefuted(turn.state, job, chunk))

@@ -1,5 +1,7 @@
 import { attemptsIn, countedValue, hostOf, revealedAttempts } from '../attempt.ts'
 import { workersThere } from '../scheduling/credit.ts'
+import { mayRun } from '../scheduling/eligibility.ts'
+import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, isAdaptive } from '../scheduling/trust.ts'
 import type { Chunk, Found, Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
@@ -48,6 +50,17 @@ export function areMostUnable(state: CoordinatorState, job: Job, chunk: Chunk): 
   const hosts = hostsFor(state, job, chunk)
   const unable = chunk.unable?.filter(({ host }) => hosts.has(host)).length ?? 0
   return unable > 0 && hosts.size - unable <= mostLiars(state, job, chunk)
+}
+
+/**
+ * True while all hosts that failed on a chunk may cheat together, and another one could run it. Not in a job that is
+ * lost already: else each chunk of a broken app would run on a third of the hosts.
+ */
+export function mayBeSabotage(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  if (job.record.failed > 0 && !job.record.spec.config.allowPartial) return false
+  const failed = new Set(attemptsIn(chunk, 'FAILED').map(hostOf))
+  if (failed.size > mostLiars(state, job, chunk)) return false
+  return hostsAreMissing(job) || workersThere(state, job).some(worker => mayRun(job, chunk, worker, Infinity))
 }
 
 /** The lot falls on a coalition so many times in a row in less than 1 % of its tries. */
