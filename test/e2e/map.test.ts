@@ -6,6 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { CommandFolder, endOf, until } from '../support/command.ts'
+import { folder as folderWith } from '../support/folder.ts'
 import { SLOW } from '../support/full.ts'
 
 let folder: CommandFolder
@@ -49,6 +50,20 @@ it('a command runs for each file, and what it leaves comes back beside the calle
   )
   expect(await readFile(at('plain.up'), 'utf8')).toBe('PLAIN\n')
   expect(await readFile(at('plain.up.old'), 'utf8')).toBe('mine')
+})
+
+it('no file of another folder runs beside the script, or comes back there', async () => {
+  const theirs = await folderWith({ helper: 'console.log("theirs")' })
+  await writeFile(at('helper.js'), 'console.log("mine")')
+  await writeFile(at('copy.cjs'), 'require("./helper"); require("fs").copyFileSync(...process.argv.slice(2))')
+  for (const words of [
+    [`${theirs}/*`, '--', 'node', 'copy.cjs', '{}', '{}.copy'],
+    ['--tf', `${theirs}/{}`, '--', 'node', 'copy.cjs', 'from-outside/{}', 'from-outside/{}.2', ':::', 'helper']
+  ]) {
+    const ran = await folder.run(['map', '--basefile', 'helper.js', ...words])
+    expect(ran, ran.stderr).toMatchObject({ code: 0, stdout: 'mine\n' })
+  }
+  expect((await readdir(at('from-outside'))).sort()).toEqual(['helper.2', 'helper.copy'])
 })
 
 it('commands on addresses have the network, and a killed call goes on where it was', async () => {

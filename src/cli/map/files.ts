@@ -7,6 +7,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
 import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
 import { OF_SHELL } from '../../util/files/other-users.ts'
+import { fileApart } from './elsewhere.ts'
 import type { Value } from './replacement.ts'
 
 /** A file of this machine that a command gets. */
@@ -63,7 +64,9 @@ export class FileFinder {
   /** The files of the names that values have made of this one, such as `{.}.srt`. */
   async filledIn(name: string, filled: readonly string[]): Promise<readonly LocalFile[]> {
     const root = resolve(this.#cwd, fixedFolder(name))
-    return (await this.named(filled)).flatMap(({ file }) => (file === undefined ? [] : { ...file, root }))
+    const files = (await this.named(filled)).flatMap(({ file }) => (file === undefined ? [] : { ...file, root }))
+    // a name that the user wrote out stays, whatever its folder is
+    return files.map(file => (file.path === basename(name) ? file : fileApart(file, this.#cwd)))
   }
 
   /** The same values, with the file that a value names below this folder, if there is one. */

@@ -82,14 +82,15 @@ export async function prepareMap(words: MapWords, options: MapCommand, cwd: stri
   const base = await baseFiles(finder, given, options.basefile ?? [])
   const all: Arguments[] = []
   for (const [i, { values, names }] of rows.entries())
-    all.push({ seq: i + 1, values: await finder.withFiles(values.map(value => keptApart(value, base, cwd))), names })
+    all.push({ seq: i + 1, values: await finder.withFiles(values.map(value => keptApart(value, cwd))), names })
   const [first] = all
   if (first === undefined)
     throw new NightshiftError('NS_E_INPUT_UNREADABLE', 'the input is empty: there is nothing to run')
   const template = completed(given, first)
   const commands: MappedCommand[] = []
-  for (const args of all) {
-    const files = [...filesIn(args.values), ...(await transferred(finder, options.transferfile ?? [], args))]
+  for (const [i, args] of all.entries()) {
+    const beside = await transferred(finder, options.transferfile ?? [], args, { ...args, ...rows[i] })
+    const files = [...filesIn(args.values), ...beside]
     commands.push({ args, command: { seq: args.seq, words: fill(template, args), files: distinct(files) } })
   }
   return {
@@ -117,13 +118,18 @@ function filesIn(values: readonly Value[]): readonly LocalFile[] {
   return values.flatMap(({ file }) => file ?? [])
 }
 
-/** Files whose names follow from the arguments. */
+/**
+ * Files whose names follow from the arguments.
+ * @param asFound the same before inputs were kept apart: no other folder has one for that
+ */
 async function transferred(
   finder: FileFinder,
   names: readonly string[],
-  args: Arguments
+  args: Arguments,
+  asFound: Arguments
 ): Promise<readonly LocalFile[]> {
-  return (await Promise.all(names.map(async name => await finder.filledIn(name, fillWord(name, args))))).flat()
+  const filled = (name: string): readonly string[] => fillWord(name, /^(\.\.)?\//.test(name) ? asFound : args)
+  return (await Promise.all(names.map(async name => await finder.filledIn(name, filled(name))))).flat()
 }
 
 /** @throws NS_E_USAGE for two files that one command would find under the same name */

@@ -12,6 +12,7 @@ import { claimResultFolder } from '../job/result-folder.ts'
 import { Leaving } from '../leaving.ts'
 import { EXIT, formatDuration, print, printError, printJson, say } from '../output.ts'
 import { Collector } from './collector.ts'
+import { FROM_OUTSIDE } from './elsewhere.ts'
 import { checkForOthers } from './files.ts'
 import { openJoblog } from './joblog.ts'
 import { isHalted, type MapCommand } from './options.ts'
@@ -42,6 +43,8 @@ export async function runMap(words: MapWords, options: MapCommand): Promise<numb
   const left = goesOn ? new Map([...all].filter(([key]) => !isOver(record.exitCodeOf(key), options))) : all
   if (left.size < all.size) say(`${all.size - left.size} of ${all.size} are done already`)
   if (left.size === 0) return EXIT.done
+  if (sent.some(({ path }) => path.startsWith(`${FROM_OUTSIDE}/`)))
+    say(`commands find files of other folders in ${FROM_OUTSIDE}/; what they write beside them comes back there`)
   const leaving = new Leaving()
   try {
     const destination = await openDestination(options, leaving.signal)
@@ -166,7 +169,7 @@ async function runCommands(call: Call): Promise<number> {
     { record, outputs, printer },
     {
       joblog,
-      namedBy: args => namedPaths(prepared.template, args, cwd),
+      namedBy: args => namedPaths(prepared.template, args),
       onEnded: isFailed => {
         progress.ended(isFailed)
         const { succeeded, failedCount: failed } = collector

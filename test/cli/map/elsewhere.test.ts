@@ -3,29 +3,39 @@ import { expect, it } from 'vitest'
 import { prepareMap } from '../../../src/cli/map/prepare.ts'
 import { folder } from '../../support/folder.ts'
 
-/** Where a command of the user finds an input. */
-async function pathOf(file: string, input: string): Promise<string | undefined> {
-  const dir = await folder({ 'work/count': '', 'work/rules.txt': '', [file]: '' })
-  const words = { all: [], inputs: [input], command: ['./count', '{}'] }
-  const { commands } = await prepareMap(
-    words,
-    { basefile: ['rules.txt'], output: 'table', retries: 1 },
-    join(dir, 'work')
-  )
-  const command = commands[0]?.command
-  expect(command?.files[0]).toMatchObject({ path: command?.words[1], hostPath: join(dir, file) })
-  return command?.words[1]
+/** What `{}` stands for, and then where the command finds its files. */
+async function pathsOf(files: readonly string[], inputs: readonly string[], ...transferfile: readonly string[]) {
+  const dir = await folder(Object.fromEntries(['work/count', ...files].map(file => [file, ''])))
+  const words = { all: [], inputs, command: ['./count', '{}'] }
+  const { commands } = await prepareMap(words, { transferfile, output: 'table', retries: 1 }, join(dir, 'work'))
+  return commands.flatMap(({ command }) => [command.words[1], ...command.files.map(({ path }) => path)])
 }
 
+it.each(['count', 'json.py', 'json/__init__.pyc', 'helper', 'Rakefile', 'a.dist-info/entry_points.txt', '@a.jpg'])(
+  'the input %s of another folder does not come where a command would load or obey it',
+  async name => {
+    expect(await pathsOf([`data/${name}`], ['../data/**'])).toEqual([`from-outside/${name}`, `from-outside/${name}`])
+  }
+)
+
 it.each([
-  ...['count', 'Rules.txt', 'json.py', 'json.py.gz', 'json/__init__.pyc', 'zlib.abi3.so'],
-  ...['node_modules/a', 'package.json', 'Makefile', 'bin/ls', '@a.jpg', 'msl:a.jpg']
-])('the input %s of another folder does not come where a command would load or obey it', async name => {
-  expect(await pathOf(`data/${name}`, '../data/**')).toBe(`from-others/${name}`)
+  ['../data/{}', 'json.py'],
+  ['../data/{/}', 'json.py'],
+  ['../data/{}.py', 'json'],
+  ['../{}/*', 'data'],
+  ['{}', '../data/json.py']
+])('nor does the file that %s names for %s', async (name, value) => {
+  expect(await pathsOf(['data/json.py'], [':::', value], name)).toEqual([value, 'from-outside/json.py'])
 })
 
-it('other inputs keep their names, and so do all of the current folder', async () => {
-  for (const name of ['a.jpg', 'ä 1.mp3', 'logs/12:00.json.gz', 'README'])
-    expect(await pathOf(`data/${name}`, '../data/**')).toBe(name)
-  expect(await pathOf('work/json.py', '*.py')).toBe('json.py')
+it('what belongs to such an input lies beside it, from its folder or from an earlier call', async () => {
+  const files = ['data/a.mp4', 'data/a.srt', 'work/from-outside/a.wav']
+  expect(await pathsOf(files, ['../data/*.mp4'], '../data/{.}.srt', '{.}.wav')).toEqual(
+    ['mp4', 'mp4', 'srt', 'wav'].map(ending => `from-outside/a.${ending}`)
+  )
+})
+
+it('files of the current folder keep their names, and so does one whose name the user wrote', async () => {
+  expect(await pathsOf(['work/a.py', 'work/a.txt'], ['*.py'], '{.}.txt')).toEqual(['a.py', 'a.py', 'a.txt'])
+  expect(await pathsOf(['a/rules.txt'], [':::', 'a'], '../{}/rules.txt')).toEqual(['a', 'rules.txt'])
 })

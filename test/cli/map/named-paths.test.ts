@@ -1,5 +1,6 @@
 import { resolve } from 'node:path'
 import { expect, it } from 'vitest'
+import { keptApart } from '../../../src/cli/map/elsewhere.ts'
 import { namedPaths } from '../../../src/cli/map/named-paths.ts'
 
 const CWD = '/project'
@@ -7,7 +8,7 @@ const CWD = '/project'
 /** @param place where the input is, from the current folder */
 function named(words: readonly string[], path: string, place = path): readonly string[] {
   const file = { path, hostPath: resolve(CWD, place), size: 0, modifiedMs: 0, isExecutable: false }
-  return namedPaths({ words }, { seq: 1, values: [{ text: path, file }] }, CWD)
+  return namedPaths({ words }, { seq: 1, values: [keptApart({ text: path, file }, CWD)] })
 }
 
 const COMMANDS = [['wc', '{}', '{.}'], ['wc {} {.}'], ['sh', '-c', 'wc "{}" {.}']]
@@ -30,14 +31,13 @@ it('an input from another folder names no file in this one', () => {
 it.each(['', '../elsewhere/'])('what a command makes of the name of an input in %j is named', folder => {
   const path = "in/it's 1=ä😀.jpg"
   const outputs = ['{/}', '{.}.webp', 'small/{}', '{//}/list.txt', '--out={/.}.txt']
-  const paths = ["it's 1=ä😀.jpg", "in/it's 1=ä😀.webp", `small/${path}`, 'in/list.txt', "it's 1=ä😀.txt"]
+  const [at, name] = [folder === '' ? 'in' : 'from-outside/in', "it's 1=ä😀"]
+  const paths = [`${name}.jpg`, `${at}/${name}.webp`, `small/${at}/${name}.jpg`, `${at}/list.txt`, `${name}.txt`]
   for (const words of [['tool', ...outputs], [`tool ${outputs.join(' ')}`]])
     expect(named(words, path, folder + path)).toEqual(expect.arrayContaining(paths))
 })
 
 it('a value that is no file may be an option, or a line for a shell', () => {
   const values = [{ text: '--out=a.txt' }, { text: 'date >b.txt' }]
-  expect(namedPaths({ words: ['tool', '{}'] }, { seq: 1, values }, CWD)).toEqual(
-    expect.arrayContaining(['a.txt', 'b.txt'])
-  )
+  expect(namedPaths({ words: ['tool', '{}'] }, { seq: 1, values })).toEqual(expect.arrayContaining(['a.txt', 'b.txt']))
 })

@@ -41,7 +41,7 @@ async function leave(paths: readonly string[], text: string, byOthers: boolean, 
   const sha256 = createHash('sha256').update(text).digest('hex')
   contents.set(sha256, text)
   const outputs = new OutputFiles(dir, await PlacedFiles.open(dir), { mayReplace: false })
-  const named = new Set(namedPaths({ words: ['tool', ...words] }, { seq: 1, values: [] }, dir))
+  const named = new Set(namedPaths({ words: ['tool', ...words] }, { seq: 1, values: [] }))
   for (const path of paths) {
     const file = { path, size: text.length, sha256 }
     const from = { writer: 1, isProgram: true, byOthers, named }
