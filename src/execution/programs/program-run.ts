@@ -174,9 +174,11 @@ async function gone(first: string): Promise<void> {
 /** Arguments that set an environment, as bubblewrap reads them. */
 function settingArgs(env: Variables): Buffer {
   const args = Object.entries(env).flatMap(([name, value]) => ['--setenv', name, value])
-  // what follows a null byte would be an argument of its own, such as a folder of this machine to show
-  if (args.some(arg => arg.includes('\0'))) throw new Error('a variable of its environment has a null byte')
-  return Buffer.from(args.map(arg => `${arg}\0`).join(''))
+  const text = args.map(arg => `${arg}\0`).join('')
+  // What follows a null byte would be an argument of its own, such as a folder of this machine to show. They are
+  // counted in what is sent: a value from the JSON of others may be a list, whatever its type says.
+  if (text.split('\0').length !== args.length + 1) throw new Error('a variable of its environment has a null byte')
+  return Buffer.from(text)
 }
 
 interface ChildEnd {

@@ -1,0 +1,57 @@
+import { hash } from 'node:crypto'
+import { once } from 'node:events'
+import { readdir } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { runCommand } from '../../src/cli/program.ts'
+import { folder } from '../support/folder.ts'
+import { hear } from '../support/heard.ts'
+
+const JOB = 'j-aaaaaaaaaaaaaaaa'
+const DATA = 'data'
+
+/** Tries a harmless app on a chunk of a coordinator elsewhere. Returns what the app and the command said. */
+async function tried(environment: object): Promise<string> {
+  const view = {
+    jobId: JOB,
+    input: { size: DATA.length, sha256: hash('sha256', DATA), isHere: true },
+    environment: { jobId: JOB, taskId: 't-0', ...environment }
+  }
+  const server = createServer(({ url = '' }, answer) =>
+    answer.end(url.includes('/chunks/') ? JSON.stringify(view) : DATA)
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => {
+    vi.unstubAllEnvs()
+    server.closeAllConnections()
+    server.close()
+  })
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': { url, token: 'token' } }))
+  for (const name of ['NIGHTSHIFT_DATA', 'NIGHTSHIFT_CLUSTER']) vi.stubEnv(name, await folder())
+  const app = await folder({
+    'manifest.json': { name: 'mine', version: '1.0', type: 'app', platform: 'host', entrypoint: 'main.sh' },
+    'app/main.sh': 'echo "ran as $TASK_ID" >&2; touch /tmp/scratch\n'
+  })
+  let told = ''
+  hear('stderr', text => {
+    told += text
+  })
+  await runCommand(['node', 'nightshift', 'app', 'test', app, '--chunk', `${JOB}/0`])
+  return told
+}
+
+const onLinux = it.runIf(process.platform === 'linux')
+
+onLinux('an app runs on a chunk of a coordinator elsewhere', async () => {
+  expect(await tried({})).toContain('ran as t-0')
+})
+
+onLinux.each(['jobId', 'taskId'])('which gives the sandbox no options by a list in the place of %s', async name => {
+  const mine = await folder()
+  const options = ['x', '--bind', mine, '/tmp']
+  const told = await tried({ [name]: [options.join('\0')] })
+  expect(await readdir(mine)).toEqual([])
+  expect(told).toContain('null byte')
+})
