@@ -146,13 +146,18 @@ function filledWords(parts: readonly Piece[]): readonly string[] {
   ]
 }
 
+/** A text behind `<<EOF` that has ended. An "it's" there opens no quote. */
+const ENDED_TEXT = /(?<!<)<<-?[ \t]*\\?(['"]?)(\w+)\b\1(.*)\n(?:.*\n)*?\t*\2\n/g
+
 /** Values are quoted as the place asks where they stand: within the quotes of the line they must not end them. */
 function shellLine(parts: readonly Piece[]): string {
-  const open: string[] = []
+  let open: string[] = []
   return parts
     .map((piece, i) => {
       if (typeof piece === 'string') {
-        const isCut = readShell(piece, open, i === 0) && i < parts.length - 1
+        const soFar = parts.slice(0, i + 1).map(part => (typeof part === 'string' ? part : 'value'))
+        open = []
+        const isCut = readShell(soFar.join('').replaceAll(ENDED_TEXT, '$3\n'), open) && i < parts.length - 1
         // the backslash would take the first sign of the value, and with it the quotes
         return isCut ? piece.slice(0, -1) + (open.at(-1) === '"' ? '\\\\' : '') : piece
       }
@@ -173,10 +178,10 @@ function isQuote(sign: string | undefined): boolean {
 }
 
 /**
- * Reads a part of a shell line. `open` has the signs that would end the quotes, comments and commands it is in, as in
+ * Reads the start of a shell line. `open` gets what would end the quotes, comments and commands it is in, as in
  * `"$(`. True where it ends with a backslash that belongs to what follows.
  */
-function readShell(text: string, open: string[], isStart: boolean): boolean {
+function readShell(text: string, open: string[]): boolean {
   let i = 0
   for (; i < text.length; i++) {
     const sign = text.charAt(i)
@@ -187,10 +192,19 @@ function readShell(text: string, open: string[], isStart: boolean): boolean {
     else if (sign === '`' || (sign === '"' && end !== '"')) open.push(sign)
     else if (sign === '(' && (end !== '"' || text[i - 1] === '$')) open.push(')')
     else if (end === '"') continue
+    else if (sign === '$') i += /^'(?:[^'\\]|\\.)*'/s.exec(text.slice(i + 1))?.[0].length ?? 0
     else if (sign === "'") open.push(sign)
-    else if (sign === '#' && (i === 0 ? isStart : /[\s;&|(]/.test(text.charAt(i - 1)))) open.push('\n')
+    else if (sign === '#' && (i === 0 || /[\s;&|(]/.test(text.charAt(i - 1)))) open.push('\n')
+    // the bracket behind one of its patterns ends no command
+    else if (isCommand('case', text, i)) open.push('esac')
+    else if (end === 'esac' && isCommand(end, text, i)) open.pop()
   }
   return i > text.length
+}
+
+function isCommand(word: string, text: string, at: number): boolean {
+  if (!text.startsWith(word, at) || !/[\s;&|)<>`]/.test(text.charAt(at + word.length))) return false
+  return /(^|[\n;&|({`]|\b(do|then|else)\s)\s*$/.test(text.slice(0, at))
 }
 
 /**

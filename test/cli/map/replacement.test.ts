@@ -122,6 +122,10 @@ it.each([
 it.each([
   'cat <<E\n{}\n"{}"\n\'{}\'\nE',
   `# it's {}\nprintf %s "{}"`,
+  "cat <<E\n{}, it's you\nE\nprintf %s {}",
+  "printf %s $'it\\'s' {}",
+  'printf %s "$(case a in a) printf %s {};; esac)" {}',
+  'printf %s "$(echo case a in b)" {}',
   'printf x # {}',
   'printf %s \\{}',
   'printf %s "C:\\{}"',
