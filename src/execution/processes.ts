@@ -28,7 +28,7 @@ function look(pid: number): { readonly mark: string; readonly state: string } | 
 }
 
 /** @returns false when the process has ended, or belongs to another user */
-export function signalProcess(pid: number, signal: NodeJS.Signals): boolean {
+export function signalProcess(pid: number, signal: NodeJS.Signals | 0): boolean {
   try {
     return process.kill(pid, signal)
   } catch {

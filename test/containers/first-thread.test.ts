@@ -97,3 +97,21 @@ describe.runIf(canRun)('a container without the first thread of its first proces
     }
   )
 })
+
+const APART = ['--pid', '--fork', '--mount-proc']
+
+describe.runIf(canRun && spawnSync('unshare', [...APART, 'true']).status === 0)('containers of others', () => {
+  const script = `const rig = await (await import('./test/containers/support/engine.ts')).openRig()
+    console.log(rig.executor.exposure?.text ?? 'taken')
+    await rig.close()`
+  const refusal = SOCKET?.includes('podman') === true ? 'could run on after its task' : 'taken'
+
+  it.each([
+    ['run where the node can end them', ['env'], 'taken'],
+    ['run in no Podman whose processes it cannot see', ['unshare', ...APART], refusal],
+    ['run in none whose processes it may not kill', ['setpriv', '--bounding-set=-kill', '--inh-caps=-kill'], refusal]
+  ])('%s', (_, [file = '', ...args], expected) => {
+    const node = [process.execPath, '--import', 'tsx', '--input-type=module', '-e', script]
+    expect(execFileSync(file, [...args, ...node], { encoding: 'utf8' })).toContain(expected)
+  })
+})

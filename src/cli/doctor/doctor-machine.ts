@@ -3,7 +3,7 @@ import { access, constants, open, readdir, readFile, rm } from 'node:fs/promises
 import os from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { connectEngine, type EngineInfo, findSocket } from '../../execution/containers/engine.ts'
-import { exposureToContainers } from '../../execution/containers/exposure.ts'
+import { exposureToContainers, OUT_OF_REACH } from '../../execution/containers/exposure.ts'
 import { ControlGroups } from '../../execution/programs/control-groups.ts'
 import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import { readHardware } from '../../hardware/hardware.ts'
@@ -172,7 +172,10 @@ async function containers(): Promise<readonly Finding[]> {
 
 /** @param engine undefined: containers run in bubblewrap */
 async function exposure(engine?: EngineInfo): Promise<readonly Finding[]> {
-  const found = exposureToContainers(engine?.limitsMemory ?? (await ControlGroups.open()) !== undefined)
+  const found =
+    engine?.name === 'podman' && process.platform !== 'linux'
+      ? OUT_OF_REACH
+      : exposureToContainers(engine?.limitsMemory ?? (await ControlGroups.open()) !== undefined)
   if (found === undefined)
     return [ok('EXPOSURE', 'a node here takes containers of other people only with --containers-of-others')]
   const text = `a node here takes no containers of other people, even with --containers-of-others: ${found.text}`

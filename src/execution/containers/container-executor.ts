@@ -12,8 +12,8 @@ import { RunningTasks } from '../running-tasks.ts'
 import { Slots } from '../../util/waiting-line.ts'
 import { inputBytes } from '../task-layout.ts'
 import { DirectContainers } from './direct-containers.ts'
-import { abortable, engineIsGone, failureOf, findSocket, LABEL, statusOf } from './engine.ts'
-import { exposureToContainers, NOT_OPENED } from './exposure.ts'
+import { abortable, engineIsGone, failureOf, findSocket, killFirstProcess, LABEL, statusOf } from './engine.ts'
+import { exposureToContainers, NOT_OPENED, OUT_OF_REACH } from './exposure.ts'
 import { type GpuDevice, GpuPool } from './gpu-pool.ts'
 import { KernelWatch } from './kernel-watch.ts'
 import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
@@ -83,6 +83,8 @@ export class ContainerExecutor implements Executor {
   /** containers without an engine */
   #direct: DirectContainers | undefined
   #hasInit = true
+  /** see `OUT_OF_REACH` */
+  #canEndAll = false
 
   constructor(options: ContainerExecutorOptions) {
     this.#options = options
@@ -132,6 +134,7 @@ export class ContainerExecutor implements Executor {
     if (this.#options.ofOthers !== true) return NOT_OPENED
     const workspace = this.#workspace
     if (workspace === undefined) return exposureToContainers(this.#direct?.limitsMemory === true)
+    if (!this.#canEndAll) return OUT_OF_REACH
     return exposureToContainers(workspace.engine.info.limitsMemory && workspace.sockets.hold)
   }
 
@@ -289,8 +292,11 @@ export class ContainerExecutor implements Executor {
         remedy: `start Podman with "--runtime ${runtime}", or use Docker; the worker tries again by itself`
       })
     const image = await importEmptyImage(workspace.engine, this.#mark)
+    const beforeStart: TaskHost['beforeStart'] = async container => {
+      this.#canEndAll = name === 'docker' || (await killFirstProcess(container, 0))
+    }
     const run = async (task: Task, io: TaskIo): Promise<TaskOutcome> =>
-      await runInContainer(this.#host(workspace), task, io, image, SELF_TEST_CONTAINER)
+      await runInContainer({ ...this.#host(workspace), beforeStart }, task, io, image, SELF_TEST_CONTAINER)
     try {
       for (const init of [true, false]) {
         this.#hasInit = init

@@ -27,6 +27,8 @@ interface RunBounds {
   readonly sockets: Pick<SocketLimits, 'around'>
   /** sums over all containers */
   readonly used: { cpuMs: number }
+  /** awaited when its output is attached: under Podman its first process is there then, and waits */
+  readonly beforeStart?: ((container: Docker.Container) => Promise<void>) | undefined
   /** gets its first process once it runs; it must not go on where this fails */
   readonly fence?: ((pid: number) => Promise<void>) | undefined
   readonly logs: LogCapture
@@ -67,6 +69,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     const { ended } = await bounds.sockets.around(container.id, limits.memoryMiB * 1024 * 1024, async () => {
       output = await started(attachOutput(container, logs))
       if (engine.name === 'podman' && engine.rootless) await forbidDumps(container)
+      await bounds.beforeStart?.(container)
       await started(container.start())
       return output
     })

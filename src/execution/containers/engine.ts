@@ -232,13 +232,17 @@ export async function createContainer(
 /**
  * Kills the first process of a container, and with it all others. An app can end only the first thread of that process.
  * Runtimes then take the container for ended and kill nothing, so it would run on for good.
+ * @param signal 0 only asks whether it could
  * @returns false where it has ended, or is out of this node's reach
  */
-export async function killFirstProcess(container: Docker.Container): Promise<boolean> {
+export async function killFirstProcess(
+  container: Docker.Container,
+  signal: 'SIGKILL' | 0 = 'SIGKILL'
+): Promise<boolean> {
   const pid = (await container.inspect().catch(() => undefined))?.State.Pid ?? 0
   const [, parent = 0] = /\nPPid:\t(\d+)/.exec((await processFile(pid, 'status')) ?? '') ?? []
   // an engine in a virtual machine has other processes than this node
-  return (await processFile(parent, 'cmdline'))?.includes(container.id) === true && signalProcess(pid, 'SIGKILL')
+  return (await processFile(parent, 'cmdline'))?.includes(container.id) === true && signalProcess(pid, signal)
 }
 
 /** Podman fails to remove a container that is just ending. A paused one may not end before it is removed. */

@@ -17,6 +17,12 @@ export const NOT_OPENED: Exposure = {
     '(after "up" or "join": "nightshift service install ROLE --containers-of-others")'
 }
 
+/** Docker ends any container after a while. Under Podman the node has to, see `killFirstProcess`. */
+export const OUT_OF_REACH: Exposure = {
+  text: "the node cannot end the processes of Podman's containers here, so one could run on after its task",
+  remedy: 'use Docker, or run the node on the Linux of Podman itself, outside of a container'
+}
+
 /**
  * Undefined where the kernel holds containers well enough for apps of strangers. It has to count their memory: what
  * they keep in pipes, sockets and files without a name cannot be measured from outside. And they must not be able to

@@ -29,6 +29,8 @@ export interface TaskHost {
   /** the runtime that the machine's owner demands, whatever the task asks for */
   readonly runtime: string | undefined
   readonly init: boolean
+  /** see `runContainer` */
+  readonly beforeStart?: (container: Docker.Container) => Promise<void>
   /** sums over all containers */
   readonly used: { cpuMs: number }
   /** scheduling priority, 0 to 19 */
@@ -141,6 +143,7 @@ class ContainerRun {
                 usage: workspace.usage,
                 sockets: workspace.sockets,
                 used: host.used,
+                beforeStart: host.beforeStart,
                 fence: isFenced(container) ? workspace.egress?.fence : undefined,
                 logs: this.#logs,
                 signal,
