@@ -256,6 +256,11 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect(outcome).toMatchObject({ code: 'TIMEOUT' })
   })
 
+  it.each(['', 'os.symlink("/", "/results")'])('is to blame where it removes its folder for results %s', async then => {
+    const { outcome } = await run(executor, pythonTask(`import os\nos.rmdir("/results")\n${then}`))
+    expect(outcome).toMatchObject({ failureClass: 'app', code: 'OUTPUT_INVALID' })
+  })
+
   it('does not see the environment of the node', async () => {
     const { outcome } = await run(
       executor,

@@ -52,6 +52,12 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(files.get('copy')?.equals(Buffer.alloc(3 * MIB, 7))).toBe(true)
   })
 
+  it('is to blame for an exit code of 64 bits', async () => {
+    const module = compile(`(module ${WASI} "proc_exit" (func $exit (param i64)))
+      (memory (export "memory") 1) (func (export "_start") (call $exit (i64.const 3))))`)
+    expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ failureClass: 'app', exitCode: 3 })
+  })
+
   it('tells a name that begins with a byte order mark from the same without it', async () => {
     const module = command(`(drop ${create('four')})`, '1', name('\\ef\\bb\\bfa'))
     const { files } = await run(executor, wasmTask(module))

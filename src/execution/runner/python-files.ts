@@ -28,6 +28,7 @@ export interface EmscriptenFs {
   chmod: (path: string, mode: number) => void
   writeFile: (path: string, data: Uint8Array, options?: { canOwn?: boolean }) => void
   lookupPath: (path: string, options: { follow: boolean }) => { node: FsNode }
+  analyzePath: (path: string, keepsLastLink: boolean) => { object: FsNode | null }
 }
 
 interface Memfs {
@@ -139,7 +140,10 @@ function treeBytes(root: FsNode): number {
 
 /** The results of a task. Links and devices are not allowed among them. */
 export function resultFiles(fs: EmscriptenFs, dir: string, limits: RunnerLimits): RunnerResults {
-  const folder = fs.lookupPath(dir, { follow: false }).node
+  const folder = fs.analyzePath(dir, true).object
+  // an error here would end the runner, and its worker would get the blame
+  if (folder === null || (folder.mode & KIND) !== DIRECTORY)
+    return { stop: 'output-invalid', message: `removed ${dir}, the folder for its results` }
   return collectFiles(
     Object.entries<FsNode>(folder.contents),
     node => {

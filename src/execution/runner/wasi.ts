@@ -61,7 +61,8 @@ export function runModule(
   try {
     const instance = new WebAssembly.Instance(module, { [NAMESPACE]: host.wasiImport })
     memory = instance.exports['memory'] as WebAssembly.Memory
-    const exit = start(host, instance)
+    // a module chooses the types of what it imports
+    const exit = Number(start(host, instance))
     if (quota.exceeded !== undefined) return { exit, stop: quota.exceeded, results: [] }
     if (exit !== 0) return { exit, ...memoryStop(quota.memoryBytes(), task.limits), results: [] }
     const results = collectFiles(output.contents, readInode, task.limits)
