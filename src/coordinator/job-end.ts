@@ -14,6 +14,7 @@ import { OUTPUTS, UNCLEANED } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { dropLateResults } from './verification/apply.ts'
 import { tellDraw, withheldResults } from './verification/audits.ts'
+import { doubtUnaudited } from './verification/failures.ts'
 import { doubtWorker } from './verification/strikes.ts'
 
 /** The output is whole. It stays here, and is copied to the job's destination where there is one. */
@@ -59,6 +60,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   settleJob(turn, job)
   // else a liar would keep the files of each audited lie back until the job is given up, and never be caught
   for (const found of withheldResults(turn, job)) doubtWorker(turn, found)
+  if (state === 'FAILED') doubtUnaudited(turn, job)
   for (const chunk of chunksAt(job, job.active)) {
     for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
     if (chunk.state === 'ACTIVE' || chunk.state === 'VERIFIED') chunk.state = 'PENDING'

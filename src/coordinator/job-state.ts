@@ -49,6 +49,8 @@ export interface Chunk {
   excluded: readonly string[]
   /** hosts that failed on it or declined it: see verification/unable-hosts.ts */
   unable?: readonly { readonly host: string; readonly wasCheck: boolean }[]
+  /** the same for all whose runs came to nothing, also where they may try again */
+  missed?: Chunk['unable']
   /** a trusted machine failed where a proven host has a result: that one is caught unless others get it too */
   failedAtTrusted?: true
   /** workers on which the app itself failed */

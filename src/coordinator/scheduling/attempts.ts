@@ -10,6 +10,7 @@ import { type Chunk, type Found, idOf, type Job, newChunk, noteFailure } from '.
 import type { CoordinatorState } from '../state.ts'
 import { REJECTED } from '../tables.ts'
 import type { Turn } from '../turn.ts'
+import { noteMissed } from '../verification/unable-hosts.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass } from './comparability.ts'
 import { attemptsWanted } from './eligibility.ts'
@@ -81,6 +82,7 @@ export function endAttempt(
         ...(evidence === undefined ? {} : { evidence: evidenceToWire(evidence) })
       }
     })
+  if (to === 'FAILED' || to === 'DECLINED' || to === 'EXPIRED') noteMissed(found, why)
   forgetDeclined(chunk)
   if (wasLive || to === 'REJECTED') requeue(turn, job, chunk)
   turn.saveChunk(job, chunk)

@@ -10,9 +10,10 @@ import { chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { DISMISSED } from '../tables.ts'
 import type { Turn } from '../turn.ts'
+import { failEndlessChunk } from '../verification/failures.ts'
 import { noteUnable } from '../verification/unable-hosts.ts'
 import { endAwards } from '../workers.ts'
-import { endAttempt, exclude, failChunk, findAttempt, noteNodeFailure, runHereInstead } from './attempts.ts'
+import { endAttempt, exclude, findAttempt, noteNodeFailure } from './attempts.ts'
 import { DISMISSAL, noteExpiry, noteReturn } from './eligibility.ts'
 import { explain } from './explanations.ts'
 
@@ -137,9 +138,6 @@ interface Dismissal {
   readonly atOnce?: boolean
 }
 
-/** Attempts of one chunk, blameless ones included, before it is given up. */
-const MOST_ATTEMPTS = 100
-
 /**
  * Ends attempts whose worker was silent for a whole lease. Only the attempt changes: a late result is rejected by its
  * epoch.
@@ -161,8 +159,7 @@ export function expireAttempts(turn: Turn, job: Job): void {
       // it has to bid again: a dead line counts as connected for a while, and each lease sent into it would expire too
       job.awards.delete(attempt.worker)
       endAttempt(turn, { job, chunk, attempt }, 'EXPIRED', reason('LEASE_EXPIRED', `no heartbeat for ${silent} s`))
-      if (chunk.attempts.length >= MOST_ATTEMPTS && !runHereInstead(turn, job, chunk))
-        failChunk(turn, job, chunk, 'LEASE_EXPIRED', `${chunk.epoch} attempts ended without a result`)
+      failEndlessChunk(turn, job, chunk, 'LEASE_EXPIRED')
     }
   }
 }

@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto'
 import { LIMITS } from '../../model/limits.ts'
-import type { Reason } from '../../model/reasons.ts'
+import type { Reason, ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import type { Usage } from '../../model/task.ts'
 import type { Failed } from '../../protocol/control.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
-import { attemptsIn } from '../attempt.ts'
+import { attemptsIn, hostOf } from '../attempt.ts'
 import {
   endAttempt,
   exclude,
@@ -23,8 +23,17 @@ import { explain } from '../scheduling/explanations.ts'
 import { type Chunk, chunksAt, type Found, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { doubtPaidResults } from './paid-results.ts'
 import { doubtWorker, restsOnRecord } from './strikes.ts'
-import { areMostUnable, failedChecks, failuresHere, isRefuted, mayBeSabotage, noteUnable } from './unable-hosts.ts'
+import {
+  areMostUnable,
+  failedChecks,
+  failuresHere,
+  isRefuted,
+  mayBeSabotage,
+  noteUnable,
+  withMissed
+} from './unable-hosts.ts'
 import { wasBreak } from './votes.ts'
 
 interface Failure {
@@ -78,6 +87,8 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
       return
     }
   }
+  if (isHopeless && !isBelieved && !isInDoubt && awaitsAudit(turn, found))
+    return failEndlessChunk(turn, job, chunk, failure.reason.code)
   // else results could be made up without risk wherever the app fails
   const areMadeUp = isInDoubt || (isHopeless && isRefuted(turn.state, job, chunk))
   if (areMadeUp && chunk.state === 'ACTIVE')
@@ -91,6 +102,32 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
     const text = `${failures} attempts ended without a result; the last: ${detail}`
     failChunk(turn, job, chunk, failure.reason.code, text)
   }
+}
+
+/** True while checks of a proven host have not got through. Were the chunk to fail, its other lies would count. */
+function awaitsAudit(turn: Turn, found: Found): boolean {
+  const { job, chunk, attempt } = found
+  const { state } = turn
+  if (attempt.worker === state.self || failedChecks(withMissed(chunk)) === failedChecks(chunk)) return false
+  return hasProvenResult(turn, found) && !isRefuted(state, job, chunk) && !areMostUnable(state, job, chunk)
+}
+
+/** A job that fails while such audits are open catches no host, but its retry decides their results again. */
+export function doubtUnaudited(turn: Turn, job: Job): void {
+  const open = chunksAt(job, job.active).filter(chunk => isRefuted(turn.state, job, withMissed(chunk)))
+  const results = open.flatMap(chunk => attemptsIn(chunk, 'REVEALED')).filter(shown => restsOnRecord(turn, job, shown))
+  for (const host of new Set(results.map(hostOf))) doubtPaidResults(turn, job, host)
+}
+
+/** Attempts of one chunk, blameless ones included, before it is given up. */
+const MOST_ATTEMPTS = 100
+
+/** Gives a chunk up that has had too many attempts. A result that none of them could confirm counts as made up. */
+export function failEndlessChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode): void {
+  if (chunk.attempts.length < MOST_ATTEMPTS || runHereInstead(turn, job, chunk)) return
+  if (chunk.state === 'ACTIVE' && isRefuted(turn.state, job, withMissed(chunk)))
+    for (const attempt of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt })
+  failChunk(turn, job, chunk, code, `${chunk.epoch} attempts ended without a result`)
 }
 
 /** False where a trusted machine alone has failed, and may be too slow, too small or unfit for the app. */

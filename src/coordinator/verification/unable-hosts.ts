@@ -1,3 +1,4 @@
+import type { Reason } from '../../model/reasons.ts'
 import { attemptsIn, countedValue, hostOf, revealedAttempts } from '../attempt.ts'
 import { workersThere } from '../scheduling/credit.ts'
 import { mayRun } from '../scheduling/eligibility.ts'
@@ -18,6 +19,30 @@ export function noteUnable({ job, chunk, attempt }: Found): void {
   const host = hostOf(attempt)
   if (!isAdaptive(job) || unable.length >= MOST_UNABLE || unable.some(other => other.host === host)) return
   chunk.unable = [...unable, { host, wasCheck: attempt.isCheck === true }]
+}
+
+/**
+ * A run ended without a result. Where that says nothing of the chunk a liar can still foresee it, or bring it about as
+ * a coordinator of that worker: it fills the line, the disk or the kernel's memory there while its audits are due.
+ */
+export function noteMissed({ job, chunk, attempt }: Found, { code }: Reason): void {
+  const { missed = [] } = chunk
+  const [host, wasCheck] = [hostOf(attempt), attempt.isCheck === true]
+  // those that wait for their pay are waited for, see scheduling/credit.ts
+  const waitsForPay = attempt.state === 'DECLINED' && code === 'CREDIT_LIMIT'
+  // a failure keeps a host out of later lots too; one of the app at a trusted machine counts apart
+  const counts = attempt.state === 'FAILED' ? !attempt.trusted || attempt.retryAtMs !== undefined : wasCheck
+  if (!isAdaptive(job) || waitsForPay || !counts) return
+  if (missed.length >= MOST_UNABLE || missed.some(other => other.host === host && other.wasCheck)) return
+  chunk.missed = [...missed.filter(other => other.host !== host), { host, wasCheck }]
+}
+
+/** The chunk, if those that have missed it and have no result since were unable too. */
+export function withMissed(chunk: Chunk): Chunk {
+  const { unable = [], missed } = chunk
+  if (missed === undefined) return chunk
+  const known = new Set([...unable.map(({ host }) => host), ...revealedAttempts(chunk).map(hostOf)])
+  return { ...chunk, unable: [...unable, ...missed.filter(({ host }) => !known.has(host))] }
 }
 
 /** How many hosts were drawn to check the chunk, and could not run it. */

@@ -11,7 +11,7 @@ import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, independentAmong, isProven, weighedVote } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
-import { checksTakenAway } from './unable-hosts.ts'
+import { checksTakenAway, withMissed } from './unable-hosts.ts'
 
 // How many strangers have to agree on a result, where nothing but their word can decide.
 
@@ -30,7 +30,7 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   if (voters.length < 2) return false
   // a run too many would fail the chunk
   if (chunk.quorum < MOST_CONTESTED && restsOnFew(state, job, chunk)) return false
-  const lost = chunk.quorum < MOST_CONTESTED ? checksTakenAway(state, job, chunk, value) : 0
+  const lost = chunk.quorum < MOST_CONTESTED ? checksTakenAway(state, job, withMissed(chunk), value) : 0
   if (lost === Infinity) return false
   const unheard = unheardOn(state, job, chunk, value)
   const checks = Math.floor((checksOf(chunk, value).length - unheard.length - lost) / checksForOne(state, job, chunk))
@@ -180,7 +180,7 @@ const MOST_CONTESTED = 5 * MOST_REPLICAS
 
 export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
   if (lacksChecks(state, job, chunk)) return MOST_CONTESTED
-  const hasFailed = chunk.unable !== undefined || chunk.failedAtTrusted === true
+  const hasFailed = (chunk.unable ?? chunk.missed) !== undefined || chunk.failedAtTrusted === true
   if (!chunk.disputed && (hasFailed || checksForOne(state, job, chunk) > 1)) return MOST_CONTESTED
   // the two further checks must not fail a chunk that had copies
   if (!chunk.disputed) return MOST_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)

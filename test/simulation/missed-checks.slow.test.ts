@@ -1,0 +1,85 @@
+import { expect, it } from 'vitest'
+import { reason } from '../../src/model/reasons.ts'
+import { isHostName } from '../../src/verification/worker-reputation.ts'
+import type { TaskResult } from '../../src/worker/state.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+import { failure } from './simulated-worker.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const isHit = (chunk: number): boolean => chunk % 3 > 0
+
+interface Plot {
+  /** what becomes of most chunks at the other hosts */
+  readonly trouble: 'fail in transport' | 'are given back' | 'lose their results'
+  readonly forMs: number
+  /** hosts without that trouble */
+  readonly spared: number
+  readonly lie: boolean
+  /** of each of them */
+  readonly slots?: number
+  /** the job fails when the trouble ends, and is retried */
+  readonly isRetried?: boolean
+}
+
+/** Runs a job on ten proven hosts, for a coordinator that cannot run the app. */
+function run({ trouble, forMs, spared, lie, slots = 8, isRetried = false }: Plot) {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const until = net.now + forMs
+  for (let i = 0; i < 10; i++) {
+    const name = i < spared ? `x${i}` : `w${i}`
+    const lies = ({ chunk }: { chunk: number }): boolean => lie && i < spared && isHit(chunk) && net.now < until
+    net.addWorker(name, { taskMs: 1000, slots: i < spared ? slots : 1, network: name, lies, coalition: 'x' })
+  }
+  proveAll(net)
+  const hits = (name: string, chunk: number): boolean => name.startsWith('w') && isHit(chunk) && net.now < until
+  const [onWorker, onCoordinator] = [net.onWorker.bind(net), net.onCoordinator.bind(net)]
+  const givenBack = trouble === 'are given back' ? reason('BUSY', '') : undefined
+  const result = { ...failure('transport'), givenBack } as TaskResult
+  if (trouble === 'lose their results')
+    net.onCoordinator = event => {
+      if (event.kind !== 'message') return onCoordinator(event)
+      const [peer, attempt] = [event.peer, event.message.reveal?.attempt]
+      onCoordinator(attempt !== undefined && hits(peer, attempt.chunk) ? { kind: 'reveal-lost', peer, attempt } : event)
+    }
+  else
+    net.onWorker = (name, event) => {
+      const fails = event.kind === 'task-done' && hits(name, Number(event.key.split('/')[2]))
+      onWorker(name, fails ? { ...event, result } : event)
+    }
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1, allowPartial: true, retries: 0 }, 90_000_000_000n)
+  net.quiet(500)
+  net.submit(record, 60)
+  if (isRetried) {
+    net.run(forMs)
+    expect(net.wrong(ID)).not.toEqual([])
+    net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
+    net.onCoordinator({ kind: 'retry', jobId: ID })
+  }
+  net.run(600_000)
+  const caught = [...net.coordinator.reputations.keys()].filter(isHostName)
+  return { state: record.state, wrong: net.wrong(ID), caught }
+}
+
+it.each([
+  ['fail in transport', 8],
+  ['are given back', 32],
+  ['lose their results', 8]
+] as const)('audits that %s at honest hosts are not drawn again until an accomplice has them', (trouble, slots) => {
+  expect(run({ trouble, forMs: 60_000, spared: 3, lie: true, slots })).toMatchObject({ state: 'COMPLETED', wrong: [] })
+})
+
+it('a liar is not rid of audits that keep failing in transport', () => {
+  const end = run({ trouble: 'fail in transport', forMs: 90_000, spared: 1, lie: true })
+  expect(end).toMatchObject({ state: 'COMPLETED', wrong: [], caught: ['host x0'] })
+})
+
+it('lies do not stay in a job that fails while such an audit is open, and is retried', () => {
+  const end = run({ trouble: 'fail in transport', forMs: 90_000, spared: 3, lie: true, isRetried: true })
+  expect(end).toMatchObject({ state: 'COMPLETED', wrong: [] })
+})
+
+it('an honest host loses no proof by them', () => {
+  const end = run({ trouble: 'fail in transport', forMs: 90_000, spared: 1, lie: false })
+  expect(end).toMatchObject({ state: 'COMPLETED', caught: [] })
+})
