@@ -16,14 +16,15 @@ interface Plot {
   /** hosts without that trouble */
   readonly spared: number
   readonly lie: boolean
+  readonly areNew?: boolean
   /** of each of them */
   readonly slots?: number
   /** the job fails when the trouble ends, and is retried */
   readonly isRetried?: boolean
 }
 
-/** Runs a job on ten proven hosts, for a coordinator that cannot run the app. */
-function run({ trouble, forMs, spared, lie, slots = 8, isRetried = false }: Plot) {
+/** Runs a job on ten hosts, for a coordinator that cannot run the app. */
+function run({ trouble, forMs, spared, lie, areNew = false, slots = 8, isRetried = false }: Plot) {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const until = net.now + forMs
   for (let i = 0; i < 10; i++) {
@@ -31,7 +32,7 @@ function run({ trouble, forMs, spared, lie, slots = 8, isRetried = false }: Plot
     const lies = ({ chunk }: { chunk: number }): boolean => lie && i < spared && isHit(chunk) && net.now < until
     net.addWorker(name, { taskMs: 1000, slots: i < spared ? slots : 1, network: name, lies, coalition: 'x' })
   }
-  proveAll(net)
+  if (!areNew) proveAll(net)
   const hits = (name: string, chunk: number): boolean => name.startsWith('w') && isHit(chunk) && net.now < until
   const [onWorker, onCoordinator] = [net.onWorker.bind(net), net.onCoordinator.bind(net)]
   const givenBack = trouble === 'are given back' ? reason('BUSY', '') : undefined
@@ -50,15 +51,16 @@ function run({ trouble, forMs, spared, lie, slots = 8, isRetried = false }: Plot
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1, allowPartial: true, retries: 0 }, 90_000_000_000n)
   net.quiet(500)
   net.submit(record, 60)
+  net.run(until - net.now)
+  const meanwhile = net.wrong(ID)
   if (isRetried) {
-    net.run(forMs)
-    expect(net.wrong(ID)).not.toEqual([])
+    expect(meanwhile).not.toEqual([])
     net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
     net.onCoordinator({ kind: 'retry', jobId: ID })
   }
   net.run(600_000)
   const caught = [...net.coordinator.reputations.keys()].filter(isHostName)
-  return { state: record.state, wrong: net.wrong(ID), caught }
+  return { state: record.state, wrong: net.wrong(ID), meanwhile, caught }
 }
 
 it.each([
@@ -77,6 +79,11 @@ it('a liar is not rid of audits that keep failing in transport', () => {
 it('lies do not stay in a job that fails while such an audit is open, and is retried', () => {
   const end = run({ trouble: 'fail in transport', forMs: 90_000, spared: 3, lie: true, isRetried: true })
   expect(end).toMatchObject({ state: 'COMPLETED', wrong: [] })
+})
+
+it('three new liars do not decide alone while the others pause for leases that they gave back', () => {
+  const end = run({ trouble: 'are given back', forMs: 50_000, spared: 3, lie: true, slots: 4, areNew: true })
+  expect(end).toMatchObject({ state: 'COMPLETED', wrong: [], meanwhile: [] })
 })
 
 it('an honest host loses no proof by them', () => {

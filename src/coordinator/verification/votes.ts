@@ -52,6 +52,10 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
     if (worker === undefined) return false
     return mayRun(job, chunk, worker, Infinity) || openAttempts(chunk).some(attempt => attempt.worker === peer)
   }
+  // those that have to pause are waited for while the others may all cheat together
+  const paused = pausedWorkers(state, job)
+  const all = Math.max(new Set([...hosts, ...paused.map(hostOf)]).size, job.record.mostHosts ?? 0)
+  if (voters.length <= COALITION * all && paused.some(({ peer }) => mayAnswer(peer))) return false
   return !unheard.some(mayAnswer) && !othersMayCome(state, job, chunk, now)
 }
 
@@ -75,7 +79,9 @@ function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
   const hosts = new Set([...workersThere(state, job), ...pausedWorkers(state, job), ...passed, ...voters].map(hostOf))
   const begunAt = Math.min(...voters.map(({ leasedAt }) => leasedAt))
-  const delivering = [...hosts].filter(host => (job.deliveredAt.get(host) ?? -Infinity) >= begunAt)
+  // one that has given its leases back since then is in no lot, whatever it has delivered
+  const away = new Set(pausedWorkers(state, job).map(hostOf))
+  const delivering = [...hosts].filter(host => !away.has(host) && (job.deliveredAt.get(host) ?? -Infinity) >= begunAt)
   if (agreeing.size > COALITION * hosts.size || 2 * delivering.length >= hosts.size) return []
   return passed.map(({ peer }) => peer)
 }
