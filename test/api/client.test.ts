@@ -73,6 +73,15 @@ describe('what answers in the place of a coordinator', () => {
     expect(await nightshift.jobs.chunk('j-a', 3)).toMatchObject({ chunk: 3 })
   })
 
+  it('does not choose the ids that a sandbox gets with a chunk, where they could become its options', async () => {
+    const [jobId, options] = [`j-${'a'.repeat(16)}`, ['x\0--bind\0/home\0/tmp/home']]
+    const { url } = await clientOf((_request, response) => {
+      response.end(JSON.stringify({ jobId, environment: { jobId: options, taskId: options, chunkCount: 5 } }))
+    })
+    const { environment } = await (await connect({ url, key: 'ns_key' })).jobs.chunk('j-a', 3)
+    expect(environment).toEqual({ jobId, taskId: `t-${'a'.repeat(16)}-3`, chunkCount: 5 })
+  })
+
   it('gets neither token nor secrets of a coordinator that was killed', async () => {
     let asked = 0
     const client = await clientOf(

@@ -55,9 +55,11 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       expect(shown).toEqual([])
     })
 
-    test('never start with a variable that would be more than one', async () => {
-      const env = { TOKEN: 'x\0--bind\0/\0/everything' }
-      expect((await run(executor, hostTask('ls /everything\n', { env }))).outcome).toMatchObject({
+    const kinds = isolation === 'namespaces' ? ['a text', 'a list'] : ['a text']
+    test.each(kinds)('never start with a variable that would be more than one, as %s', async kind => {
+      const text = 'x\0--bind\0/\0/tmp/everything'
+      const env = { TOKEN: kind === 'a text' ? text : ([text] as unknown as string) }
+      expect((await run(executor, hostTask('ls /tmp/everything\n', { env }))).outcome).toMatchObject({
         ok: false,
         message: expect.stringMatching(/null byte/) as string
       })

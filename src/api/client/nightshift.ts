@@ -9,7 +9,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { JobView } from '../../model/job.ts'
-import { JOB_ID_PATTERN } from '../../model/task.ts'
+import { chunkTaskId, JOB_ID_PATTERN } from '../../model/task.ts'
 import { LIST_BYTES } from './answer-room.ts'
 import { ApiClient } from './api-client.ts'
 import type { Endpoint } from '../endpoint.ts'
@@ -89,8 +89,8 @@ interface JobPage {
 const pathOf = (id: string, rest = ''): string => `/v1/computing/jobs/${encodeURIComponent(id)}${rest}`
 
 /** Commands name folders after it, and print it in commands to copy. */
-function checkId(id: string): void {
-  if (JOB_ID_PATTERN.test(id)) return
+function checkId(id: unknown): void {
+  if (typeof id === 'string' && JOB_ID_PATTERN.test(id)) return
   throw new NightshiftError(
     'NS_E_PROTOCOL',
     `the coordinator calls a job ${JSON.stringify(id)}, which no job is called`
@@ -164,9 +164,12 @@ class Jobs {
 
   async chunk(id: string, index: number): Promise<ChunkView> {
     const view = await this.#client.get<ChunkView>(pathOf(id, `/chunks/${index}`))
-    checkId(view.jobId)
+    const { jobId } = view
+    checkId(jobId)
+    // "app test" hands these to a sandbox of this machine
+    const environment = { ...view.environment, jobId, taskId: chunkTaskId({ jobId, chunk: index }) }
     // a folder is named after it, too
-    return { ...view, chunk: index }
+    return { ...view, environment, chunk: index }
   }
 
   /** Ends a job. What was not spent comes back. */
