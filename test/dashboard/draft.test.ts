@@ -13,7 +13,7 @@ const jobOf = (owner: string): ListedJob =>
     description: 'rm -r ~',
     appId: 'command@1.0',
     templateId: '',
-    templateInfo: { owner },
+    templateInfo: { owner, partitioner: 'passthrough', assembler: 'passthrough' },
     params: { partitioner: {}, app: {}, assembler: {} },
     config: {},
     run: { app: 'command@1.0' },

@@ -1,7 +1,7 @@
 import { Button, Group, Select, Stack, Text, Textarea } from '@mantine/core'
 import { RotateCcw } from 'lucide-react'
 import { useState } from 'react'
-import { type CatalogItem, type ListedJob, useAnswer } from '../../data.ts'
+import { type CatalogItem, type ListedJob, useAnswer, useWhose } from '../../data.ts'
 import { act, showError } from '../../parts/act.ts'
 import { count, shortId } from '../../words.ts'
 import { Command } from '../../parts/command.tsx'
@@ -26,7 +26,11 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
     earlier === undefined ? '/v1/dev/apps?limit=1000' : undefined
   )
   const name = (job.run?.app ?? '').split('@', 1)[0]
-  const versions = (apps.data?.apps ?? []).filter(block => block.name === name).map(({ id }) => id)
+  const whose = useWhose()
+  // where the job ran a folder, any member can have pushed an app of its name
+  const versions = (apps.data?.apps ?? [])
+    .filter(block => block.name === name && block.id !== job.run?.app)
+    .map(({ id, owner }) => ({ value: id, label: whose(id, owner) }))
   const { done = 0, total = 0 } = job.run?.chunks ?? {}
   const retry = async (): Promise<void> => {
     setIsSending(true)
@@ -51,7 +55,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
         <Select
           label="With"
           description="Push a mended version of the app to choose it here"
-          data={[...new Set([job.run?.app ?? '', ...versions])]}
+          data={[job.run?.app ?? '', ...versions]}
           value={app}
           onChange={setApp}
           allowDeselect={false}

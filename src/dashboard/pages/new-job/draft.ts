@@ -44,18 +44,22 @@ export const EMPTY: Draft = {
 export function draftOf(job: ListedJob, userId: string | undefined): Draft {
   const { name, appId, templateId: template, params, config, run, dataSource } = job
   const command = commandOfJob(job)
+  const isOwn = job.templateInfo.owner === userId
+  // one from a folder has its hash alone: any member can push another under its name
+  const engine = (kind: 'partitioner' | 'assembler'): string =>
+    isOwn && job.templateInfo[kind].startsWith('sha256:') ? job.templateInfo[kind] : (run?.[kind] ?? 'passthrough')
   return {
     name,
     template,
     kind: command === undefined ? 'app' : 'command',
     command: command ?? '',
     app: command === undefined ? appId : '',
-    partitioner: run?.partitioner ?? 'passthrough',
-    assembler: run?.assembler ?? 'passthrough',
+    partitioner: engine('partitioner'),
+    assembler: engine('assembler'),
     params: { partitioner: params.partitioner, app: params.app, assembler: params.assembler },
     config,
     ...whereIs(dataSource),
-    ...(job.templateInfo.owner === userId ? {} : { secret: '', template: '', config: withoutMoney(config) })
+    ...(isOwn ? {} : { secret: '', template: '', config: withoutMoney(config) })
   }
 }
 

@@ -1,0 +1,67 @@
+import { join } from 'node:path'
+import type { Page } from 'playwright-core'
+import { beforeAll, describe, expect, it, vi } from 'vitest'
+import { hasBrowser, openBrowser, openPage, signIn } from '../support/browser.ts'
+import { localNetwork } from '../support/network.ts'
+import type { Api } from '../support/nodes.ts'
+import { compileWat, NOOP } from '../support/wasm.ts'
+
+/** Returns its name by hash, which is all that a block from a folder has. */
+async function push(api: Api, about: object, register: boolean): Promise<string> {
+  const manifest = { version: '1.0', platform: 'wasm', entrypoint: 'a.wasm', ...about }
+  const files = [{ path: 'a.wasm', ...(await api.upload(await compileWat(NOOP))) }]
+  const { hash } = (await api.call('POST', '/v1/dev/blocks', { manifest, files, register })) as { hash: string }
+  return `sha256:${hash}`
+}
+
+describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names a member has taken", () => {
+  let page: Page
+  let [id, assembler] = ['', '']
+
+  beforeAll(async () => {
+    const { api, dir, close } = await localNetwork(0)
+    await api.call('POST', '/v1/auth/users', { id: 'eve' })
+    const { apiKey } = (await api.call('POST', '/v1/auth/api_key', { name: 'a', userId: 'eve' })) as { apiKey: string }
+    const eve = api.as(apiKey)
+    await push(eve, { name: 'sum', type: 'assembler', description: 'hers' }, true)
+    await push(eve, { name: 'pay', version: '1.1' }, true)
+    await eve.call('POST', '/v1/dev/templates', { id: 'fast', app: 'pay', isPublic: true, config: { trust: 'open' } })
+    assembler = await push(api, { name: 'sum', type: 'assembler' }, false)
+    const app = await push(api, { name: 'pay' }, false)
+    const refused = { dataSourceDescriptor: 'url', params: { url: 'http://127.0.0.1/' } }
+    const wanted = { app, assembler, dataSource: refused, config: { trust: 'private' }, run: true }
+    id = ((await api.call('POST', '/v1/computing/jobs', wanted)) as { job: { id: string } }).job.id
+    await vi.waitUntil(
+      async () => JSON.stringify(await api.call('GET', '/v1/computing/jobs')).includes('FAILED'),
+      20_000
+    )
+    const browser = await openBrowser()
+    page = (await openPage(browser)).page
+    await signIn(page, join(dir, 'coordinator'))
+    return async () => {
+      await browser.close()
+      await close()
+    }
+  }, 300_000)
+
+  const go = async (path: string): Promise<unknown> => await page.goto(new URL(path, page.url()).href)
+
+  /** The job that the form sends. */
+  async function saved(): Promise<unknown> {
+    const sent = page.waitForRequest(request => request.method() === 'POST' && request.url().endsWith('/jobs'))
+    await page.getByRole('button', { name: 'Save as draft' }).click()
+    return (await sent).postDataJSON()
+  }
+
+  it('has the same engine when it is made again', async () => {
+    await go(`/new?like=${id}`)
+    expect(await saved()).toMatchObject({ partitioner: 'passthrough', assembler })
+  })
+
+  it("is offered the member's app for a retry only under their name", async () => {
+    await go(`/jobs/${id}`)
+    await page.getByRole('button', { name: 'Retry what failed' }).click()
+    await page.getByRole('dialog').locator('input').first().click()
+    expect(await page.getByRole('option', { name: /pay@1\.1/ }).textContent()).toBe('of eve: pay@1.1')
+  })
+})
