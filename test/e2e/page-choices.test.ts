@@ -64,4 +64,11 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
     await page.getByRole('dialog').locator('input').first().click()
     expect(await page.getByRole('option', { name: /pay@1\.1/ }).textContent()).toBe('of eve: pay@1.1')
   })
+
+  it('stays private when a template is chosen', async () => {
+    await go(`/new?like=${id}`)
+    await page.getByLabel('App or template').first().click()
+    await page.getByRole('option', { name: /fast/ }).click()
+    expect(await saved()).toMatchObject({ templateId: 'fast', config: { trust: 'private' } })
+  })
 })

@@ -102,13 +102,16 @@ function Form({ apps, engines, templates, first }: FormProps) {
     if (template === undefined) change({ template: '', app: value ?? '', params: { ...draft.params, app: {} } })
     else {
       const { app: tag, partitioner, assembler, params, config = {}, dataSource } = template
+      // its field is folded away, so nobody would see that the data now goes to strangers
+      const { trust } = draft.config
+      const isKept = trust === 'local' || (trust === 'private' && config['trust'] !== 'local')
       change({
         template: template.id,
         app: tag,
         partitioner,
         assembler,
         params: { ...EMPTY.params, ...params },
-        config,
+        config: isKept ? { ...config, trust } : config,
         ...whereIs(dataSource)
       })
     }
