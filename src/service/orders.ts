@@ -8,6 +8,7 @@ import type { Clock, Random, Store } from '../model/services.ts'
 import { newJobId } from '../model/task.ts'
 import { notWritable } from '../sources/http.ts'
 import { memoryOf } from '../util/json-memory.ts'
+import { Turns } from '../util/waiting-line.ts'
 import type { JobPlan } from '../coordinator/reports/plan.ts'
 import type { People, User } from './people.ts'
 import type { Catalog } from './catalog.ts'
@@ -55,6 +56,8 @@ export class Orders {
   readonly #uploaded = new Set<string>()
   /** orders that are being stored or started */
   readonly #busy = new Set<Order>()
+  /** by user and id: a change that is stored beside another would undo it */
+  readonly #changes = new Turns()
 
   private constructor(context: OrderContext) {
     this.#context = context
@@ -168,13 +171,22 @@ export class Orders {
    */
   async change(user: User, id: string, change: OrderChange): Promise<OrderedJob> {
     requireSource(change)
+    const whole = this.#draft(user, id).id
+    const endTurn = await this.#changes.take(`${user.id} ${whole}`, new AbortController().signal)
+    return await this.#change(user, whole, change).finally(endTurn)
+  }
+
+  async #change(user: User, id: string, change: OrderChange): Promise<OrderedJob> {
     const order = this.#draft(user, id)
     requireOwn(user, order)
     const params = merged(order.params, change.params)
     if (change.params !== undefined) {
       await this.#context.catalog.checkParams(this.#userOf(order), { ...order, params })
-      // it may have begun, or changed, meanwhile
-      if (this.#draft(user, id) !== order) return await this.change(user, id, change)
+      // It may have begun meanwhile. No second try: its user could have one follow the other without end.
+      if (this.#draft(user, id) !== order)
+        throw new NightshiftError('NS_E_JOB_STATE', `job ${id} was made anew while its parameters were checked`, {
+          remedy: 'ask again'
+        })
     }
     const changed = { ...order, ...change, params, config: { ...order.config, ...change.config } }
     return await this.#withId(changed, async () => await this.#save(changed))
