@@ -188,3 +188,15 @@ it('a broken app fails soon among thirty hosts, and not each of its chunks at te
   expect(record).toMatchObject({ state: 'FAILED', failed: 300 })
   expect(runs).toBeLessThan(7 * 300)
 })
+
+it('three hosts of ten fail no chunk of a job with replicas, where one leaves for want of the image', () => {
+  const net = tenHosts(3, { failsWith: 'app', taskMs: 1 }, [])
+  const hear = net.onWorker.bind(net)
+  const result = { ...failure('node'), code: 'IMAGE_UNAVAILABLE' } as TaskResult
+  net.onWorker = (name, event) => hear(name, name === 'x0' && event.kind === 'task-done' ? { ...event, result } : event)
+  const record = simulatedJob(ID, { replicas: 2, estimate: 1 }, 90_000_000_000n)
+  net.quiet(500)
+  net.submit(record, 40)
+  net.run(600_000)
+  expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+})
