@@ -297,6 +297,9 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
       providers: answer.providers.slice(0, taken - closer.length).map(peer => withFirst(peer, FOLLOWED.ofProvider))
     }
   }
+  // libp2p would search for each peer that a stranger makes up, and so ask that stranger for more of them without end
+  const findPeer = dht.findPeer.bind(dht)
+  dht.findPeer = (peer, options) => findPeer(peer, { ...options, useNetwork: false })
   const { datastore } = providers
   // libp2p would read all of them, which takes a tenth of a second when strangers have filled the records
   const query = async function* (about: Query): AsyncGenerator<Pair> {

@@ -1,0 +1,24 @@
+import { generateKeyPair } from '@libp2p/crypto/keys'
+import { peerIdFromPrivateKey } from '@libp2p/peer-id'
+import { expect, it, vi } from 'vitest'
+import { until } from './support/nodes.ts'
+import { rawPeer } from './support/raw-peer.ts'
+
+/** libp2p's class has these properties, its type does not. */
+interface Internals {
+  readonly routingTable: { readonly size: number }
+  readonly rpc: { handleMessage: (from: unknown, question: { readonly key: Uint8Array }) => Promise<unknown> }
+}
+
+it('a node does not search the directory for a peer that it has no address of', async () => {
+  const [{ node }, { node: honest }] = [await rawPeer({ dht: true }), await rawPeer({ dht: true })]
+  await honest.services.dht?.setMode('server')
+  const asked = vi.spyOn((honest.services.dht as unknown as Internals).rpc, 'handleMessage')
+  await node.dial(honest.getMultiaddrs())
+  await until(() => (node.services.dht as unknown as Internals).routingTable.size > 0)
+  const madeUp = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
+
+  // as it does with each peer that an answer names
+  await expect(node.services.ping.ping(madeUp)).rejects.toThrow('no valid addresses')
+  expect(asked.mock.calls.filter(([, { key }]) => madeUp.equals(key))).toHaveLength(0)
+})
