@@ -74,7 +74,8 @@ const DIALABLE = /^\/(ip[46]|dns\w*)\/[\w.:-]{1,253}(\/tcp\/\d+)?(\/p2p\/\w{1,64
 
 /** Others are of no use here, and can have a hundred parts that are read again with each question. */
 function isKept(address: Multiaddr): boolean {
-  return DIALABLE.test(address.toString())
+  // libp2p reads the text of an address again, where a name with slashes becomes parts that make it throw
+  return DIALABLE.test(address.toString()) && !address.getComponents().some(({ value = '' }) => value.includes('/'))
 }
 
 class RecordTooLong extends Error {}

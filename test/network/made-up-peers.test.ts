@@ -1,5 +1,6 @@
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
+import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it, vi } from 'vitest'
 import { until } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
@@ -21,4 +22,15 @@ it('a node does not search the directory for a peer that it has no address of', 
   // as it does with each peer that an answer names
   await expect(node.services.ping.ping(madeUp)).rejects.toThrow('no valid addresses')
   expect(asked.mock.calls.filter(([, { key }]) => madeUp.equals(key))).toHaveLength(0)
+})
+
+it('a node keeps no address whose name of a host reads as further parts', async () => {
+  const { node } = await rawPeer()
+  const peer = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
+  const DNS4 = 54
+  const named = (name: string) => multiaddr(Uint8Array.of(DNS4, name.length, ...Buffer.from(name)))
+  const good = multiaddr('/dns4/a/tcp/1')
+  const multiaddrs = [good, named('a/tcp/99999'), named('a/p2p/x/p2p-circuit').encapsulate(`/p2p/${String(peer)}`)]
+  const { addresses } = await node.peerStore.merge(peer, { multiaddrs })
+  expect(addresses.map(it => String(it.multiaddr))).toEqual([String(good)])
 })
