@@ -16,6 +16,8 @@ const PART_DEADLINE_MS = 2_000
 const READ_AHEAD_BYTES = 512 * 1024
 /** The frame with a Hello. It is decoded before the peer can be told to wait. */
 const HELLO_BYTES = 2 * 1024
+/** Of a stranger, see `#handOn`. */
+const MESSAGES_AT_ONCE = 32
 
 export interface SessionContext {
   readonly self: string
@@ -143,7 +145,7 @@ export class ControlSession {
     // before all else: a peer could open one stream after the other, and be greeted on each
     await throttle.after(weightOf(first.messages) + FRAME_WEIGHT, closed)
     if (!events.onUp(this)) return
-    if (first.messages.length > 1) await events.onFrame(first)
+    if (first.messages.length > 1) await this.#handOn(first, events)
     for (;;) {
       const bytes = await this.#reader.readMessage(LIMITS.frameBytes, signal)
       if (bytes === undefined) return
@@ -152,8 +154,21 @@ export class ControlSession {
       this.#context.countFrame()
       if (frame.messages.some(message => message.hello !== undefined))
         throw new PeerFault('HELLO_REPEATED', 'the peer sent a second Hello')
-      await events.onFrame(frame)
+      await this.#handOn(frame, events)
       await throttle.after(weightOf(frame.messages) + FRAME_WEIGHT + bytes.length / BYTES_PER_MESSAGE, closed)
+    }
+  }
+
+  /**
+   * A stranger's frame goes in parts, and a busy node has it wait after each. With a whole one from each connection a
+   * few hosts would have a hundred thousand messages in front of all others, for longer than bids and leases last.
+   */
+  async #handOn({ peer, messages }: ReceivedFrame, { onFrame }: SessionEvents): Promise<void> {
+    if (this.#context.strangeness(peer) === 0) return await onFrame({ peer, messages })
+    for (let at = 0; at < messages.length; at += MESSAGES_AT_ONCE) {
+      // the rest must not pass for messages of the peer's next stream
+      if (this.#stop.signal.aborted) return
+      await onFrame({ peer, messages: messages.slice(at, at + MESSAGES_AT_ONCE) })
     }
   }
 

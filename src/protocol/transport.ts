@@ -3,7 +3,7 @@ import type { BlobRef, BlobStore } from '../model/services.ts'
 import type { Variables } from '../model/task.ts'
 import type { Hello, Message } from './control.ts'
 
-/** The messages of one turn of a peer. */
+/** The messages of one turn of a peer. Those of a stranger come a few at a time. */
 export interface ReceivedFrame {
   readonly peer: string
   /** ignore those without a known body: they are of a later version */

@@ -7,7 +7,7 @@ import { BlobRequest } from '../../src/protocol/blob.ts'
 import { refToWire } from '../../src/protocol/codec.ts'
 import { Announce, Frame, Offer, Requirements } from '../../src/protocol/control.ts'
 import { hex } from '../../src/util/hex.ts'
-import { startNode, until } from './support/nodes.ts'
+import { messagesOf, startNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 import { field } from './support/wire.ts'
 
@@ -20,7 +20,7 @@ describe('a stranger with costly frames', () => {
     const stream = await greet(peer, a)
     for (const length of [39, 8, 39])
       stream.send(framed(peer.frame(Array.from({ length }, () => ({ resume: { live: [] } })))))
-    await until(() => a.frames.length === 3)
+    await until(() => messagesOf(a).length === 39 + 8 + 39)
     await peer.node.stop()
     await until(() => a.downs.length === 1, 4000)
   })

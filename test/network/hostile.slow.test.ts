@@ -185,6 +185,8 @@ describe('strangers cannot keep others out', () => {
     expect(a.transport.peers()).toHaveLength(17)
   }, 60_000)
 
+  const countOf = ({ frames }: TestNode): number => frames.reduce((sum, { messages }) => sum + messages.length, 0)
+
   it.each([
     ['the strangers of one host', 'coordinator', false, 33],
     ['workers of one host that have a lease', 'coordinator', true, 132],
@@ -194,7 +196,7 @@ describe('strangers cannot keep others out', () => {
     const [stream, start] = [await greet(peer, a), performance.now()]
     const frame = framed(peer.frame(Array.from({ length: 2000 }, () => commitAck)))
     for (let i = 0; i < frames; i++) stream.send(frame.sublist())
-    await until(() => a.frames.length === frames)
+    await until(() => countOf(a) === 2000 * frames)
     expect(performance.now() - start).toBeGreaterThan(2000)
   })
 
@@ -216,7 +218,7 @@ describe('strangers cannot keep others out', () => {
     for (let i = 1; i <= 33; i++) {
       const stream = await greet(peer, a)
       stream.send(frame.sublist())
-      await until(() => a.frames.length === i)
+      await until(() => countOf(a) === 2000 * i)
     }
     expect(performance.now() - start).toBeGreaterThan(2000)
   })

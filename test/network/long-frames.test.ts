@@ -1,0 +1,50 @@
+import { expect, it, onTestFinished } from 'vitest'
+import { LIMITS } from '../../src/model/limits.ts'
+import { framed } from '../../src/network/stream-io.ts'
+import { EventLoop } from '../../src/node/event-loop.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { openPlainStore } from '../support/plain-store.ts'
+import { startNode, tempDir, until } from './support/nodes.ts'
+import { greet, rawPeer } from './support/raw-peer.ts'
+
+const STRANGERS = 6
+
+it('strangers do not each put a whole frame in front of others at a busy node, and lose nothing', async () => {
+  const busy = Promise.withResolvers<void>()
+  const nothing = (): void => undefined
+  const store = await openPlainStore(await tempDir())
+  const core = { begin: () => ({ writes: () => [] }), handle: nothing, finish: nothing, runEffects: () => busy.promise }
+  const loop = new EventLoop({ core, store, now: Date.now, log: createLogger('silent'), onFatal: nothing })
+  onTestFinished(async () => {
+    busy.resolve()
+    await loop.close()
+    await store.close()
+  })
+  await loop.request('its turn does not end')
+  const posted = new Map<string, unknown[]>()
+  const node = await startNode({
+    profile: 'open',
+    events: {
+      onPeerUp: nothing,
+      onPeerDown: nothing,
+      onFrame: async ({ peer, messages }) => {
+        posted.set(peer, [...(posted.get(peer) ?? []), ...messages])
+        for (const message of messages) loop.post(message)
+        await loop.room()
+      }
+    }
+  })
+  const count = (): number => [...posted.values()].flat().length
+  const sent = Array.from({ length: LIMITS.frameMessages }, (_, sentAtMs) => ({ heartbeat: { live: [], sentAtMs } }))
+  for (let i = 0; i < STRANGERS; i++) {
+    const stranger = await rawPeer()
+    const stream = await greet(stranger, node)
+    stream.send(framed(stranger.frame(sent)))
+  }
+
+  await until(() => posted.size === STRANGERS)
+  expect(count()).toBeLessThan(1.2 * sent.length)
+  busy.resolve()
+  await until(() => count() === STRANGERS * sent.length)
+  for (const messages of posted.values()) expect(messages).toEqual(sent)
+})
