@@ -10,6 +10,8 @@ import { hear } from '../support/heard.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const DATA = 'data'
+/** The command makes the id itself. */
+const RAN = 'ran as t-aaaaaaaaaaaaaaaa-0'
 
 /** Tries a harmless app on a chunk of a coordinator elsewhere. Returns what the app and the command said. */
 async function tried(environment: object): Promise<string> {
@@ -45,7 +47,7 @@ async function tried(environment: object): Promise<string> {
 const onLinux = it.runIf(process.platform === 'linux')
 
 onLinux('an app runs on a chunk of a coordinator elsewhere', async () => {
-  expect(await tried({})).toContain('ran as t-0')
+  expect(await tried({})).toContain(RAN)
 })
 
 onLinux.each(['jobId', 'taskId'])('which gives the sandbox no options by a list in the place of %s', async name => {
@@ -53,5 +55,5 @@ onLinux.each(['jobId', 'taskId'])('which gives the sandbox no options by a list 
   const options = ['x', '--bind', mine, '/tmp']
   const told = await tried({ [name]: [options.join('\0')] })
   expect(await readdir(mine)).toEqual([])
-  expect(told).toContain('null byte')
+  expect(told).toContain(RAN)
 })
