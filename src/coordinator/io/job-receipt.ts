@@ -1,5 +1,8 @@
 import { createHash } from 'node:crypto'
-import { resultHash } from '../../model/files.ts'
+import { Type } from '@sinclair/typebox'
+import { schemaCheck } from '../../blocks/json-file.ts'
+import { JobParams, ManifestSchema, ParamsSchema } from '../../model/block.ts'
+import { FileRefSchema, resultHash } from '../../model/files.ts'
 import type { JobSpec } from '../../model/job.ts'
 import type { Signer, Store } from '../../model/services.ts'
 import { ranOf } from '../../model/task.ts'
@@ -203,9 +206,25 @@ function wayOf(chunk: Chunk, winners: readonly Attempt[], inBatch: boolean, isCh
   return inBatch && !chunk.disputed ? 'batch' : 'single'
 }
 
+const RecipeBlock = Type.Object({
+  manifest: Type.Object({ ...ManifestSchema.properties, type: Type.Literal('app') }),
+  files: Type.Array(FileRefSchema),
+  hash: Type.String()
+})
+/** What a second run hands to a sandbox of this machine. Anybody can sign a receipt. */
+const checkRecipe = schemaCheck(
+  Type.Object({
+    app: RecipeBlock,
+    earlier: Type.Optional(Type.Array(Type.Object({ app: RecipeBlock, params: ParamsSchema }))),
+    params: JobParams,
+    config: Type.Object({ taskTimeout: Type.Number() })
+  })
+)
+
 /** What a recipe's text says the tasks of its job ran, app by app. Throws when it is no recipe. */
 export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[] {
   const recipe = JSON.parse(text) as JobRecipe
+  if (checkRecipe(recipe) !== undefined) throw new Error('it is no recipe of a job')
   return Array.from({ length: (recipe.earlier?.length ?? 0) + 1 }, (_, place) => {
     const spec = specOfApp(recipe, place)
     const task = taskOf(spec, chunks)
