@@ -120,6 +120,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
   try {
     const job = await prepareJob({
       retries: RETRIES,
+      runsHere: true,
       ...command,
       ...(isSample
         ? await writeSampleJob(files, command.chunks ?? SAMPLE_CHUNKS)

@@ -3,10 +3,11 @@ import { rename, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { basename, dirname, join } from 'node:path'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { requestOf } from '../../src/api/client/run-request.ts'
 import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
+import { startService } from '../sources/service.ts'
 import { folder } from '../support/folder.ts'
 
 const TEMPLATE = {
@@ -106,6 +107,18 @@ describe('a job whose app has a template', () => {
       server.closeAllConnections()
       server.close()
     }
+  })
+
+  it('sends no result from a cluster of this machine to where a coordinator elsewhere says', async () => {
+    const dataDestination = { dataSourceDescriptor: 's3', params: { bucketName: 'yours', endpoint: 'https://a.b' } }
+    const { endpoint } = await startService((_, answer) => answer.end(JSON.stringify({ ...TEMPLATE, dataDestination })))
+    onTestFinished(() => void vi.unstubAllEnvs())
+    vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': { url: endpoint, token: 'token' } }))
+    for (const name of ['NIGHTSHIFT_DATA', 'NIGHTSHIFT_CLUSTER']) vi.stubEnv(name, await folder())
+    const sent = async (runsHere: boolean) =>
+      await uploadJob({} as Nightshift, await prepareJob({ template: 'a', runsHere }), new AbortController().signal)
+    expect((await sent(false)).dataDestination).toEqual(dataDestination)
+    expect((await sent(true)).dataDestination).toBeUndefined()
   })
 
   it('does not give the parameters of its partitioner to another one', async () => {

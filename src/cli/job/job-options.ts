@@ -17,6 +17,8 @@ export interface JobOptions {
   readonly out?: string
   /** data folder of the coordinator, which may have the template */
   readonly data?: string
+  /** the job runs on a cluster of this command, and not at that coordinator */
+  readonly runsHere?: boolean
   readonly param?: readonly string[]
   readonly name?: string
   readonly replicas?: number

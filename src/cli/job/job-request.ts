@@ -35,7 +35,7 @@ export interface PreparedJob {
 /** Reads template, blocks and parameters. Throws the error of the first that is wrong. */
 export async function prepareJob(options: JobOptions): Promise<PreparedJob> {
   const isStored = options.template !== undefined && !isTemplateFile(options.template)
-  const named = options.template === undefined ? undefined : await templateNamed(options.template, options.data)
+  const named = options.template === undefined ? undefined : await templateNamed(options.template, options)
   // a template that the coordinator has may be anybody's: no folder of this machine is sent because of what it names
   const blockOf = async (typed: string | undefined, name: string, kind: BlockKind): Promise<string | BlockFolder> =>
     typed === undefined && isStored ? name : await blockOrTag(typed ?? name, kind)
@@ -72,15 +72,20 @@ function isTemplateFile(name: string): boolean {
 }
 
 /** A template from a file if the name is that of one, else one that was pushed. */
-async function templateNamed(name: string, data: string | undefined): Promise<Template> {
+async function templateNamed(name: string, { data, runsHere }: JobOptions): Promise<Template> {
   if (isTemplateFile(name)) {
     const template = await readTemplate(name)
     await requireTrustInTemplate(name, template)
     return template
   }
-  const stored = await (await findCoordinator(data)).get<JsonObject>(`/v1/dev/templates/${encodeURIComponent(name)}`)
+  const client = await findCoordinator(data)
+  const stored = await client.get<JsonObject>(`/v1/dev/templates/${encodeURIComponent(name)}`)
   const fields = Object.entries(stored).filter(([, value]) => value !== null)
-  return normaliseTemplate(Object.fromEntries(fields), name)
+  const template = normaliseTemplate(Object.fromEntries(fields), name)
+  if (runsHere !== true || !client.isElsewhere || remote(template.dataDestination) === undefined) return template
+  // it would get the results of data that was never sent to it
+  say(`the result does not go where ${name} says, as that is a template of ${client.url} and the job runs here`)
+  return { ...template, dataDestination: undefined }
 }
 
 /** Such as `hello@1.0`; a folder of that name, which may have come with an archive, is `./hello@1.0`. */

@@ -80,7 +80,7 @@ export async function runToEnd(command: RunCommand): Promise<JobEnd> {
 
 /** Runs the job on the cluster that the command names, on one of its own, or where this user's jobs go. */
 async function runWhereAsked(command: RunCommand, leaving: Leaving, submitted: Submitted): Promise<number> {
-  const job = await prepareJob(command)
+  const job = await prepareJob({ ...command, runsHere: (command.cluster ?? command.localCluster) !== undefined })
   // not only at the end, when a cluster of its own takes the result with it
   if (command.out !== undefined && locationOf(command.out) === undefined) await checkResultFolder(command.out)
   if (job.fromTemplate !== undefined) say(job.fromTemplate)
