@@ -18,6 +18,8 @@ const READ_AHEAD_BYTES = 512 * 1024
 const HELLO_BYTES = 2 * 1024
 /** Of a stranger, see `#handOn`. */
 const MESSAGES_AT_ONCE = 32
+/** So long what a stranger has sent is still handed on after its stream has ended. */
+const LAST_WORDS_MS = 2_000
 
 export interface SessionContext {
   readonly self: string
@@ -58,6 +60,7 @@ export class ControlSession {
   /** of what strangers at the peer's address may send */
   readonly #asStranger: Share
   #hello: Hello | undefined
+  #closedAt: number | undefined
 
   /** Begins to buffer what the peer sends; call `run` next. */
   constructor(stream: Stream, connection: Connection, context: SessionContext) {
@@ -67,6 +70,9 @@ export class ControlSession {
     this.#context = context
     this.heardAt = context.clock.now()
     this.#reader = new StreamReader(stream, READ_AHEAD_BYTES)
+    const noteClose = (): void => void (this.#closedAt = context.clock.now())
+    if (stream.status === 'open') stream.addEventListener('close', noteClose, { once: true })
+    else noteClose()
     this.#asStranger = context.ratesOf(this.peer).shareAt(connection.remoteAddr)
     const isStranger = context.strangeness(this.peer) > 0
     this.#outbox = new Outbox({
@@ -147,6 +153,7 @@ export class ControlSession {
     if (!events.onUp(this)) return
     if (first.messages.length > 1) await this.#handOn(first, events)
     for (;;) {
+      signal.throwIfAborted()
       const bytes = await this.#reader.readMessage(LIMITS.frameBytes, signal)
       if (bytes === undefined) return
       this.heardAt = this.#context.clock.now()
@@ -166,6 +173,9 @@ export class ControlSession {
   async #handOn({ peer, messages }: ReceivedFrame, { onFrame }: SessionEvents): Promise<void> {
     if (this.#context.strangeness(peer) === 0) return await onFrame({ peer, messages })
     for (let at = 0; at < messages.length; at += MESSAGES_AT_ONCE) {
+      // one that has left takes no place, so a host could have any number of them wait here, each with its frames
+      if (this.#closedAt !== undefined && this.#context.clock.now() - this.#closedAt > LAST_WORDS_MS)
+        this.end(new Error('the peer closed its control stream'))
       // the rest must not pass for messages of the peer's next stream
       if (this.#stop.signal.aborted) return
       await onFrame({ peer, messages: messages.slice(at, at + MESSAGES_AT_ONCE) })

@@ -1,5 +1,6 @@
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { LIMITS } from '../../src/model/limits.ts'
+import { ControlSession } from '../../src/network/control-session.ts'
 import { framed } from '../../src/network/stream-io.ts'
 import { EventLoop } from '../../src/node/event-loop.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -47,4 +48,42 @@ it('strangers do not each put a whole frame in front of others at a busy node, a
   busy.resolve()
   await until(() => count() === STRANGERS * sent.length)
   for (const messages of posted.values()) expect(messages).toEqual(sent)
+})
+
+it.each([
+  ['a long frame', 1, 640],
+  ['many short frames', 640, 1]
+])('a stranger that has left with %s is heard out, but not for long', async (_, frames, length) => {
+  const heardWith = async (waitMs: number): Promise<number> => {
+    const left = Promise.withResolvers<void>()
+    let [now, heard, isDown] = [Date.now(), 0, false]
+    const run = vi.spyOn(ControlSession.prototype, 'run').mockClear()
+    onTestFinished(() => run.mockRestore())
+    const node = await startNode({
+      profile: 'open',
+      clock: { now: () => now },
+      events: {
+        onPeerUp: () => undefined,
+        onPeerDown: () => void (isDown = true),
+        onFrame: async ({ messages }) => {
+          heard += messages.length
+          await left.promise
+          now += waitMs
+        }
+      }
+    })
+    const stranger = await rawPeer()
+    const stream = await greet(stranger, node)
+    const frame = framed(stranger.frame(Array.from({ length }, () => ({ drain: {} })))).subarray()
+    stream.send(Buffer.alloc(frames * frame.length, frame))
+    await until(() => heard > 0)
+    await stranger.node.stop()
+    await until(() => (run.mock.contexts[0] as ControlSession).connection.status !== 'open')
+    left.resolve()
+    await until(() => isDown)
+    return heard
+  }
+
+  expect(await heardWith(0)).toBe(640)
+  expect(await heardWith(1000)).toBeLessThan(200)
 })
