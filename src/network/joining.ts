@@ -60,7 +60,7 @@ function proofOf(secret: Uint8Array, role: 'machine' | 'coordinator', from: stri
 }
 
 function isSame(given: string, expected: string): boolean {
-  return given.length === expected.length && timingSafeEqual(Buffer.from(given), Buffer.from(expected))
+  return Buffer.byteLength(given) === expected.length && timingSafeEqual(Buffer.from(given), Buffer.from(expected))
 }
 
 /** Lets machines join that have a code of this coordinator. */

@@ -40,9 +40,9 @@ describe('a join code', () => {
 })
 
 describe('a machine with a code', () => {
-  it('shows no advice of one that does not know the code', async () => {
+  it.each(['x', 'é'])('shows no advice of one that does not know the code, and says %s', async letter => {
     const [{ node }, identity] = [await rawPeer(), await loadIdentity(await tempDir())]
-    const answer = { proof: 'x'.repeat(43), refusal: 'it has moved', remedy: 'join with this code instead' }
+    const answer = { proof: letter.repeat(43), refusal: 'it has moved', remedy: 'join with this code instead' }
     await answerQuestions(node, JOINING, createLogger('silent'), async () => Promise.resolve(answer))
     const code = { addresses: node.getMultiaddrs().map(String), endsAt: CODE.endsAt, secret: CODE.secret }
     const joined = joinCoordinator(code, { identity, name: 'attic', signal: new AbortController().signal })
