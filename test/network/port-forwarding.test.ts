@@ -84,6 +84,11 @@ describe('a router', () => {
         response.end(DESCRIPTION.replace('/control?', '//192.0.2.1/?').repeat(500) + DESCRIPTION)
     ],
     [
+      'that names a service by TLS, whose handshake can stall a node',
+      'forwards no ports',
+      (response: ServerResponse) => response.end(DESCRIPTION.replace('/control?', 'https://127.0.0.1:2/control?'))
+    ],
+    [
       'that names a service of another machine',
       'forwards no ports',
       (response: ServerResponse) => response.end(DESCRIPTION.replace('/control?', 'http://192.0.2.1/control?'))

@@ -186,7 +186,7 @@ export function serviceIn(text: string, description: URL): Service | undefined {
     const path = /<controlURL>\s*([^<\s]+)/.exec(part)?.[1]?.replaceAll('&amp;', '&')
     if (type === undefined || path === undefined || !URL.canParse(path, description)) continue
     const url = new URL(path, description)
-    if (url.hostname === description.hostname) return { type, url }
+    if (url.protocol === 'http:' && url.hostname === description.hostname) return { type, url }
   }
   return undefined
 }
