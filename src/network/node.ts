@@ -18,7 +18,7 @@ import { isOfKey } from './limits/library-bounds.ts'
 import { boundedMuxer } from './muxer.ts'
 import type { Protector } from './network-key.ts'
 import { encryption } from './limits/openings.ts'
-import { BoundedDatastore, keepFewAddresses, noteStreamsSeldom } from './peer-records.ts'
+import { BoundedDatastore, keepFewAddresses, noteStreamsSeldom, renewAddresses } from './peer-records.ts'
 import type { Bans } from './peer-faults.ts'
 import { Pings } from './pings.ts'
 import { directoryService } from './reach/directory.ts'
@@ -133,6 +133,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   })
   keepFewAddresses(node.peerStore)
   noteStreamsSeldom(node.peerStore, node.peerId)
+  renewAddresses(node)
   const { components } = node as NetworkNode & WithComponents
   dialToldApart(components, init.hasNamedWay)
   const hasPlaceFor = shareHandshakes(components.upgrader)

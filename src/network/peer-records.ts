@@ -1,4 +1,4 @@
-import type { Peer, PeerData, PeerId, PeerStore } from '@libp2p/interface'
+import type { Libp2p, Peer, PeerData, PeerId, PeerStore } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { MemoryDatastore } from 'datastore-core'
 import type { Key, Pair, Query } from 'interface-datastore'
@@ -51,6 +51,31 @@ export function noteStreamsSeldom(store: PeerStore, self: PeerId): void {
     }
     return await merge(peer, data, options)
   }
+}
+
+const RENEW_EVERY_MS = 15 * 60_000
+
+/**
+ * libp2p forgets an address an hour after it first saw it, even of a peer that is still there: the directory would lose
+ * its coordinators. Here the hour begins again whenever a peer identifies itself, and while it is connected.
+ */
+export function renewAddresses(node: Libp2p): void {
+  const store = node.peerStore
+  const patch = store.patch.bind(store)
+  store.patch = async (peer, data, options) => {
+    if (data.addresses === undefined) return await patch(peer, data, options)
+    // both queue for the record's lock at once, so that no reader comes between them
+    const [, renewed] = await Promise.all([patch(peer, { addresses: [] }, options), patch(peer, data, options)])
+    return renewed
+  }
+  const renew = async (peer: PeerId): Promise<void> => {
+    await store.patch(peer, { addresses: (await store.get(peer)).addresses })
+  }
+  node.addEventListener('start', () => {
+    // it fails where the record has made room for others, and then has nothing to renew
+    const timer = setInterval(() => void Promise.allSettled(node.getPeers().map(renew)), RENEW_EVERY_MS).unref()
+    node.addEventListener('stop', () => clearInterval(timer), { once: true })
+  })
 }
 
 function withFewAddresses({ multiaddrs, addresses, protocols, ...rest }: PeerData): PeerData {
