@@ -146,20 +146,20 @@ function filledWords(parts: readonly Piece[]): readonly string[] {
   ]
 }
 
-/** A text behind `<<EOF` that has ended. An "it's" there opens no quote. */
-const ENDED_TEXT = /(?<!<)<<-?[ \t]*\\?(['"]?)(\w+)\b\1(.*)\n(?:.*\n)*?\t*\2\n/g
+/** A text behind `<<EOF`: the quote of that word, the word, the rest of its line, and the text. */
+const TEXT = /(?<!<)<<-?[ \t]*(['"\\]?)([^\s'"<>|&;()]+)['"]?((?:[ \t<>|&;()].*)?\n)((?:.*\n)*?)\t*\2\n/dg
 
 /** Values are quoted as the place asks where they stand: within the quotes of the line they must not end them. */
 function shellLine(parts: readonly Piece[]): string {
-  let open: string[] = []
-  return parts
+  const plain = parts.map(part => (typeof part === 'string' ? part : 'value'))
+  const texts = [...`${plain.join('')}\n`.matchAll(TEXT)]
+  let open: readonly string[] = []
+  const line = parts
     .map((piece, i) => {
       if (typeof piece === 'string') {
-        const soFar = parts.slice(0, i + 1).map(part => (typeof part === 'string' ? part : 'value'))
-        open = []
-        const isCut = readShell(soFar.join('').replaceAll(ENDED_TEXT, '$3\n'), open) && i < parts.length - 1
-        // the backslash would take the first sign of the value, and with it the quotes
-        return isCut ? piece.slice(0, -1) + (open.at(-1) === '"' ? '\\\\' : '') : piece
+        const place = placeBehind(plain.slice(0, i + 1).join(''), texts)
+        open = place.open
+        return place.backslash === undefined || i === parts.length - 1 ? piece : piece.slice(0, -1) + place.backslash
       }
       const before = parts[i - 1]
       const start = isQuote(open.at(-1)) ? /(^|[\s<>|&;(])["']$/ : /[\s<>|&;(]$/
@@ -171,6 +171,44 @@ function shellLine(parts: readonly Piece[]): string {
       return isCode && isQuote(open.at(-1)) ? (open.at(-1) ?? '').repeat(2) + text : text
     })
     .join('')
+  for (const [, , word] of texts) {
+    const endsIn = (text: string): number => text.split(/\n\t*/).filter(row => row === word).length
+    if (endsIn(line) > endsIn(plain.join('')))
+      throw new NightshiftError('NS_E_USAGE', `a value would end the text behind <<${word}, and the rest would run`, {
+        remedy: 'end the text with another word'
+      })
+  }
+  return line
+}
+
+interface Place {
+  /** see `readShell` */
+  readonly open: readonly string[]
+  /** what replaces a backslash at the end, which would take the first sign of a value, and with it the quotes */
+  readonly backslash?: string
+}
+
+/** Where a value stands behind this start of a line, which has these texts in all. */
+function placeBehind(start: string, texts: readonly RegExpExecArray[]): Place {
+  // an "it's" in a text opens no quote for what follows the text
+  const whole = placeIn(start.replaceAll(TEXT, '$3'), [])
+  for (const { 1: quote, index, indices } of texts) {
+    const [from, to] = indices?.[4] ?? [0, 0]
+    if (quote !== '' || start.length < from || start.length >= to) continue
+    // nor for a command in it. Elsewhere there, quotes may be for the program that reads it
+    const inner = placeIn(start.slice(from), [...placeBehind(start.slice(0, index), []).open, '<<'])
+    return inner.open.at(-1) === '<<' ? { ...inner, open: whole.open } : inner
+  }
+  return whole
+}
+
+function placeIn(text: string, open: string[]): Place {
+  return readShell(text, open) ? { open, backslash: isText(open.at(-1)) ? '\\\\' : '' } : { open }
+}
+
+/** Only backslashes, backquotes and "$" mean something there. */
+function isText(sign: string | undefined): boolean {
+  return sign === '"' || sign === '<<'
 }
 
 function isQuote(sign: string | undefined): boolean {
@@ -189,12 +227,12 @@ function readShell(text: string, open: string[]): boolean {
     if (sign === end) open.pop()
     else if (end === "'" || end === '\n') continue
     else if (sign === '\\') i++
-    else if (sign === '`' || (sign === '"' && end !== '"')) open.push(sign)
-    else if (sign === '(' && (end !== '"' || text[i - 1] === '$')) open.push(')')
-    else if (end === '"') continue
+    else if (sign === '`' || (sign === '"' && !isText(end))) open.push(sign)
+    else if (sign === '(' && (!isText(end) || text[i - 1] === '$')) open.push(')')
+    else if (isText(end)) continue
     else if (sign === '$') i += /^'(?:[^'\\]|\\.)*'/s.exec(text.slice(i + 1))?.[0].length ?? 0
     else if (sign === "'") open.push(sign)
-    else if (sign === '#' && (i === 0 || /[\s;&|(]/.test(text.charAt(i - 1)))) open.push('\n')
+    else if (sign === '#' && /(^|\n|(?<!\\)[\s;&|(])$/.test(text.slice(0, i))) open.push('\n')
     // the bracket behind one of its patterns ends no command
     else if (isCommand('case', text, i)) open.push('esac')
     else if (end === 'esac' && isCommand(end, text, i)) open.pop()

@@ -126,6 +126,11 @@ it.each([
   "printf %s $'it\\'s' {}",
   'printf %s "$(case a in a) printf %s {};; esac)" {}',
   'printf %s "$(echo case a in b)" {}',
+  "cat <<E-1\nit's\nE-1\nprintf %s {}",
+  "cat <<E\nit's $(basename {})\nE",
+  'cat <<E >&1\n# Report of `basename {}`\nE',
+  'cat <<E\n# C:\\{}\nE',
+  'printf %s No\\ #{}',
   'printf x # {}',
   'printf %s \\{}',
   'printf %s "C:\\{}"',
@@ -148,6 +153,12 @@ it.each([
     const [, , line = ''] = filled([words], args(hard))
     expect(spawnSync('bash', ['-c', line], { encoding: 'utf8' }).stdout, hard).not.toContain('RUN')
   }
+})
+
+it('no value ends a text, whose further lines would run', () => {
+  const words = ['cat <<EOF\n{1}\n{2}\nEOF']
+  expect(() => filled(words, args('EOF', 'id'))).toThrow('would end the text')
+  expect(filled(words, args('EOFS', 'id'))[2]).toBe('cat <<EOF\nEOFS\nid\nEOF')
 })
 
 it('a file name in quotes does not look like an option either', () => {
