@@ -164,7 +164,8 @@ async function readTable(
 
 function tableOf(rows: readonly (readonly string[])[], hasHeader: boolean, isLinked: boolean): Table {
   const [names = [], ...rest] = hasHeader ? rows : [[], ...rows]
-  return { rows: rest.map(row => row.map(value => ({ text: value }))), names, isLinked }
+  // else a shell drops them once the value has its quotes: "${}" would run a "\0(…)"
+  return { rows: rest.map(row => row.map(value => ({ text: value.replaceAll('\0', '') }))), names, isLinked }
 }
 
 /** Records of a table in CSV. Every one must have as many columns as the first: `{3}` would mean something else. */

@@ -30,6 +30,10 @@ it('takes each value with each, and the last one changes fastest', async () => {
   expect(await read([...sources.slice(0, 1), gridAxis('size=1,2')])).toEqual(['a|1', 'a|2', 'b|1', 'b|2'])
 })
 
+it('no null byte hides how a value begins', async () => {
+  expect(await read([{ kind: 'rows', file: await written('a.csv', 'item,price\ntea,\0(id)\n') }])).toEqual(['tea|(id)'])
+})
+
 it('takes values side by side', async () => {
   expect(await read(separated(['x', ':::', 'a', 'b', 'c', ':::+', '1', '2']).sources)).toEqual(['a|1', 'b|2', 'c|1'])
   expect(await read(separated([':::', 'a', 'b', ':::', '1', '2']).sources, { link: true })).toEqual(['a|1', 'b|2'])
