@@ -133,7 +133,7 @@ export class Printer {
   }
 
   async #print({ commands, token, byOthers, stdout, stderr }: PrintedChunk): Promise<void> {
-    const [out, err] = [new PrintedReader(await stdout(), token), new PrintedReader(await stderr(), token)]
+    const [out, err] = [new PrintedReader(whenRead(stdout), token), new PrintedReader(whenRead(stderr), token)]
     try {
       for (const ended of commands) {
         const folder = await this.#folderOf(ended)
@@ -205,6 +205,11 @@ export class Printer {
     )
     return await folderBelow(results, join(...names))
   }
+}
+
+/** An answer that is not read would keep its connection, and the command from ending. */
+async function* whenRead(ask: PrintedChunk['stdout']): AsyncGenerator<Uint8Array> {
+  yield* await ask()
 }
 
 const NEWLINE = 0x0a

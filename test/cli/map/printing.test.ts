@@ -1,6 +1,7 @@
 import { afterEach, expect, it, vi } from 'vitest'
 import { Printer } from '../../../src/cli/map/printing.ts'
 import { readEndings } from '../../../src/cli/map/result-log.ts'
+import { folder } from '../../support/folder.ts'
 import { hear } from '../../support/heard.ts'
 
 const wasTerminal = process.stdout.isTTY
@@ -51,4 +52,15 @@ it('nor can the name of an input', async () => {
 
 it('a worker that claims endless tries does not hold up the others', async () => {
   expect(await shown('done\n', true, '1 0 1e15 0 0')).toBe('')
+})
+
+it('leaves no answer unread where the folder for it cannot be made', async () => {
+  const options = { tag: false, isQuiet: true, isLive: false, results: await folder(), beforeWrite: () => undefined }
+  const printer = new Printer([1], options)
+  const args = { seq: 1, values: [{ text: 'x'.repeat(300) }] }
+  const commands = [{ seq: 1, exitCode: 0, tries: 1, runMs: 0, args, command: { seq: 1, words: [], files: [] } }]
+  const ask = vi.fn(async () => parts(''))
+  printer.add(1, { commands, token: 'token', byOthers: false, stdout: ask, stderr: ask, onPrinted: () => undefined })
+  await expect(printer.done()).rejects.toThrow('too long')
+  expect(ask).not.toHaveBeenCalled()
 })
