@@ -1,3 +1,4 @@
+import { normalize } from 'node:path'
 import { isatty } from 'node:tty'
 import { NightshiftError } from '../../model/errors.ts'
 import type { CommandRun } from './chunks.ts'
@@ -128,7 +129,8 @@ async function transferred(
   args: Arguments,
   asFound: Arguments
 ): Promise<readonly LocalFile[]> {
-  const filled = (name: string): readonly string[] => fillWord(name, /^(\.\.)?\//.test(name) ? asFound : args)
+  const filled = (name: string): readonly string[] =>
+    fillWord(name, /^(\.\.)?\//.test(normalize(name)) ? asFound : args)
   return (await Promise.all(names.map(async name => await finder.filledIn(name, filled(name))))).flat()
 }
 

@@ -30,7 +30,7 @@ it.each([
 
 it('what belongs to such an input lies beside it, from its folder or from an earlier call', async () => {
   const files = ['data/a.mp4', 'data/a.srt', 'work/from-outside/a.wav']
-  expect(await pathsOf(files, ['../data/*.mp4'], '../data/{.}.srt', '{.}.wav')).toEqual(
+  expect(await pathsOf(files, ['../data/*.mp4'], '../data/{.}.srt', './../data/{.}.srt', '{.}.wav')).toEqual(
     ['mp4', 'mp4', 'srt', 'wav'].map(ending => `from-outside/a.${ending}`)
   )
 })
