@@ -1,4 +1,4 @@
-import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, readdir, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -11,6 +11,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import { checkRelativePath } from '../model/paths.ts'
 import { DiskReserve, RESERVE_BYTES } from '../util/files/disk-reserve.ts'
+import { removeFolder } from '../util/files/remove-tree.ts'
 import { tarReader } from '../util/files/tar-reader.ts'
 import { BUNDLE_LIMITS } from './block-folder.ts'
 
@@ -19,6 +20,8 @@ const IGNORED = /(^|\/)(\._|\.DS_Store$|PaxHeader)/
 
 /** What a folder takes of the disk, bytes, and how many are in each other. A small archive can name millions. */
 const [FOLDER_BYTES, MAX_DEPTH] = [4096, 64]
+/** As many as a worker takes, with app/ and the one around it. */
+const MOST_FOLDERS = BUNDLE_LIMITS.files + 2
 
 /** Small archives of many senders may unpack to more than the disk has. */
 const oneAtATime = pLimit(1)
@@ -37,7 +40,7 @@ async function withFolderOf<T>(archive: Uint8Array, use: (dir: string) => Promis
     await unpack(archive, dir)
     return await use(await blockFolderIn(dir))
   } finally {
-    await rm(dir, { recursive: true, force: true })
+    await removeFolder(dir)
   }
 }
 
@@ -53,7 +56,7 @@ async function* bounded(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Ar
 }
 
 function tooLarge(): NightshiftError {
-  return new NightshiftError('NS_E_TOO_LARGE', 'the block has too many files, or too large or deep ones')
+  return new NightshiftError('NS_E_TOO_LARGE', 'the block has too many files or folders, or too large or deep ones')
 }
 
 async function unpack(archive: Uint8Array, dir: string): Promise<void> {
@@ -61,6 +64,7 @@ async function unpack(archive: Uint8Array, dir: string): Promise<void> {
   const entries = tarReader()
   const reserve = new DiskReserve(dir, RESERVE_BYTES / 4)
   let [files, bytes] = [0, 0]
+  const folders = new Set<string>()
   const data = Readable.from([archive])
   const feeding = isGzip ? pipeline(data, createGunzip(), bounded, entries) : pipeline(data, entries)
   feeding.catch(() => undefined)
@@ -74,6 +78,8 @@ async function unpack(archive: Uint8Array, dir: string): Promise<void> {
         if (++files > BUNDLE_LIMITS.files || bytes > BUNDLE_LIMITS.bytes || depth > MAX_DEPTH) throw tooLarge()
         await reserve.admit(size + depth * FOLDER_BYTES)
         const target = join(dir, checkRelativePath(path))
+        for (let at = dirname(path); at !== '.' && !folders.has(at); at = dirname(at)) folders.add(at)
+        if (folders.size > MOST_FOLDERS) throw tooLarge()
         await mkdir(dirname(target), { recursive: true })
         // a pipeline would not hear of an entry that has broken off by now, and keep its file open for good
         await writeFile(target, entry as AsyncIterable<Uint8Array>, { flag: 'wx' })

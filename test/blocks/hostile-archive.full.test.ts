@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { buffer } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import { pack } from 'tar-stream'
 import { expect, it, vi } from 'vitest'
@@ -35,3 +36,11 @@ it('a small archive of a block has no millions of folders, and does not take the
   await expect(unpacked('manifest.json')).rejects.toMatchObject({ code: 'NS_E_DISK' })
   full.mockRestore()
 })
+
+it('nor more folders in all than a worker would take', async () => {
+  const tar = pack()
+  for (let i = 0; i < 170; i++) tar.entry({ name: `${i}/${'a/'.repeat(60)}x` }, '')
+  tar.finalize()
+  const unpacked = withBlockArchive(await buffer(tar), () => Promise.resolve())
+  await expect(unpacked).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
+}, 60_000)

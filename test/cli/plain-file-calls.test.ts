@@ -22,7 +22,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'cli/map/output-files.ts': 'rename rm',
   'cli/template.ts': 'open',
   // in a new temporary folder
-  'blocks/block-archive.ts': 'mkdir mkdtemp rm writeFile',
+  'blocks/block-archive.ts': 'mkdir mkdtemp writeFile',
   'cli/app/app-determinism.ts': 'mkdtemp',
   'cli/app/app-test.ts': 'mkdtemp rm',
   'cli/app/block-sandbox.ts': 'mkdtemp rm',
