@@ -47,13 +47,17 @@ export function isObject(value: unknown): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
+/** Each is read many times for its spelling, and a coordinator does nothing else meanwhile. */
+const MOST_KEYS = 1000
+
 /**
  * Renames the keys of `value` that are another spelling of a known key.
  *
  * @param known the right key by its folded spellings
- * @throws Error when a key is there in two spellings
+ * @throws Error when a key is there in two spellings, and for too many
  */
 export function canonicalKeys(value: JsonObject, known: ReadonlyMap<string, string>): JsonObject {
+  if (Object.keys(value).length > MOST_KEYS) throw new Error(`it has more than ${MOST_KEYS} keys in one place`)
   const result: JsonObject = {}
   const spelledAs = new Map<string, string>()
   for (const [key, content] of Object.entries(value)) {

@@ -25,6 +25,11 @@ async function manifestOf(
   return (await readBlock(await folder({ 'manifest.json': manifest, ...files }))).block.manifest
 }
 
+it('a manifest has not so many keys that their spellings keep a coordinator busy', async () => {
+  const keys = Object.fromEntries(Array.from({ length: 1001 }, (_, i) => [`key${i}`, 0]))
+  await expect(manifestOf({ ...PLAIN, ...keys })).rejects.toThrow('more than 1000 keys')
+})
+
 describe('spellings of manifest.json', () => {
   const canonical = {
     name: 'flux',
