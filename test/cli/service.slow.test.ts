@@ -69,6 +69,7 @@ describe('a systemd unit', () => {
     expect(systemdUnit(SPEC)).not.toMatch(
       /PrivateUsers|RestrictNamespaces|ProtectProc|ProtectKernel|PrivateTmp|PrivateDevices|ProtectHome|RestrictAddressFamilies/
     )
+    expect(systemdUnit(SPEC)).not.toContain('RestrictSUIDSGID')
     expect(systemdUnit({ ...SPEC, role: 'coordinator' })).not.toContain('Nice=')
   })
 

@@ -67,15 +67,10 @@ export function systemdUnit({
         ? ['Nice=10', 'CPUWeight=20', 'IOSchedulingClass=best-effort', 'IOSchedulingPriority=7', 'OOMScoreAdjust=300']
         : ['IOSchedulingClass=best-effort', 'IOSchedulingPriority=4']),
       'UMask=0077',
+      // not RestrictSUIDSGID: it takes openat2 away, without which bubblewrap 0.12 makes no sandbox
       ...(setuidBwrap
         ? []
-        : [
-            'NoNewPrivileges=yes',
-            'LockPersonality=yes',
-            'RestrictRealtime=yes',
-            'RestrictSUIDSGID=yes',
-            'SystemCallArchitectures=native'
-          ]),
+        : ['NoNewPrivileges=yes', 'LockPersonality=yes', 'RestrictRealtime=yes', 'SystemCallArchitectures=native']),
       ...(namespaces && !setuidBwrap ? ['ProtectSystem=full'] : []),
       'StandardOutput=journal',
       'StandardError=journal',
