@@ -77,7 +77,9 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
     chunk.failedAtTrusted = true
   const isInDoubt = chunk.failedAtTrusted === true
   if (isInDoubt && askOthers(turn, found)) return
-  if (isHopeless && !attempt.trusted && !isInDoubt) {
+  // a trusted worker that did not get the input confirms nothing that strangers have said
+  const wasNotRun = failure.failureClass === 'transport' && attempt.worker !== turn.state.self && !isWornOut
+  if (isHopeless && (!attempt.trusted || wasNotRun) && !isInDoubt) {
     if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
     if (runHereInstead(turn, job, chunk)) return
     if (othersMayTell(turn.state, job, chunk)) return

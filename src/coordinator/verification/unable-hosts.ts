@@ -83,9 +83,11 @@ export function areMostUnable(state: CoordinatorState, job: Job, chunk: Chunk): 
  */
 export function mayBeSabotage(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   if (job.record.failed > 0 && !job.record.spec.config.allowPartial) return false
-  const failed = new Set(attemptsIn(chunk, 'FAILED').map(hostOf))
+  const attempts = attemptsIn(chunk, 'FAILED')
+  // one that may try again has said nothing of the chunk
+  const failed = new Set(attempts.filter(({ retryAtMs }) => retryAtMs === undefined).map(hostOf))
   // those that failed may have left, to make the hosts look few
-  const hosts = new Set([...hostsFor(state, job, chunk), ...failed])
+  const hosts = new Set([...hostsFor(state, job, chunk), ...attempts.map(hostOf)])
   if (failed.size > Math.max(COALITION * hosts.size, mostLiars(state, job, chunk))) return false
   return hostsAreMissing(job) || workersThere(state, job).some(worker => mayRun(job, chunk, worker, Infinity))
 }
