@@ -28,6 +28,7 @@ import type { CoordinatorState, WorkerView } from './state.ts'
 import type { Turn } from './turn.ts'
 import { whyBatchesWait } from './verification/audits.ts'
 import { whyFilesAreHeld } from './verification/awaited-files.ts'
+import { failDesertedChunks } from './verification/failures.ts'
 import { startReferenceRun } from './verification/reference-runs.ts'
 import { lacksChecks, whyChecksWait } from './verification/votes.ts'
 
@@ -45,7 +46,7 @@ export function reviewStalled(turn: Turn, job: Job): void {
   }
   job.idleSince ??= turn.now
   if (turn.now - job.idleSince < GRACE_MS) return
-  if (why.code === 'TOO_FEW_WORKERS' && (runStuckChunkHere(turn, job) || letNeighboursTry(turn, job))) return
+  if (why.code === 'TOO_FEW_WORKERS' && moveStuckChunks(turn, job)) return
   if (why.code === 'NUMERIC_CLASS_DIFFERS' && restartStuckChunk(turn, job)) {
     resume(turn, job)
     return
@@ -300,6 +301,13 @@ function firstStuck(state: CoordinatorState, job: Job): Chunk | undefined {
     if (chunk !== undefined) return canBeTaken(state, job, chunk) ? undefined : chunk
   }
   return undefined
+}
+
+function moveStuckChunks(turn: Turn, job: Job): boolean {
+  if (runStuckChunkHere(turn, job)) return true
+  // hosts that are too few to decide a chunk fail none either: the others may be away for the day
+  const mayFail = !canRunReference(turn.state, job) && decisiveClasses(turn, job).size > 0
+  return (mayFail && failDesertedChunks(turn, job)) || letNeighboursTry(turn, job)
 }
 
 /** A chunk that failed on every worker there is gets a reference run as the second opinion. */

@@ -1,6 +1,8 @@
 import { expect, it } from 'vitest'
+import { reason } from '../../src/model/reasons.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import { failure } from './simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
@@ -24,6 +26,44 @@ it.each([
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n)
   net.quiet(500)
   net.submit(record, 40)
+  net.run(120_000)
+  expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+})
+
+it.each([1, undefined])('a chunk fails at the two hosts that take its job, while others are asked (%s)', replicas => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (let i = 0; i < 8; i++) net.addWorker(`w${i}`, { network: `w${i}`, taskMs: 730, slots: 1 })
+  proveAll(net)
+  const [onWorker, onCoordinator] = [net.onWorker.bind(net), net.onCoordinator.bind(net)]
+  net.onWorker = (name, event) => {
+    const fails = event.kind === 'task-done' && Number(event.key.split('/')[2]) % 2 === 0
+    onWorker(name, fails ? { ...event, result: failure('app') } : event)
+  }
+  // six say no, and are so far away that it comes with the next tick
+  const answers: Parameters<typeof onCoordinator>[0][] = []
+  net.onCoordinator = event => {
+    if (event.kind === 'tick') for (const answer of answers.splice(0)) onCoordinator(answer)
+    if (event.kind !== 'message' || event.message.bid === undefined || event.peer < 'w2') return onCoordinator(event)
+    answers.push({ ...event, message: { noBid: { ...event.message.bid, reason: reason('PRICE_REFUSED', '') } } })
+  }
+  const record = simulatedJob(ID, { replicas, estimate: 1, allowPartial: true }, 90_000_000_000n)
+  net.quiet(500)
+  net.submit(record, 40)
+  net.run(120_000)
+  expect(record).toMatchObject({ state: 'COMPLETED', failed: 20 })
+})
+
+it('two hosts of ten fail no chunk while the others pause for leases that they gave back', () => {
+  const net = sabotaged(2, [])
+  const [hear, until] = [net.onWorker.bind(net), net.now + 15_000]
+  const result = { ...failure('transport'), givenBack: reason('BUSY', '') }
+  net.onWorker = (name, event) => {
+    const givesBack = event.kind === 'task-done' && !['w0', 'w1'].includes(name) && net.now < until
+    hear(name, givesBack ? { ...event, result } : event)
+  }
+  const record = simulatedJob(ID, { replicas: 2, estimate: 1 }, 90_000_000_000n)
+  net.quiet(500)
+  net.submit(record, 20)
   net.run(120_000)
   expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
 })

@@ -67,8 +67,8 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   const tail = failure.stderrTail.trim().split('\n').slice(-5).join('\n').slice(-LIMITS.reasonChars)
   // the reason often ends with the last line already
   const detail = failure.reason.text.includes(tail) ? failure.reason.text : `${failure.reason.text}: ${tail}`
-  const isAppsFault = chunk.appFailures.length >= 2
-  const endsNodes = chunk.nodeFailures.length >= 3
+  const isAppsFault = failsInApp(chunk)
+  const endsNodes = failsNodes(chunk)
   const isWornOut = failures >= maxAttempts(job)
   const isHopeless = isAppsFault || endsNodes || isWornOut
   const isBelieved = attempt.trusted && failure.failureClass === 'app'
@@ -85,7 +85,7 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
     if (othersMayTell(turn.state, job, chunk)) return
     if (!isWornOut && mayBeSabotage(turn.state, job, chunk)) {
       // the next host has no reason to wait, and the owner of a broken app wants to know
-      chunk.retryAtMs = turn.now
+      if (failure.failureClass !== 'transport') chunk.retryAtMs = turn.now
       return
     }
   }
@@ -104,6 +104,29 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
     const text = `${failures} attempts ended without a result; the last: ${detail}`
     failChunk(turn, job, chunk, failure.reason.code, text)
   }
+}
+
+/**
+ * Gives up the chunks that waited for the word of one more host, where none is left: it may have refused the job since.
+ * True when there were any.
+ */
+export function failDesertedChunks(turn: Turn, job: Job): boolean {
+  const before = job.record.failed
+  for (const chunk of chunksAt(job, job.wanting)) {
+    if (chunk.state !== 'PENDING' || !(failsInApp(chunk) || failsNodes(chunk))) continue
+    if (canBeTaken(turn.state, job, chunk) || mayBeSabotage(turn.state, job, chunk)) continue
+    const last = attemptsIn(chunk, 'FAILED').findLast(({ retryAtMs }) => retryAtMs === undefined)
+    if (last !== undefined) failChunk(turn, job, chunk, last.reason.code, last.reason.text)
+  }
+  return job.record.failed > before
+}
+
+function failsInApp({ appFailures }: Chunk): boolean {
+  return appFailures.length >= 2
+}
+
+function failsNodes({ nodeFailures }: Chunk): boolean {
+  return nodeFailures.length >= 3
 }
 
 /** True while checks of a proven host have not got through. Were the chunk to fail, its other lies would count. */

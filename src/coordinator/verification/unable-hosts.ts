@@ -1,5 +1,6 @@
 import type { Reason } from '../../model/reasons.ts'
 import { attemptsIn, countedValue, hostOf, revealedAttempts } from '../attempt.ts'
+import { pausedWorkers } from '../scheduling/check-draws.ts'
 import { workersThere } from '../scheduling/credit.ts'
 import { mayRun } from '../scheduling/eligibility.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
@@ -86,10 +87,11 @@ export function mayBeSabotage(state: CoordinatorState, job: Job, chunk: Chunk): 
   const attempts = attemptsIn(chunk, 'FAILED')
   // one that may try again has said nothing of the chunk
   const failed = new Set(attempts.filter(({ retryAtMs }) => retryAtMs === undefined).map(hostOf))
+  const others = [...workersThere(state, job), ...pausedWorkers(state, job)]
   // those that failed may have left, to make the hosts look few
-  const hosts = new Set([...hostsFor(state, job, chunk), ...attempts.map(hostOf)])
+  const hosts = new Set([...others, ...revealedAttempts(chunk), ...attempts].map(hostOf))
   if (failed.size > Math.max(COALITION * hosts.size, mostLiars(state, job, chunk))) return false
-  return hostsAreMissing(job) || workersThere(state, job).some(worker => mayRun(job, chunk, worker, Infinity))
+  return hostsAreMissing(job) || others.some(worker => mayRun(job, chunk, worker, Infinity))
 }
 
 /** The lot falls on a coalition so many times in a row in less than 1 % of its tries. */
