@@ -1,6 +1,6 @@
 import { hostOf, revealedAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
-import type { CoordinatorState, WorkerView } from '../state.ts'
+import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
 import { mayRun } from './eligibility.ts'
 import { drawByHost } from './trust.ts'
 
@@ -68,7 +68,10 @@ export function pausedWorkers(state: CoordinatorState, job: Job): readonly Worke
 function mayDeliver(job: Job, { peer, offer, inFlight }: WorkerView): boolean {
   if (offer === undefined || offer.suspended !== undefined) return false
   const whyNot = job.explanations.get(peer) ?? []
-  return inFlight.ofJob(job.record.id) > 0 || whyNot.every(({ code }) => code === 'LEASES_EXPIRED')
+  // a line that was too full for its heartbeats is so for its next bid too
+  const mayReturn = job.askedAt < (job.expiries.get(peer)?.until ?? -Infinity) + RETURN_MS
+  const pauses = whyNot.every(({ code }) => code === 'LEASES_EXPIRED' || (code === 'NO_ANSWER' && mayReturn))
+  return inFlight.ofJob(job.record.id) > 0 || pauses
 }
 
 function workersOf({ workers }: CoordinatorState, peers: Iterable<string> = []): readonly WorkerView[] {

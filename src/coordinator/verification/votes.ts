@@ -1,5 +1,6 @@
 import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
+import { countsOf } from '../../util/counts.ts'
 import type { WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
@@ -8,7 +9,7 @@ import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
 import { canBeTaken, mayRun } from '../scheduling/eligibility.ts'
 import { checksForOne, restsOnFew } from '../scheduling/left-out.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
-import { COALITION, independentAmong, isProven, weighedVote } from '../scheduling/trust.ts'
+import { COALITION, independentAmong, isAdaptive, isProven, weighedVote } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
 import { checksTakenAway, withMissed } from './unable-hosts.ts'
@@ -47,15 +48,7 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
-  const mayAnswer = (peer: string): boolean => {
-    const worker = state.workers.get(peer)
-    if (worker === undefined) return false
-    return mayRun(job, chunk, worker, Infinity) || openAttempts(chunk).some(attempt => attempt.worker === peer)
-  }
-  // those that have to pause are waited for while the others may all cheat together
-  const paused = pausedWorkers(state, job)
-  const all = Math.max(new Set([...hosts, ...paused.map(hostOf)]).size, job.record.mostHosts ?? 0)
-  if (voters.length <= COALITION * all && paused.some(({ peer }) => mayAnswer(peer))) return false
+  const mayAnswer = (peer: string): boolean => mayStillAnswer(job, chunk, state.workers.get(peer))
   return !unheard.some(mayAnswer) && !othersMayCome(state, job, chunk, now)
 }
 
@@ -152,7 +145,22 @@ export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value:
  */
 export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
   if (job.round !== undefined || wasBreak(state, chunk, now) || hostsAreMissing(job)) return true
-  return canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk)
+  return canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk) || awaitsPaused(state, job, chunk)
+}
+
+/** Those that have to pause are waited for while all that agree may cheat together. One that differs adds nothing. */
+function awaitsPaused(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  const paused = isAdaptive(job) ? pausedWorkers(state, job) : []
+  if (!paused.some(worker => mayStillAnswer(job, chunk, worker))) return false
+  const voters = revealedAttempts(chunk)
+  const hosts = new Set([...workersThere(state, job), ...voters, ...paused].map(hostOf))
+  const agreeing = Math.max(...countsOf(voters.map(countedValue)).values())
+  return agreeing <= COALITION * Math.max(hosts.size, job.record.mostHosts ?? 0)
+}
+
+function mayStillAnswer(job: Job, chunk: Chunk, worker: WorkerView | undefined): boolean {
+  if (worker === undefined) return false
+  return mayRun(job, chunk, worker, Infinity) || openAttempts(chunk).some(attempt => attempt.worker === worker.peer)
 }
 
 /** True for a chunk that was begun before a break of the coordinator, while workers find their way back. */
