@@ -27,7 +27,8 @@ const takesNull = ({ anyOf = [] }: TSchema): boolean => (anyOf as TSchema[]).som
 /** @throws NS_E_USAGE when two keys are one */
 function respelled(value: Record<string, unknown>, keys: readonly string[]): Record<string, unknown> {
   try {
-    return canonicalKeys(value, spellings(keys))
+    // unknown fields are ignored, however many: here each is read once
+    return canonicalKeys(value, spellings(keys), Infinity)
   } catch (error) {
     throw new NightshiftError('NS_E_USAGE', `the body of the request is not valid: ${errorMessage(error)}`, {
       remedy: 'send each field once'

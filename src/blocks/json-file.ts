@@ -56,8 +56,8 @@ const MOST_KEYS = 1000
  * @param known the right key by its folded spellings
  * @throws Error when a key is there in two spellings, and for too many
  */
-export function canonicalKeys(value: JsonObject, known: ReadonlyMap<string, string>): JsonObject {
-  if (Object.keys(value).length > MOST_KEYS) throw new Error(`it has more than ${MOST_KEYS} keys in one place`)
+export function canonicalKeys(value: JsonObject, known: ReadonlyMap<string, string>, most = MOST_KEYS): JsonObject {
+  if (Object.keys(value).length > most) throw new Error(`it has more than ${most} keys in one place`)
   const result: JsonObject = {}
   const spelledAs = new Map<string, string>()
   for (const [key, content] of Object.entries(value)) {
