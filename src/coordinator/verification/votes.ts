@@ -70,10 +70,11 @@ function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
   const passed = passedOver(state, job, chunk, checksOf(chunk, value).map(hostOf))
   if (passed.length === 0) return []
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
-  const hosts = new Set([...workersThere(state, job), ...pausedWorkers(state, job), ...passed, ...voters].map(hostOf))
+  const paused = pausedWorkers(state, job)
+  const hosts = new Set([...workersThere(state, job), ...paused, ...passed, ...voters].map(hostOf))
   const begunAt = Math.min(...voters.map(({ leasedAt }) => leasedAt))
   // one that has given its leases back since then is in no lot, whatever it has delivered
-  const away = new Set(pausedWorkers(state, job).map(hostOf))
+  const away = new Set(paused.map(hostOf))
   const delivering = [...hosts].filter(host => !away.has(host) && (job.deliveredAt.get(host) ?? -Infinity) >= begunAt)
   if (agreeing.size > COALITION * hosts.size || 2 * delivering.length >= hosts.size) return []
   return passed.map(({ peer }) => peer)
