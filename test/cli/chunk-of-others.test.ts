@@ -1,12 +1,10 @@
 import { hash } from 'node:crypto'
-import { once } from 'node:events'
 import { readdir } from 'node:fs/promises'
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { runCommand } from '../../src/cli/program.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
+import { logInElsewhere } from '../support/login-elsewhere.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const DATA = 'data'
@@ -20,18 +18,7 @@ async function tried(environment: object): Promise<string> {
     input: { size: DATA.length, sha256: hash('sha256', DATA), isHere: true },
     environment: { jobId: JOB, taskId: 't-0', ...environment }
   }
-  const server = createServer(({ url = '' }, answer) =>
-    answer.end(url.includes('/chunks/') ? JSON.stringify(view) : DATA)
-  )
-  await once(server.listen(0, '127.0.0.1'), 'listening')
-  onTestFinished(() => {
-    vi.unstubAllEnvs()
-    server.closeAllConnections()
-    server.close()
-  })
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
-  vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': { url, token: 'token' } }))
-  for (const name of ['NIGHTSHIFT_DATA', 'NIGHTSHIFT_CLUSTER']) vi.stubEnv(name, await folder())
+  await logInElsewhere(url => (url.includes('/chunks/') ? JSON.stringify(view) : DATA))
   const app = await folder({
     'manifest.json': { name: 'mine', version: '1.0', type: 'app', platform: 'host', entrypoint: 'main.sh' },
     'app/main.sh': 'echo "ran as $TASK_ID" >&2; touch /tmp/scratch\n'

@@ -1,28 +1,17 @@
-import { once } from 'node:events'
 import { symlink } from 'node:fs/promises'
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { CommandRecord } from '../../../src/cli/map/record.ts'
 import { runCommand } from '../../../src/cli/program.ts'
 import { folder } from '../../support/folder.ts'
 import { hear } from '../../support/heard.ts'
+import { logInElsewhere } from '../../support/login-elsewhere.ts'
 
 it.each([
   ['.env', 'a hidden file'],
   ['cat.jpg', 'a link that leaves its folder']
 ])('a coordinator elsewhere does not get %s, and what an earlier call noted stays', async (name, why) => {
-  const server = createServer((_, response) => response.end(JSON.stringify({ machines: [] }))).listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  onTestFinished(() => {
-    vi.unstubAllEnvs()
-    server.closeAllConnections()
-    server.close()
-  })
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
-  vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': { url, token: 'token' } }))
-  for (const name of ['NIGHTSHIFT_DATA', 'NIGHTSHIFT_CLUSTER']) vi.stubEnv(name, await folder())
+  await logInElsewhere(() => JSON.stringify({ machines: [] }))
   const here = await folder({ '.env': 'KEY=1' })
   await symlink(join(await folder({ diary: 'mine' }), 'diary'), join(here, 'cat.jpg'))
   const before = process.cwd()
