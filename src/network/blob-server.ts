@@ -177,7 +177,8 @@ function decoded(bytes: Uint8Array): BlobRequest {
 }
 
 const READ_BYTES = 512 * 1024
-const SEND_BYTES = 64 * 1024
+/** With the heads of its frame and of a reply this fits into one encrypted packet; 64 KiB would take two. */
+const SEND_BYTES = 64 * 1024 - 64
 /** Memory for reading ahead, of all streams together. */
 const READ_AHEAD_BYTES = 32 * 1024 * 1024
 

@@ -1,4 +1,5 @@
 import type { MessageStream, Stream, StreamCloseEvent, StreamMessageEvent } from '@libp2p/interface'
+import type { SendResult } from '@libp2p/utils'
 import * as varint from 'uint8-varint'
 import { Uint8ArrayList } from 'uint8arraylist'
 import { ByteQueue } from '../util/byte-queue.ts'
@@ -278,6 +279,20 @@ export function drainTruly(stream: MessageStream): void {
     })
     return true
   }
+}
+
+/** The largest encrypted packet, with its length. */
+const PACKET_BYTES = 2 + 65_535
+
+/**
+ * Has a socket write a packet with one call of the system. libp2p makes one each for its length, the head of its frame,
+ * its content and its tag, and wakes the peer with each.
+ */
+export function writeWholePackets(connection: MessageStream): void {
+  // libp2p's class has this method, its type does not
+  const sender = connection as MessageStream & { sendData: (data: Uint8ArrayList) => SendResult }
+  const send = sender.sendData.bind(sender)
+  sender.sendData = data => send(new Uint8ArrayList(data.subarray(0, Math.min(data.length, PACKET_BYTES))))
 }
 
 /** libp2p rejects some waiters with a close event instead of an error. */

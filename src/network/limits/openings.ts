@@ -5,7 +5,7 @@ import type { Libp2pOptions } from 'libp2p'
 import type { Uint8ArrayList } from 'uint8arraylist'
 import type { Protector } from '../network-key.ts'
 import { PeerFault } from '../peer-faults.ts'
-import { drainTruly } from '../stream-io.ts'
+import { drainTruly, writeWholePackets } from '../stream-io.ts'
 
 // libp2p reads the length of a message byte by byte, and takes names of protocols without end. Each byte costs it ten
 // microseconds in which nothing else runs: without these checks, one stranger on a slow line could stop a node.
@@ -34,6 +34,7 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
         if (socket !== undefined) {
           dropUnsent(socket)
           drainTruly(connection)
+          writeWholePackets(connection)
         }
         // in a private network only those who have its key can begin in the right way
         return opened(connection, await protector?.(connection, options?.signal))
