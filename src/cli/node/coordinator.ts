@@ -75,9 +75,6 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     import('../../api/coordinator.ts'),
     import('../../node/listen-port.ts')
   ])
-  // A heap that may double before it is swept costs a job of 100,000 chunks hundreds of MiB. During the start, which
-  // reads the ledger, a small heap would cost a second.
-  setFlagsFromString('--no-optimize-for-size')
   const onTurn = crashHook()
   const port = command.listen === undefined ? await lastingPort(dataDir) : undefined
   const node = await serveCoordinator({
@@ -95,7 +92,10 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     allowProcessIsolation: command.allowProcessIsolation === true,
     allowInnerSources: command.allowInnerSources === true,
     onTurn
-  }).finally(() => setFlagsFromString('--optimize-for-size'))
+  })
+  // A heap that may double before it is swept costs a job of 100,000 chunks hundreds of MiB. Not during the start,
+  // which reads the ledger, and not by --optimize-for-size: that saves 40 MiB more, and takes a fifth of the speed.
+  setFlagsFromString('--heap-growing-percent=30')
   if (port !== undefined) await keepPort(dataDir, port)
   const { peerId, addresses, apiUrl, remoteApiUrl, apiPortTaken } = node
   reportReady(
