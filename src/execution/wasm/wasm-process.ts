@@ -16,6 +16,8 @@ const MOST_LEFT_BYTES = 256 * 1024 * 1024
 /** While tasks take less than this on average, up to MAX_AHEAD are sent before the runner asks for them. */
 const SHORT_MS = 5
 const MAX_AHEAD = 16
+/** A runner without a task is stopped after this time. To stop and wake it costs more than a short task does. */
+const IDLE_MS = 20
 
 export interface QueuedTask {
   readonly task: Task
@@ -48,6 +50,7 @@ export class WasmProcess {
   #isReady = false
   /** whether the node ended it for no fault of a task */
   #isRetired = false
+  #idle: NodeJS.Timeout | undefined
 
   constructor(
     command: SandboxCommand,
@@ -81,6 +84,7 @@ export class WasmProcess {
     this.#bundleBytes ??= task.bundle.reduce((sum, file) => sum + file.size, 0)
     const session = new TaskSession(task, io, this.#runner, OVERHEAD_BYTES)
     const active: Active = { queued, session, isSent: false }
+    clearTimeout(this.#idle)
     if (this.#active.length === 0) this.#runner.thaw()
     this.#active.push(active)
     void session.outcome.then(queued.resolve)
@@ -121,7 +125,7 @@ export class WasmProcess {
     this.#isRetired = this.memoryBytes > MOST_LEFT_BYTES + (this.#bundleBytes ?? 0)
     if (this.#isRetired) this.#runner.kill()
     // V8 goes on compiling when a task has ended, and a small module can have that take all memory, with no watch on it
-    else if (this.#active.length === 0) this.#runner.freeze()
+    else if (this.#active.length === 0) this.#idle = setTimeout(() => this.#runner.freeze(), IDLE_MS)
     else this.#startFirst()
     void first.session.finish().then(({ usage }) => {
       this.#averageMs = Number.isFinite(this.#averageMs) ? this.#averageMs * 0.8 + usage.wallMs * 0.2 : usage.wallMs
@@ -130,6 +134,7 @@ export class WasmProcess {
   }
 
   #onExit(exit: RunnerExit): void {
+    clearTimeout(this.#idle)
     const active = this.#active.splice(0)
     const isExpected = this.#isRetired || active.some(({ session }) => session.isDone)
     const error = this.#isReady || isExpected ? undefined : startError(exit)
