@@ -36,19 +36,12 @@ export function taskLayout(task: Task): TaskLayout {
   const inputDir = SANDBOX_DIRS[task.input.directory]
   const outputDir = SANDBOX_DIRS[task.output]
   const extraFolders = extraFoldersOf(task)
-  return {
-    inputDir,
-    outputDir,
-    extraFolders,
-    env: {
-      ...SAME_EVERYWHERE,
-      ...threadCounts(task),
-      ...task.env,
-      [task.input.directory]: inputDir,
-      [task.output]: outputDir,
-      ...Object.fromEntries(extraFolders.map(({ name, value }) => [name, value]))
-    }
-  }
+  // not by spreading: that takes V8 ten times as long here
+  const env: Record<string, string> = Object.assign({}, SAME_EVERYWHERE, threadCounts(task), task.env)
+  env[task.input.directory] = inputDir
+  env[task.output] = outputDir
+  for (const { name, value } of extraFolders) env[name] = value
+  return { inputDir, outputDir, extraFolders, env }
 }
 
 /** Bytes of all files that a task is given. */

@@ -64,8 +64,9 @@ export function newCoordinatorReputation(): CoordinatorReputation {
 /** Reputation as it counts now. */
 export function faded(reputation: CoordinatorReputation, now: number): CoordinatorReputation {
   const fade = 0.5 ** (Math.max(0, now - reputation.at) / HALF_LIFE_MS)
-  const counts = Object.fromEntries(DEEDS.map(deed => [deed, reputation[deed] * fade])) as unknown as Deeds
-  return { ...counts, at: Math.max(now, reputation.at) }
+  const counts = { ...NO_DEEDS, at: Math.max(now, reputation.at) }
+  for (const deed of DEEDS) counts[deed] = reputation[deed] * fade
+  return counts
 }
 
 const DEEDS = Object.keys(NO_DEEDS) as readonly (keyof Deeds)[]
