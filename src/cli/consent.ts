@@ -13,6 +13,7 @@ import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import type { Recipe } from '../images/recipes/recipe.ts'
 import { addressOf, isRemote } from '../model/address.ts'
 import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
+import { MONEY_SETTINGS } from '../model/bytechip.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheFolder, clusterFile, clusterFolder, configFolder, dataFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
@@ -220,18 +221,23 @@ export async function requireTrustToShare(
 }
 
 /**
- * Asks before a template from a file decides where data comes from or goes to, perhaps with secrets of this user.
+ * Asks before a template from a file decides where data comes from or goes to, perhaps with secrets of this user, or
+ * what a job may cost.
  * @throws NS_E_ISOLATION without a yes
  */
 export async function requireTrustInTemplate(
   file: string,
-  { dataSource, dataDestination }: Pick<Template, 'dataSource' | 'dataDestination'>
+  { dataSource, dataDestination, config = {} }: Partial<Template>
 ): Promise<void> {
   const places = [dataSource, dataDestination].flatMap(place =>
     place !== undefined && isRemote(place) ? [placeText(place)] : []
   )
-  if (places.length === 0) return
-  await askForTrust(file, `may send results and secrets of yours to ${[...new Set(places)].join(' and ')}`)
+  const money = MONEY_SETTINGS.filter(name => name in config)
+  const deeds = [
+    ...(places.length === 0 ? [] : [`may send results and secrets of yours to ${[...new Set(places)].join(' and ')}`]),
+    ...(money.length === 0 ? [] : [`sets ${money.join(', ')}: it decides what you pay and how results are checked`])
+  ]
+  if (deeds.length > 0) await askForTrust(file, deeds.join('; it '))
 }
 
 /** With the server, where it names one: the bucket may have the name of one of the user's. */

@@ -46,6 +46,9 @@ export function unitsOf(byc: number): bigint {
   return parseByc(byc.toFixed(9))
 }
 
+/** What decides the cost of a job and how sure its results are, as commands spell it. */
+export const MONEY_SETTINGS = ['budget', 'maxPrice', 'replicas', 'confidence', 'estimate'] as const
+
 /**
  * Settings that say nothing of prices. A list of the others would not do: the API takes each in many spellings, and
  * below a further `config` too.

@@ -6,6 +6,7 @@ import { basename, dirname, join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { requestOf } from '../../src/api/client/run-request.ts'
+import type { JobOptions } from '../../src/cli/job/job-options.ts'
 import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
 import { startService } from '../sources/service.ts'
 import { folder } from '../support/folder.ts'
@@ -64,6 +65,23 @@ describe('a job whose app has a template', () => {
     expect(config).toEqual({ trust: 'private', retries: 1 })
     const unset = await requestOf(client, { app: dir, config: { trust: undefined } })
     expect(unset.config).toEqual({ trust: 'private' })
+  })
+
+  it('keeps to the budget and the checks of a template that is named, and of no other', async () => {
+    const dir = await app()
+    const [template, config] = [join(dir, 'template.json'), { budget: '2', maxPrice: '0.1', replicas: 3 }]
+    await writeFile(template, JSON.stringify({ ...TEMPLATE, config }))
+    const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
+    const sent = async (options: JobOptions) =>
+      (await uploadJob(client, await prepareJob({ app: dir, ...options }), new AbortController().signal)).config
+    expect(await sent({})).toEqual({})
+    expect(await sent({ template })).toEqual(config)
+    expect(await sent({ template, budget: '1', confidence: 99.9 })).toEqual({
+      budget: '1',
+      maxPrice: '0.1',
+      confidence: 99.9
+    })
+    expect((await prepareJob({ app: dir, template })).fromTemplate).toContain('budget 2, maxPrice 0.1, replicas 3')
   })
 
   it('is run as the stored template says that is named, whatever lies here or in the app', async () => {

@@ -133,6 +133,13 @@ it("a stranger's template sends no results and secrets elsewhere before its user
   await prepareJob({ template })
 })
 
+it('nor does it decide what a job costs, or that one worker is believed', async () => {
+  const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', config: { budget: '9999', replicas: 1 } } })
+  type('n\n')
+  await expect(prepareJob({ template: join(files, 'theirs.json') })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  expect(told).toContain('sets budget, replicas')
+})
+
 it("a stranger's app that is tried here gets not the internet, and no other file as its example", async () => {
   const manifest = { name: 'xy', version: '1.0', type: 'app', platform: 'host', platform_config: { network: 'egress' } }
   const app = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'example/params.json': {} })

@@ -8,6 +8,7 @@ import { normaliseTemplate, readTemplate } from '../../blocks/template.ts'
 import { readBlockWithPackages } from '../../execution/python/python-packages.ts'
 import { builtinEngines } from '../../engines/engines.ts'
 import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
+import { MONEY_SETTINGS } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
 import { blockToSend, uploadInput } from '../connection.ts'
@@ -126,6 +127,18 @@ function paramsOf(template: Template | undefined, options: JobOptions, typed: Pa
   return { app: params.app, partitioner: left('partitioner'), assembler: left('assembler') }
 }
 
+/** What a template may set of a job. That in the folder of an app has nothing about money. */
+const SETTINGS = ['taskTimeout', 'jobTimeout', 'retries', 'trust', ...MONEY_SETTINGS] as const
+
+/** The template's settings, as far as nothing that was typed replaces them. */
+function settingsOf(template: Template | undefined, options: JobOptions): Record<string, unknown> {
+  const left = SETTINGS.filter(
+    // a number of replicas would take the place of the confidence
+    name => options[name] === undefined && !(name === 'replicas' && options.confidence !== undefined)
+  )
+  return pick(template?.config ?? {}, left)
+}
+
 /** "cut by lines, 1000 a chunk: from hello/template.json" */
 function templateLine(template: Template, params: Params, options: JobOptions, file: string): string | undefined {
   const isTyped = (owner: keyof Params, name: string): boolean =>
@@ -139,9 +152,6 @@ function templateLine(template: Template, params: Params, options: JobOptions, f
       })
   const isUsed = (kind: 'partitioner' | 'assembler'): boolean =>
     options[kind] === undefined && template[kind] !== 'passthrough'
-  const limits = (['taskTimeout', 'jobTimeout', 'retries', 'trust'] as const).filter(
-    name => template.config[name] !== undefined && options[name] === undefined
-  )
   const places = [
     ['input of', options.input === undefined ? remote(template.dataSource) : undefined],
     ['result to', options.out === undefined ? remote(template.dataDestination) : undefined]
@@ -155,7 +165,7 @@ function templateLine(template: Template, params: Params, options: JobOptions, f
     ...(isUsed('assembler') ? [`joined by ${template.assembler}`] : []),
     ...settings('assembler'),
     ...settings('app').map(text => `app: ${text}`),
-    ...limits.map(name => `${name} ${template.config[name] ?? ''}`)
+    ...Object.entries(settingsOf(template, options)).map(([name, value]) => `${name} ${String(value)}`)
   ]
   return parts.length === 0 ? undefined : `${parts.join(', ')}: from ${file}`
 }
@@ -224,21 +234,9 @@ export async function uploadJob(client: Nightshift, job: PreparedJob, signal: Ab
     dataSource,
     dataDestination,
     config: {
-      ...pick(template?.config ?? {}, ['taskTimeout', 'jobTimeout', 'retries', 'isTestJob', 'trust']),
-      ...pick(options, [
-        'replicas',
-        'confidence',
-        'trust',
-        'retries',
-        'taskTimeout',
-        'jobTimeout',
-        'budget',
-        'maxPrice',
-        'estimate',
-        'priority',
-        'allowWasm',
-        'allowPartial'
-      ])
+      ...pick(template?.config ?? {}, ['isTestJob']),
+      ...settingsOf(template, options),
+      ...pick(options, [...SETTINGS, 'priority', 'allowWasm', 'allowPartial'])
     }
   }
 }
