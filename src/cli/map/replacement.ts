@@ -161,6 +161,7 @@ function shellLine(parts: readonly Piece[]): string {
         open = place.open
         return place.backslash === undefined || i === parts.length - 1 ? piece : piece.slice(0, -1) + place.backslash
       }
+      checkQuotable(piece, plain.slice(0, i).join(''), texts)
       const before = parts[i - 1]
       const start = isQuote(open.at(-1)) ? /(^|[\s<>|&;(])["']$/ : /[\s<>|&;(]$/
       const isStart = before === undefined || (typeof before === 'string' && start.test(before))
@@ -179,6 +180,35 @@ function shellLine(parts: readonly Piece[]): string {
       })
   }
   return line
+}
+
+/** Runs nothing, even where its quotes are the wrong ones. */
+const HARMLESS = /^[\p{L}\p{M}\p{N} _@%+=:,./-]*$/u
+/** Quotes have rules of their own within a `${…}`. One that is plain and has ended does no harm. */
+const EXPANSION = /\$\{(?![^'"`\\\s(){}]*\})/
+/** So they have within this one. */
+const ESCAPES = "$'"
+
+/**
+ * Refuses values that could run where `readShell` may be wrong about the quotes.
+ * @param start of the line, up to these values
+ */
+function checkQuotable(values: readonly Value[], start: string, texts: readonly RegExpExecArray[]): void {
+  const risky = values.find(({ text }) => !HARMLESS.test(text))
+  if (risky === undefined) return
+  const isRead = (at: number): boolean =>
+    texts.some(({ index, indices }) => {
+      const [from, to] = indices?.[4] ?? [0, 0]
+      return at === index ? !isQuote(placeBehind(start.slice(0, at), []).open.at(-1)) : from <= at && at < to
+    })
+  const unread = [...start.matchAll(/(?<!<)<<(?!<)(?=.*\n)/g)].find(({ index }) => !isRead(index))
+  const isEscaped = placeBehind(start, texts).open.includes(ESCAPES)
+  const from = unread?.index ?? (isEscaped ? start.lastIndexOf(ESCAPES) : start.search(EXPANSION))
+  if (from < 0) return
+  const [value, form] = [risky.text, start.slice(from)].map(text => JSON.stringify(text.slice(0, 40)))
+  throw new NightshiftError('NS_E_USAGE', `the value ${value} cannot be quoted safely behind ${form}`, {
+    remedy: 'begin the line with v={}; and write "$v" in that place'
+  })
 }
 
 interface Place {
@@ -224,14 +254,21 @@ function readShell(text: string, open: string[]): boolean {
   for (; i < text.length; i++) {
     const sign = text.charAt(i)
     const end = open.at(-1)
-    if (sign === end) open.pop()
+    // a shell looks for the end of backquotes first, whatever is open within them
+    if (sign === '`' && open.includes(sign)) open.length = open.indexOf(sign)
+    else if (sign === '\\' && open.includes('`') && /[\\`]/.test(text.charAt(i + 1))) i++
+    else if (sign === end || (sign === "'" && end === ESCAPES)) open.pop()
     else if (end === "'" || end === '\n') continue
     else if (sign === '\\') i++
+    else if (end === ESCAPES) continue
     else if (sign === '`' || (sign === '"' && !isText(end))) open.push(sign)
     else if (sign === '(' && (!isText(end) || text[i - 1] === '$')) open.push(')')
     else if (isText(end)) continue
-    else if (sign === '$') i += /^'(?:[^'\\]|\\.)*'/s.exec(text.slice(i + 1))?.[0].length ?? 0
-    else if (sign === "'") open.push(sign)
+    else if (text.startsWith('$$', i)) i++
+    else if (text.startsWith(ESCAPES, i)) {
+      open.push(ESCAPES)
+      i++
+    } else if (sign === "'") open.push(sign)
     else if (sign === '#' && /(^|\n|(?<!\\)[\s;&|(])$/.test(text.slice(0, i))) open.push('\n')
     // the bracket behind one of its patterns ends no command
     else if (isCommand('case', text, i)) open.push('esac')
@@ -255,7 +292,7 @@ function quotedWithin(open: readonly string[], text: string): string {
   if (end === '\n') return text.replaceAll('\n', ' ').replaceAll(/[\\$`]/g, '\\$&')
   let safe = text.replaceAll(/['"\\$`]/g, `'\\$&'`).replaceAll('\n', `'"\n"'`)
   if (end === '"') safe = text.replaceAll(/["\\$`]/g, '\\$&').replaceAll('\n', `"'\n'"`)
-  else if (end !== "'") safe = PLAIN.test(text) ? text : `'${safe}'`
+  else if (end !== "'" && end !== ESCAPES) safe = PLAIN.test(text) ? text : `'${safe}'`
   // a command between backquotes is read twice
   for (const sign of open) if (sign === '`') safe = safe.replaceAll(/[\\$`]/g, '\\$&')
   return safe

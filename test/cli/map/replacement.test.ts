@@ -136,6 +136,10 @@ it.each([
   'printf %s "C:\\{}"',
   "cat <<E\n# {}\n'${}'\nE",
   'cat <<E\n# ${}\nE',
+  'printf %s `echo a # b` {}',
+  'X=a.b; printf %s "${X%.*}" {}',
+  "cat <<E\ncout << x\nE\nprintf %s 'a << b' {}",
+  "grep -c '^$' /dev/null; printf %s {}",
   'printf %s ${}',
   'printf %s "${}"'
 ])('no value runs anything where its quotes mean something else: %s', words => {
@@ -153,6 +157,21 @@ it.each([
     const [, , line = ''] = filled([words], args(hard))
     expect(spawnSync('bash', ['-c', line], { encoding: 'utf8' }).stdout, hard).not.toContain('RUN')
   }
+})
+
+it.each([
+  'echo "${X#{}}"',
+  'echo "${X/a/{}}"',
+  `echo "\${X:-"it's"}" {}`,
+  'echo ${X:-a #b} {}',
+  "echo $'a\\'{}'",
+  "cat <<A; cat <<E\nx\nA\nit's\nE\necho {}",
+  "cat <<'E F'\nit's\nE F\necho {}",
+  "echo '<<E\n'\nE\n{}"
+])('a value with signs of the shell is refused where its quotes are in doubt: %s', words => {
+  expect(() => filled([words], args('<(id)'))).toThrow('cannot be quoted safely')
+  expect(filled([words], args('für dich.txt'))[2]).toContain('für dich.txt')
+  expect(filled([`v={}; ${words.replace('{}', '"$v"')}`], args('<(id)'))[2]).toContain("v='<(id)'; ")
 })
 
 it('no value ends a text, whose further lines would run', () => {
