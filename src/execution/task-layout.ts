@@ -77,7 +77,8 @@ const SAME_EVERYWHERE = {
   LANG: 'C.UTF-8',
   LC_ALL: 'C.UTF-8',
   PYTHONHASHSEED: '0',
-  SOURCE_DATE_EPOCH: '0',
+  // the start of 1980: ZIP has no earlier time
+  SOURCE_DATE_EPOCH: '315532800',
   TZ: 'UTC'
 } as const
 

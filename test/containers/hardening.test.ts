@@ -45,7 +45,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     for (const quiet of [
       'TZ=UTC',
       'LANG=C.UTF-8',
-      'SOURCE_DATE_EPOCH=0',
+      'SOURCE_DATE_EPOCH=315532800',
       'PYTHONHASHSEED=0',
       'HOSTNAME=nightshift',
       'OMP_NUM_THREADS=1',

@@ -10,7 +10,7 @@ const QUIET = {
   TZ: 'UTC',
   LANG: 'C.UTF-8',
   LC_ALL: 'C.UTF-8',
-  SOURCE_DATE_EPOCH: '0',
+  SOURCE_DATE_EPOCH: '315532800',
   PYTHONHASHSEED: '0',
   HOSTNAME: 'nightshift',
   HOME: '/tmp',

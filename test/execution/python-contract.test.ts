@@ -43,6 +43,16 @@ open(os.environ['TASK_RESULTS_DIR'] + '/__proto__', 'w').write('x')`
     expect([...files.keys()]).toEqual(['__proto__'])
   })
 
+  it('writes ZIP archives, whose times begin in 1980', async () => {
+    const source = `import io, zipfile
+with zipfile.ZipFile(io.BytesIO(), 'w') as archive:
+    archive.writestr('a', 'text')
+    archive.write('main.py')
+print(archive.getinfo('a').date_time)`
+    const { outcome } = await run(executor, pythonTask(source))
+    expect(outcome.logs).toMatchObject({ stdout: '(1980, 1, 1, 0, 0, 0)\n', stderr: '' })
+  })
+
   it('tells a name that begins with a byte order mark from the same without it', async () => {
     const source = `import os
 os.chdir(os.environ['RESULT_DIR'])
