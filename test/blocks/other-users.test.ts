@@ -111,6 +111,21 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     expect((await stat(join(theirs, 'data'))).nlink).toBe(2)
   })
 
+  it.each([
+    { which: 'of theirs', uid: 65534, mode: 0o644 },
+    { which: 'that their group may write to', uid: 0, mode: 0o664 }
+  ])('has the coordinator read no file $which in place, as they can change it unseen', async ({ uid, mode }) => {
+    const { home, theirs } = await folders()
+    const data = join(theirs, 'data')
+    await mkdir(join(home, 'lent'))
+    await writeFile(data, Buffer.alloc(16 * 1024 ** 2))
+    await chown(data, uid, 65534)
+    await chmod(data, mode)
+    await chmod(theirs, 0o755)
+    expect(await placeFile(home, (await openSource(data)).files[0]!)).toBeUndefined()
+    expect(await readdir(join(home, 'lent'))).toEqual([])
+  })
+
   it('leads to no folder and no parameters of this user', async () => {
     const { home, theirs } = await folders()
     await symlink(home, join(theirs, 'data'))

@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { BlobRef } from '../../model/services.ts'
-import { isLedAway, openChecked, withHeldFolder } from '../../util/files/other-users.ts'
+import { isLedAway, openChecked, openToOthers, withHeldFolder } from '../../util/files/other-users.ts'
+import { teamFoldersAlong } from '../../util/files/team-folders.ts'
 import { lentFolder } from '../../util/paths.ts'
 import type { ApiClient } from './api-client.ts'
 
@@ -36,6 +37,9 @@ export async function placeFile(
   try {
     // with a second name it stays when its owner removes or replaces it; on another disk it can only be pointed to
     await withHeldFolder(path, async held => await link(held, place).catch(async () => await symlink(path, place)))
+    // they could change it unseen for later jobs with the same input, and keep all threads of the node waiting for it
+    if ((await openToOthers(place)) !== undefined || (await teamFoldersAlong(path)).includes(path))
+      throw new Error('another user can change it')
     // as the coordinator will
     await (await openChecked(place)).close()
   } catch {
