@@ -7,6 +7,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { ApiClient } from '../api/client/api-client.ts'
 import { type Endpoint, readEndpoint } from '../api/endpoint.ts'
+import { processWords } from '../execution/processes.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import { builtProgram } from '../util/program-files.ts'
@@ -107,7 +108,7 @@ export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>):
 
 /** How a process was called. After a restart of the machine any other may have its number. */
 async function wordsOf(pid: number): Promise<{ readonly includes: (word: string) => boolean }> {
-  if (process.platform === 'linux') return (await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')).split('\0')
+  if (process.platform === 'linux') return await processWords(pid)
   const list = promisify(execFile)('ps', ['-ww', '-o', 'args=', '-p', String(pid)])
   return await list.then(
     ({ stdout }) => stdout,

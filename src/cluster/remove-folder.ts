@@ -1,8 +1,9 @@
 import { existsSync } from 'node:fs'
-import { readdir, readFile, stat } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { abortable, connectEngine, findSocket, removeLeftovers } from '../execution/containers/engine.ts'
+import { processWords } from '../execution/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import { removeTree } from '../util/files/remove-tree.ts'
@@ -44,7 +45,7 @@ async function nodesBelow(dir: string): Promise<readonly { readonly pid: number;
     pids.map(async pid => {
       // any user can give these words to many processes that do not end, and root would wait for each
       if ((await stat(`/proc/${pid}`).catch(() => undefined))?.uid !== process.geteuid?.()) return []
-      const argv = (await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')).split('\0')
+      const argv = await processWords(pid)
       const dataDir = argv[argv.indexOf('--data') + 1] ?? ''
       return argv.includes('--data') && dataDir.startsWith(dir + sep) ? [{ pid: Number(pid), dataDir }] : []
     })

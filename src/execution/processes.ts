@@ -1,6 +1,7 @@
-import { readFileSync } from 'node:fs'
+import { createReadStream, readFileSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { setPriority } from 'node:os'
+import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 
 /** The id of a process and the time of its start, because the system gives its id to a later process. */
@@ -102,4 +103,13 @@ export function processorShares(niceness: number, usual: number): number {
 /** What Linux tells of a process in one of its files, such as `status`; undefined when the process has ended. */
 export async function processFile(pid: number | string, file: string): Promise<string | undefined> {
   return await readFile(`/proc/${pid}/${file}`, 'utf8').catch(() => undefined)
+}
+
+/** Of the words of a process. Any can give itself gigabytes of them, at no cost to itself. */
+const MOST_WORDS_BYTES = 256 * 1024
+
+/** How Linux says that a process was called. */
+export async function processWords(pid: number | string): Promise<readonly string[]> {
+  const start = createReadStream(`/proc/${pid}/cmdline`, { end: MOST_WORDS_BYTES })
+  return (await text(start).catch(() => '')).split('\0')
 }

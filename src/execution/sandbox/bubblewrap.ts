@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { promisify } from 'node:util'
-import { processFile, signalProcess } from '../processes.ts'
+import { processFile, processWords, signalProcess } from '../processes.ts'
 
 const run = promisify(execFile)
 
@@ -84,15 +84,20 @@ export async function endLeftSandboxes(): Promise<number> {
   return left.filter(pid => pid !== undefined && signalProcess(pid, 'SIGKILL')).length
 }
 
+/** Whose sandboxes are those of this user: root starts containers as nobody. */
+const USERS = process.getuid?.() === 0 ? ['0', NOBODY] : [String(process.getuid?.())]
+
 /** Whether the process waits inside a sandbox of a node for a bubblewrap that has ended. */
 async function isLeft(pid: string): Promise<boolean> {
-  const [name = '', parent = '', ids = ''] = await statusOf(pid)
+  const [name = '', parent = '', user = '', ids = ''] = await statusOf(pid)
+  // any user can give a process that name, and keep those waiting who ask for its words
+  if (!USERS.includes(user)) return false
   // inside, a process has a second id
   if (name !== 'bwrap' || !ids.includes('\t') || (await statusOf(parent))[0] === 'bwrap') return false
-  return (await processFile(pid, 'cmdline'))?.includes(`--hostname\0${HOSTNAME}\0`) === true
+  return (await processWords(pid)).some((word, i, words) => word === '--hostname' && words[i + 1] === HOSTNAME)
 }
 
 async function statusOf(pid: string): Promise<readonly string[]> {
   const status = (await processFile(pid, 'status')) ?? ''
-  return /^Name:\t(.*)$[^]*^PPid:\t(.*)$[^]*^NSpid:\t(.*)$/m.exec(status)?.slice(1) ?? []
+  return /^Name:\t(.*)$[^]*^PPid:\t(.*)$[^]*^Uid:\t(\d+)[^]*^NSpid:\t(.*)$/m.exec(status)?.slice(1) ?? []
 }

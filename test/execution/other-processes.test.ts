@@ -1,0 +1,36 @@
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { chmod, copyFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { processWords } from '../../src/execution/processes.ts'
+import { endLeftSandboxes } from '../../src/execution/sandbox/bubblewrap.ts'
+import { folder } from '../support/folder.ts'
+
+const canPose = process.getuid?.() === 0 && spawnSync('unshare', ['-pf', 'setpriv', '--version']).status === 0
+
+it.runIf(canPose)('a node that starts does not look into what another user calls a sandbox', async () => {
+  const dir = await folder()
+  await chmod(dir, 0o755)
+  await copyFile('/bin/sh', join(dir, 'bwrap'))
+  const posing = [join(dir, 'bwrap'), '-c', 'echo; read line; echo alive', '--hostname', 'nightshift']
+  const child = spawn('unshare', ['-pf', 'setpriv', '--reuid', '65533', ...posing])
+  onTestFinished(() => void child.stdin.destroy())
+  await once(child.stdout, 'data')
+  await endLeftSandboxes()
+  child.stdin.on('error', () => undefined).end('\n')
+  expect((await child.stdout.toArray()).join('')).toBe('alive\n')
+})
+
+it.runIf(process.platform === 'linux')(
+  'only the first words of a process are read, as it can have gigabytes',
+  async () => {
+    const long = Array.from({ length: 8 }, () => 'x'.repeat(100_000))
+    const child = spawn('/bin/sh', ['-c', 'echo; read line', ...long])
+    onTestFinished(() => void child.kill())
+    await once(child.stdout, 'data')
+    const words = await processWords(child.pid!)
+    expect(words.slice(0, 2)).toEqual(['/bin/sh', '-c'])
+    expect(words.join('').length).toBeLessThan(300_000)
+  }
+)
