@@ -1,6 +1,6 @@
 import { existsSync, openSync } from 'node:fs'
 import { mkdir, readFile, realpath, stat } from 'node:fs/promises'
-import { basename, delimiter, dirname, join, relative, resolve } from 'node:path'
+import { basename, delimiter, dirname, isAbsolute, join, relative, resolve } from 'node:path'
 import { createInterface } from 'node:readline/promises'
 import { ReadStream } from 'node:tty'
 import { isDeepStrictEqual } from 'node:util'
@@ -221,19 +221,21 @@ export async function requireTrustToShare(
 }
 
 /**
- * Asks before a template from a file decides where data comes from or goes to, perhaps with secrets of this user, or
- * what a job may cost.
+ * Asks before a template from a file decides where data comes from or goes to, perhaps with secrets of this user, what
+ * a job may cost, or that a folder from elsewhere is sent.
  * @throws NS_E_ISOLATION without a yes
  */
 export async function requireTrustInTemplate(
   file: string,
-  { dataSource, dataDestination, config = {} }: Partial<Template>
+  { app = '', partitioner = '', assembler = '', dataSource, dataDestination, config = {} }: Partial<Template>
 ): Promise<void> {
   const places = [dataSource, dataDestination].flatMap(place =>
     place !== undefined && isRemote(place) ? [placeText(place)] : []
   )
   const money = MONEY_SETTINGS.filter(name => name in config)
+  const away = [app, partitioner, assembler].filter(name => isAbsolute(name) || name.split(/[/\\]/).includes('..'))
   const deeds = [
+    ...away.map(name => `names the folder ${name}: any worker could get its files`),
     ...(places.length === 0 ? [] : [`may send results and secrets of yours to ${[...new Set(places)].join(' and ')}`]),
     ...(money.length === 0 ? [] : [`sets ${money.join(', ')}: it decides what you pay and how results are checked`])
   ]

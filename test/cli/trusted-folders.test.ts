@@ -140,6 +140,18 @@ it('nor does it decide what a job costs, or that one worker is believed', async 
   expect(told).toContain('sets budget, replicas')
 })
 
+it('nor does it have a folder from elsewhere sent, also where it comes with an app', async () => {
+  const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
+  const template = { id: 'x', app: 'xy', partitioner: './../mine' }
+  const app = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'template.json': template })
+  const pulled = join(await folder({ 'pulled.json': { id: 'x', app } }), 'pulled.json')
+  for (const options of [{ app }, { template: pulled }]) {
+    type('n\n')
+    await expect(prepareJob(options)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  }
+  for (const name of ['./../mine', app]) expect(told).toContain(`names the folder ${name}`)
+})
+
 it("a stranger's app that is tried here gets not the internet, and no other file as its example", async () => {
   const manifest = { name: 'xy', version: '1.0', type: 'app', platform: 'host', platform_config: { network: 'egress' } }
   const app = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'example/params.json': {} })

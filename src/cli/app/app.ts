@@ -27,6 +27,7 @@ import { type CommandOptions, printResult, printRows, say } from '../output.ts'
 import {
   requireTrustInBlock,
   requireTrustInPackages,
+  requireTrustInTemplate,
   requireTrustToReplace,
   requireTrustToSend,
   showsName,
@@ -247,6 +248,7 @@ async function withPushedEngines(
 ): Promise<BlockFolder> {
   if (folder.template === undefined) return folder
   const template = { ...folder.template }
+  await requireTrustInTemplate(join(folder.dir, 'template.json'), { ...template, app: undefined })
   for (const kind of ['partitioner', 'assembler'] as const)
     if (template[kind].startsWith('./')) {
       const engine = await blockToSend(client, await readBlock(join(folder.dir, template[kind]), kind), command)

@@ -48,6 +48,7 @@ export async function prepareJob(options: JobOptions): Promise<PreparedJob> {
   const app = await blockOf(options.app, appName, 'app')
   const template = named ?? (typeof app === 'string' ? undefined : app.template)
   const file = options.template ?? (typeof app === 'string' ? undefined : join(app.dir, 'template.json'))
+  if (named === undefined && file !== undefined) await requireTrustInTemplate(file, { ...template, app: undefined })
   const typed = mergeParams({ partitioner: {}, app: {}, assembler: {} }, options.param ?? [])
   const defaults = paramsOf(template, options, typed)
   return {
