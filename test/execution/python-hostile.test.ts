@@ -256,6 +256,20 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect(outcome).toMatchObject({ code: 'TIMEOUT' })
   })
 
+  it.runIf(isFirst)('has no time beyond its limit while its node reads empty files for it', async () => {
+    const files = [{ path: 'data.bin', size: 0, content: () => new Promise<never>(() => undefined) }]
+    const change = { input: { directory: 'TASK_DIR', files }, limits: { wallMs: 200 } } as const
+    const { outcome } = await run(executor, pythonTask('while True: pass', change), deadline(30_000))
+    expect(outcome).toMatchObject({ code: 'TIMEOUT' })
+  })
+
+  it.runIf(isFirst)('has no time beyond its limit by a file that is longer than was said', async () => {
+    const files = [{ path: 'data.bin', size: 1, content: () => Promise.resolve(Buffer.alloc(4 * 1024 * 1024)) }]
+    const change = { input: { directory: 'TASK_DIR', files }, limits: { wallMs: 200 } } as const
+    const { outcome } = await run(executor, pythonTask('while True: pass', change), deadline(30_000))
+    expect(outcome).toMatchObject({ code: 'INPUT_UNAVAILABLE' })
+  })
+
   it.each(['', 'os.symlink("/", "/results")'])('is to blame where it removes its folder for results %s', async then => {
     const { outcome } = await run(executor, pythonTask(`import os\nos.rmdir("/results")\n${then}`))
     expect(outcome).toMatchObject({ failureClass: 'app', code: 'OUTPUT_INVALID' })

@@ -98,6 +98,8 @@ export class RunnerProcess {
   /**
    * Sends a task, after those of earlier calls. Returns undefined when all of it is in the pipe already. Rejects when
    * an input cannot be read from this machine; the runner must be killed then.
+   *
+   * It waits for nothing after the last byte that the header announces: the app begins with that, its clock only here.
    */
   send({ header, contents }: TaskMessage): Promise<void> | undefined {
     const head = Buffer.from(JSON.stringify(header))
@@ -117,7 +119,10 @@ export class RunnerProcess {
       await this.#write(length)
       await this.#write(head)
       for (const file of contents) {
+        if (file.size === 0) continue
         const content = await readContent(file)
+        if (content instanceof Uint8Array && content.byteLength !== file.size)
+          throw new Error(`has ${content.byteLength} bytes, ${file.size} were announced`)
         await (content instanceof Uint8Array ? this.#write(content) : this.#stream(content.hostPath, file.size))
       }
     })
@@ -250,7 +255,8 @@ export class RunnerProcess {
         left -= bytesRead
       }
     } finally {
-      await file.close()
+      // see `send`; it was only read, so nothing is lost where this fails
+      file.close().catch(() => undefined)
     }
   }
 
