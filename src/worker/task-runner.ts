@@ -152,14 +152,17 @@ export class TaskRunner {
     const { blobs, transport, locks, given, isOwn } = this.#services
     const { sha256 } = ref
     await locks.lock(owner, sha256)
-    const size = await blobs.size(sha256)
+    let size = await blobs.size(sha256)
     const mayUse = isOwn(coordinator) || given.has(coordinator, sha256)
     if (size === undefined || !mayUse) {
       // fetched although it is here, or has come from another coordinator just now
       const again = { has: () => Promise.resolve(false), put: blobs.put.bind(blobs) }
       await transport.fetch(coordinator, { sha256, size: ref.size }, mayUse ? blobs : again, signal)
       given.add(coordinator, sha256)
-    } else if (size !== ref.size)
+      // what has come in another way meanwhile was not fetched, and nothing has compared its size
+      size = await blobs.size(sha256)
+    }
+    if (size !== ref.size)
       throw new NightshiftError(
         'NS_E_PROTOCOL',
         `content ${sha256.slice(0, 12)} has ${size} bytes, the coordinator says ${ref.size}`

@@ -84,6 +84,18 @@ describe('a worker that runs what a stranger asks', () => {
     expect(await isOwnIn('', 'egress')).toBeUndefined()
   })
 
+  it('believes no size of a file that another task brings just while it is asked for', async () => {
+    const content = Buffer.from('longer than is said')
+    const { sha256 } = await stores.there.put(content)
+    stores.given.add('coordinator', sha256)
+    stores.onFetch = async ref => {
+      if (ref.sha256 === sha256) await stores.here.put(content)
+    }
+    const spec = await stores.spec({ files: [{ path: 'app.wasm', sha256, size: 1 }] })
+    expect(await stores.run(await stores.attempt(0, spec))).toMatchObject({ code: 'SPEC_INVALID' })
+    expect(stores.tasks).toEqual([])
+  })
+
   it('lets its results take no more than its disk has room for, and gives back what needs more', async () => {
     stores.roomBytes = 500
     stores.outcome = appFailed('OUTPUT_EXCEEDED', 'wrote more than 500 bytes')
