@@ -63,6 +63,12 @@ describe.runIf(process.platform === 'linux')('an app that has taken its runner o
     expect(session.onFrame(kind, Buffer.alloc(bytes))).toBe(true)
   })
 
+  it('tells no processor time that its worker could not put into a message', async () => {
+    const session = begin(60_000)
+    session.onFrame(FRAME.done, Buffer.from(JSON.stringify({ exit: 0, cpuMs: 1e300 })))
+    expect(await session.finish()).toMatchObject({ ok: true, usage: { cpuMs: 0 } })
+  })
+
   it('is charged for the tables of memory that it only reads', async () => {
     // each look takes a page of the kernel, and none of its own
     const script = `

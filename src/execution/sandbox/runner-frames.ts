@@ -79,7 +79,7 @@ export function parseDone(payload: Buffer): DoneReport {
     exit,
     ...(stop === undefined ? {} : { stop: stop as StopKind }),
     ...(typeof message === 'string' ? { message: message.slice(0, MESSAGE_CHARS) } : {}),
-    cpuMs: typeof cpuMs === 'number' && cpuMs >= 0 && Number.isFinite(cpuMs) ? cpuMs : 0,
+    cpuMs: typeof cpuMs === 'number' && cpuMs >= 0 && cpuMs <= Number.MAX_SAFE_INTEGER ? cpuMs : 0,
     peakBytes: isCount(peakBytes) ? peakBytes : 0
   }
 }
