@@ -1,15 +1,18 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import { LIMITS } from '../model/limits.ts'
 import type { Clock } from '../model/services.ts'
-import { Frame, type Hello, type Message } from '../protocol/control.ts'
+import type { Hello, Message } from '../protocol/control.ts'
 import { isPeerId } from '../protocol/signing.ts'
 import type { ReceivedFrame } from '../protocol/transport.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import { TokenBucket } from '../util/token-bucket.ts'
+import type { Turns } from '../util/waiting-line.ts'
 import { encodeMessage, openFrame, weightOf } from './control-frames.ts'
+import { Outbox } from './control-outbox.ts'
+import { siteAt } from './limits/connection-places.ts'
 import { type HostRates, type Share, Throttle } from './limits/host-rates.ts'
 import { PeerFault } from './peer-faults.ts'
-import { drained, framed, StreamReader, toError, untilClosed } from './stream-io.ts'
+import { StreamReader, toError, untilClosed } from './stream-io.ts'
 
 const HELLO_DEADLINE_MS = 10_000
 const PART_DEADLINE_MS = 2_000
@@ -18,6 +21,8 @@ const READ_AHEAD_BYTES = 512 * 1024
 const HELLO_BYTES = 2 * 1024
 /** Of a stranger, see `#handOn`. */
 const MESSAGES_AT_ONCE = 32
+/** Longer frames of strangers take turns, see `#turnFor`. */
+const SHORT_FRAME_BYTES = 16 * 1024
 /** So long what a stranger has sent is still handed on after its stream has ended. */
 const LAST_WORDS_MS = 2_000
 
@@ -31,6 +36,8 @@ export interface SessionContext {
   readonly ratesOf: (peer: string) => HostRates
   /** what waits to be sent to all strangers */
   readonly backlogs: Backlogs
+  /** of the sites of strangers, to have a long frame decoded */
+  readonly longFrames: Turns
   /** called for every frame, in and out */
   readonly countFrame: () => void
 }
@@ -154,23 +161,51 @@ export class ControlSession {
     if (first.messages.length > 1) await this.#handOn(first, events)
     for (;;) {
       signal.throwIfAborted()
-      const bytes = await this.#reader.readMessage(LIMITS.frameBytes, signal)
-      if (bytes === undefined) return
-      this.heardAt = this.#context.clock.now()
-      const frame = this.#open(bytes)
+      const weight = await this.#nextFrame(events, closed)
+      if (weight === undefined) return
+      await throttle.after(weight, closed)
+    }
+  }
+
+  /**
+   * Hands the next frame on, and returns its weight; undefined at the end of the stream. This is no part of the loop: a
+   * function that waits keeps all its variables, and so the last frame for as long as the peer is silent.
+   */
+  async #nextFrame(events: SessionEvents, closed: AbortSignal): Promise<number | undefined> {
+    const length = await this.#reader.nextLength(LIMITS.frameBytes, this.#stop.signal)
+    if (length === undefined) return undefined
+    this.heardAt = this.#context.clock.now()
+    const endTurn = await this.#turnFor(length, closed)
+    if (endTurn === undefined) return undefined
+    try {
+      const frame = this.#open(await this.#reader.readExactly(length))
       this.#context.countFrame()
       if (frame.messages.some(message => message.hello !== undefined))
         throw new PeerFault('HELLO_REPEATED', 'the peer sent a second Hello')
-      await this.#handOn(frame, events)
-      await throttle.after(weightOf(frame.messages) + FRAME_WEIGHT + bytes.length / BYTES_PER_MESSAGE, closed)
+      await this.#handOn({ ...frame, bytes: length }, events)
+      return weightOf(frame.messages) + FRAME_WEIGHT + length / BYTES_PER_MESSAGE
+    } finally {
+      endTurn()
     }
+  }
+
+  /**
+   * A decoded frame can take twelve times its size. So of the strangers of a site one long frame at a time waits for a
+   * busy node; the others stay unread, where their memory is counted.
+   * @returns what ends the turn; undefined when the peer has left
+   */
+  async #turnFor(length: number, closed: AbortSignal): Promise<(() => void) | undefined> {
+    const { strangeness, longFrames } = this.#context
+    if (length <= SHORT_FRAME_BYTES || strangeness(this.peer) === 0) return () => undefined
+    const patience = closed.aborted ? deadline(LAST_WORDS_MS, this.#stop.signal) : closed
+    return await longFrames.take(siteAt(this.connection), patience)
   }
 
   /**
    * A stranger's frame goes in parts, and a busy node has it wait after each. With a whole one from each connection a
    * few hosts would have a hundred thousand messages in front of all others, for longer than bids and leases last.
    */
-  async #handOn({ peer, messages }: ReceivedFrame, { onFrame }: SessionEvents): Promise<void> {
+  async #handOn({ peer, messages, bytes = 0 }: ReceivedFrame, { onFrame }: SessionEvents): Promise<void> {
     if (this.#context.strangeness(peer) === 0) return await onFrame({ peer, messages })
     for (let at = 0; at < messages.length; at += MESSAGES_AT_ONCE) {
       // one that has left takes no place, so a host could have any number of them wait here, each with its frames
@@ -178,7 +213,8 @@ export class ControlSession {
         this.end(new Error('the peer closed its control stream'))
       // the rest must not pass for messages of the peer's next stream
       if (this.#stop.signal.aborted) return
-      await onFrame({ peer, messages: messages.slice(at, at + MESSAGES_AT_ONCE) })
+      const end = at + MESSAGES_AT_ONCE
+      await onFrame({ peer, messages: messages.slice(at, end), bytes: end < messages.length ? 0 : bytes })
     }
   }
 
@@ -243,11 +279,6 @@ function helloOf({ messages }: ReceivedFrame): Hello {
   return theirs
 }
 
-const FRAME_TARGET_BYTES = 200 * 1024
-const MESSAGE_OVERHEAD_BYTES = 6
-const STALL_MS = 60_000
-/** What a message that waits takes beside its bytes. An answer to a heartbeat has six. */
-const MESSAGE_MEMORY_BYTES = 256
 const BACKLOG_BYTES = 64 * 1024 * 1024
 
 /** The memory of unsent messages to all strangers together: each may read just enough not to count as stalled. */
@@ -265,109 +296,6 @@ export class Backlogs {
     const [longest] = this.#bytes.keys()
     longest?.end(new PeerFault('DEADLINE_PASSED', 'the peer reads too slowly, and others need the memory'))
   }
-}
-
-interface OutboxInit {
-  readonly stream: Stream
-  readonly countFrame: () => void
-  readonly signal: AbortSignal
-  /** told what the messages take that wait, bytes, until the signal aborts */
-  readonly onMemory: (bytes: number) => void
-  /** Called once, when the stream can no longer be written. */
-  readonly onError: (error: Error) => void
-}
-
-/** Unsent messages of one control stream. Those of one turn of the event loop share frames; their number is bounded. */
-class Outbox {
-  readonly #init: OutboxInit
-  #waiting: Uint8Array<ArrayBuffer>[] = []
-  #bytes = 0
-  /** of what waits, and of all that is being sent: that stays until the last of it has left */
-  #memoryBytes = 0
-  #flushing = false
-  #next: NodeJS.Immediate | undefined
-
-  constructor(init: OutboxInit) {
-    this.#init = init
-  }
-
-  /** Queues a message for the frame of this turn; false when the queue is full or the stream has ended. */
-  push(message: Uint8Array<ArrayBuffer>): boolean {
-    const size = message.length + MESSAGE_OVERHEAD_BYTES
-    if (this.#init.signal.aborted || this.#bytes + size > LIMITS.controlQueueBytes) return false
-    this.#waiting.push(message)
-    this.#bytes += size
-    this.#countMemory(this.#memoryBytes + message.length + MESSAGE_MEMORY_BYTES)
-    if (!this.#flushing) this.#schedule()
-    return true
-  }
-
-  #countMemory(bytes: number): void {
-    this.#memoryBytes = bytes
-    if (!this.#init.signal.aborted) this.#init.onMemory(bytes)
-  }
-
-  /** Sends queued messages now instead of at the end of this turn, in which the stream may end. */
-  flushNow(): void {
-    if (this.#next === undefined) return
-    clearImmediate(this.#next)
-    void this.#flush()
-  }
-
-  #schedule(): void {
-    this.#flushing = true
-    this.#next = setImmediate(() => {
-      void this.#flush()
-    })
-  }
-
-  async #flush(): Promise<void> {
-    const { stream, countFrame, signal, onError } = this.#init
-    this.#next = undefined
-    try {
-      let next = 0
-      const [batch, batchBytes] = [this.#waiting, this.#memoryBytes]
-      this.#waiting = []
-      while (next < batch.length && !signal.aborted) {
-        const end = frameEnd(batch, next)
-        const messages = batch.slice(next, end)
-        countFrame()
-        if (!stream.send(framed(Frame.encode({ messages })))) await drainedInTime(stream, signal)
-        for (const { length } of messages) this.#bytes -= length + MESSAGE_OVERHEAD_BYTES
-        next = end
-      }
-      this.#countMemory(this.#memoryBytes - batchBytes)
-    } catch (error) {
-      if (!signal.aborted) onError(toError(error))
-      return
-    }
-    this.#flushing = false
-    if (this.#waiting.length > 0 && !signal.aborted) this.#schedule()
-  }
-}
-
-async function drainedInTime(stream: Stream, signal: AbortSignal): Promise<void> {
-  const stall = new Watchdog(
-    STALL_MS,
-    () => new PeerFault('DEADLINE_PASSED', `the peer has read nothing for ${STALL_MS / 1000} s`),
-    signal
-  )
-  try {
-    await drained(stream, stall.signal)
-  } finally {
-    stall.close()
-  }
-}
-
-function frameEnd(batch: readonly Uint8Array[], from: number): number {
-  let bytes = 0
-  let end = from
-  while (end < batch.length && end - from < LIMITS.frameMessages) {
-    bytes += (batch[end]?.length ?? 0) + MESSAGE_OVERHEAD_BYTES
-    if (end > from && bytes > FRAME_TARGET_BYTES) break
-    end++
-  }
-  return end
 }
 
 /** Messages per second; a frame counts as twenty, and its bytes count too. */

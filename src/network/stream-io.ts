@@ -171,20 +171,27 @@ export class StreamReader {
    * before it reads any of the message.
    */
   async readMessage(max: number, signal?: AbortSignal): Promise<Uint8Array | undefined> {
+    const length = await this.nextLength(max, signal)
+    return length === undefined ? undefined : await this.readExactly(length, signal)
+  }
+
+  /** The same, but only its length is taken: the message is here then, and still counts as unread. */
+  async nextLength(max: number, signal?: AbortSignal): Promise<number | undefined> {
     for (let at = 0; ; at++) {
       if (!(await this.#has(at + 1, signal))) {
         if (at === 0) return undefined
         throw truncated(at + 1, at)
       }
-      if (this.#queue.at(at) < 0x80) return await this.readExactly(this.#takeLength(at + 1, max), signal)
+      if (this.#queue.at(at) < 0x80) return await this.#takeLength(at + 1, max, signal)
       if (at + 1 === LENGTH_PREFIX_BYTES)
         throw new PeerFault('FRAME_TOO_LARGE', `the length of a message takes more than ${LENGTH_PREFIX_BYTES} bytes`)
     }
   }
 
-  #takeLength(prefixBytes: number, max: number): number {
+  async #takeLength(prefixBytes: number, max: number, signal?: AbortSignal): Promise<number> {
     const length = varint.decode(this.#queue.take(prefixBytes))
     if (length > max) throw new PeerFault('FRAME_TOO_LARGE', `a message of ${length} bytes is over the limit of ${max}`)
+    if (!(await this.#has(length, signal))) throw truncated(length, this.#queue.length)
     return length
   }
 }

@@ -3,6 +3,7 @@ import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
+import { Turns } from '../util/waiting-line.ts'
 import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress, withRelays } from './addresses.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
@@ -154,6 +155,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       // behind a relay or a proxy all have one address, and a new connection goes on with what an old one there owes
       ratesOf: peer => (isKnown(peer) || dialer.isTold(peer) ? knownRates : strangerRates),
       backlogs: new Backlogs(),
+      longFrames: new Turns(),
       countFrame: () => {
         frames++
       }

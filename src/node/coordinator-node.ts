@@ -259,7 +259,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
           onPeerDown: peer => post({ kind: 'peer-down', peer }),
           onFrame: async frame => {
             receiver.receive(frame)
-            await loop.room()
+            await loop.room(frame.bytes)
           }
         },
         log

@@ -11,6 +11,8 @@ const TURN_EVENTS = 512
 const LONG_TURN = { events: 32, ms: 8 }
 /** Beyond so many events that wait, nothing more is read from peers until they were taken. */
 const MOST_WAITING = 2048
+/** The same for the frames that they came in, bytes: a single message can take megabytes. */
+const MOST_WAITING_BYTES = 4 * 1024 * 1024
 
 /** A turn is decided in memory, then written to disk; only then its messages are sent. */
 type TurnPhase = 'decided' | 'written' | 'sent'
@@ -58,6 +60,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
   readonly #log: Logger
   readonly #onFatal: (error: Error) => void
   #queue: Queued<E>[] = []
+  #waitingBytes = 0
   #running: Promise<void> | undefined
   #writing: Promise<void> = Promise.resolve()
   #closed: Error | undefined
@@ -98,10 +101,14 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
   /**
    * Resolves at once while few events wait, else when those that wait now have been taken. To be awaited before more is
    * read from a peer: one that sends faster than events are taken would fill the memory, and keep all others waiting.
+   * @param bytes of the frame that the last events came in
    */
-  async room(): Promise<void> {
+  async room(bytes = 0): Promise<void> {
     const last = this.#queue.at(-1)
-    if (last === undefined || this.#queue.length <= MOST_WAITING) return
+    if (last === undefined) return
+    this.#waitingBytes += bytes
+    if (bytes > 0) last.waiting.push(() => (this.#waitingBytes -= bytes))
+    if (this.#queue.length <= MOST_WAITING && this.#waitingBytes <= MOST_WAITING_BYTES) return
     await new Promise<void>(resolve => last.waiting.push(resolve))
   }
 

@@ -220,7 +220,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
           onPeerDown: peer => post({ kind: 'peer-down', peer }),
           onFrame: async frame => {
             inbox.receive(frame)
-            await loop.room()
+            await loop.room(frame.bytes)
           }
         },
         log

@@ -8,6 +8,8 @@ export interface ReceivedFrame {
   readonly peer: string
   /** ignore those without a known body: they are of a later version */
   readonly messages: readonly Message[]
+  /** the size of a stranger's frame, with its last messages */
+  readonly bytes?: number
 }
 
 export interface TransportEvents {

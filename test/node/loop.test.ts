@@ -113,6 +113,20 @@ describe('the loop of a node', () => {
     await waited
   })
 
+  it('has them wait too behind a few events that are large, until these were taken', async () => {
+    const { loop, spoken } = loopOn(store)
+    for (let i = 0; i < 100; i++) {
+      loop.post({ key: `large ${i}` })
+      await loop.room(256 * 1024)
+    }
+    expect(spoken.length).toBeGreaterThan(50)
+    await loop.request({ key: 'last' })
+    loop.post({ key: 'small' })
+    await loop.room(100)
+    expect(spoken).not.toContain('small')
+    await loop.close()
+  })
+
   it('ends without writing or sending anything when an event that was not asked for finds the ledger wrong', async () => {
     const { loop, spoken, fatal } = loopOn(store)
     const asked = loop.request({ key: 'of the same turn' })

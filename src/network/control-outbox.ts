@@ -1,0 +1,115 @@
+import type { Stream } from '@libp2p/interface'
+import { LIMITS } from '../model/limits.ts'
+import { Frame } from '../protocol/control.ts'
+import { Watchdog } from '../util/deadline.ts'
+import { PeerFault } from './peer-faults.ts'
+import { drained, framed, toError } from './stream-io.ts'
+
+const FRAME_TARGET_BYTES = 200 * 1024
+const MESSAGE_OVERHEAD_BYTES = 6
+const STALL_MS = 60_000
+/** What a message that waits takes beside its bytes. An answer to a heartbeat has six. */
+const MESSAGE_MEMORY_BYTES = 256
+
+interface OutboxInit {
+  readonly stream: Stream
+  readonly countFrame: () => void
+  readonly signal: AbortSignal
+  /** told what the messages take that wait, bytes, until the signal aborts */
+  readonly onMemory: (bytes: number) => void
+  /** Called once, when the stream can no longer be written. */
+  readonly onError: (error: Error) => void
+}
+
+/** Unsent messages of one control stream. Those of one turn of the event loop share frames; their number is bounded. */
+export class Outbox {
+  readonly #init: OutboxInit
+  #waiting: Uint8Array<ArrayBuffer>[] = []
+  #bytes = 0
+  /** of what waits, and of all that is being sent: that stays until the last of it has left */
+  #memoryBytes = 0
+  #flushing = false
+  #next: NodeJS.Immediate | undefined
+
+  constructor(init: OutboxInit) {
+    this.#init = init
+  }
+
+  /** Queues a message for the frame of this turn; false when the queue is full or the stream has ended. */
+  push(message: Uint8Array<ArrayBuffer>): boolean {
+    const size = message.length + MESSAGE_OVERHEAD_BYTES
+    if (this.#init.signal.aborted || this.#bytes + size > LIMITS.controlQueueBytes) return false
+    this.#waiting.push(message)
+    this.#bytes += size
+    this.#countMemory(this.#memoryBytes + message.length + MESSAGE_MEMORY_BYTES)
+    if (!this.#flushing) this.#schedule()
+    return true
+  }
+
+  #countMemory(bytes: number): void {
+    this.#memoryBytes = bytes
+    if (!this.#init.signal.aborted) this.#init.onMemory(bytes)
+  }
+
+  /** Sends queued messages now instead of at the end of this turn, in which the stream may end. */
+  flushNow(): void {
+    if (this.#next === undefined) return
+    clearImmediate(this.#next)
+    void this.#flush()
+  }
+
+  #schedule(): void {
+    this.#flushing = true
+    this.#next = setImmediate(() => {
+      void this.#flush()
+    })
+  }
+
+  async #flush(): Promise<void> {
+    const { stream, countFrame, signal, onError } = this.#init
+    this.#next = undefined
+    try {
+      let next = 0
+      const [batch, batchBytes] = [this.#waiting, this.#memoryBytes]
+      this.#waiting = []
+      while (next < batch.length && !signal.aborted) {
+        const end = frameEnd(batch, next)
+        const messages = batch.slice(next, end)
+        countFrame()
+        if (!stream.send(framed(Frame.encode({ messages })))) await drainedInTime(stream, signal)
+        for (const { length } of messages) this.#bytes -= length + MESSAGE_OVERHEAD_BYTES
+        next = end
+      }
+      this.#countMemory(this.#memoryBytes - batchBytes)
+    } catch (error) {
+      if (!signal.aborted) onError(toError(error))
+      return
+    }
+    this.#flushing = false
+    if (this.#waiting.length > 0 && !signal.aborted) this.#schedule()
+  }
+}
+
+async function drainedInTime(stream: Stream, signal: AbortSignal): Promise<void> {
+  const stall = new Watchdog(
+    STALL_MS,
+    () => new PeerFault('DEADLINE_PASSED', `the peer has read nothing for ${STALL_MS / 1000} s`),
+    signal
+  )
+  try {
+    await drained(stream, stall.signal)
+  } finally {
+    stall.close()
+  }
+}
+
+function frameEnd(batch: readonly Uint8Array[], from: number): number {
+  let bytes = 0
+  let end = from
+  while (end < batch.length && end - from < LIMITS.frameMessages) {
+    bytes += (batch[end]?.length ?? 0) + MESSAGE_OVERHEAD_BYTES
+    if (end > from && bytes > FRAME_TARGET_BYTES) break
+    end++
+  }
+  return end
+}

@@ -1,0 +1,64 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { UNREAD } from '../../src/network/limits/unread-bytes.ts'
+import { framed } from '../../src/network/stream-io.ts'
+import type { Message } from '../../src/protocol/control.ts'
+import type { ReceivedFrame } from '../../src/protocol/transport.ts'
+import { isKept } from '../support/memory.ts'
+import { startNode, type TestNode, until } from './support/nodes.ts'
+import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
+
+const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 0, epoch: 0 }
+const LONG_BYTES = 60_000
+const LONG: Message = { log: { attempt, stream: 'stdout', text: 'x'.repeat(LONG_BYTES) } }
+
+async function nodeWith(onFrame: (frame: ReceivedFrame) => unknown, downs: string[] = []): Promise<TestNode> {
+  const events = {
+    onPeerUp: () => undefined,
+    onPeerDown: (peer: string) => void downs.push(peer),
+    onFrame: async (frame: ReceivedFrame) => {
+      await onFrame(frame)
+    }
+  }
+  return await startNode({ profile: 'open', events })
+}
+
+async function sending(message: Message, to: TestNode): Promise<RawPeer> {
+  const stranger = await rawPeer()
+  const stream = await greet(stranger, to)
+  stream.send(framed(stranger.frame([message])))
+  // its answer shows that all before it has come
+  await stranger.node.services.ping.ping(stranger.node.getPeers()[0]!)
+  return stranger
+}
+
+it('a node does not keep the last frame of a peer that is silent since', async () => {
+  const heard: WeakRef<Message>[] = []
+  await sending(LONG, await nodeWith(({ messages }) => heard.push(new WeakRef(messages[0]!))))
+  await until(() => heard.length === 1)
+  await expect.poll(async () => await isKept(heard[0]!), { timeout: 5000 }).toBe(false)
+})
+
+it('of the strangers of a host one long frame at a time waits for a busy node, and none is lost', async () => {
+  const busy = Promise.withResolvers<void>()
+  const sizes: number[] = []
+  const node = await nodeWith(async ({ bytes = 0 }) => {
+    sizes.push(bytes)
+    await busy.promise
+  })
+  for (const message of [LONG, LONG, LONG, { drain: {} }]) await sending(message, node)
+
+  await until(() => sizes.some(bytes => bytes < LONG_BYTES))
+  expect(sizes.map(bytes => bytes > LONG_BYTES)).toEqual([true, false])
+  busy.resolve()
+  await until(() => sizes.length === 4)
+})
+
+it('the long frames behind that one count as unread', async () => {
+  const limit = vi.spyOn(UNREAD as { mostBytes: number }, 'mostBytes', 'get').mockReturnValue(1.5 * LONG_BYTES)
+  onTestFinished(() => limit.mockRestore())
+  const downs: string[] = []
+  const node = await nodeWith(async () => await new Promise(() => undefined), downs)
+  await sending(LONG, node)
+  await Promise.allSettled([sending(LONG, node), sending(LONG, node)])
+  await until(() => downs.length === 1, 5000)
+})
