@@ -3,6 +3,8 @@ import { constants } from 'node:fs'
 import { chmod, copyFile, link, mkdir, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
+import { countFolders } from '../model/files.ts'
+import { LIMITS } from '../model/limits.ts'
 import { pathProblem } from '../model/paths.ts'
 import { type InputFile, readContent, type Task } from '../model/task.ts'
 import { isDiskLow, RESERVE_BYTES } from '../util/files/disk-reserve.ts'
@@ -94,13 +96,17 @@ const MAX_APP_BYTES = 1024 ** 3
  *
  * @param share a stored file may be linked instead of copied
  * @returns how many files and folders it made
- * @throws NS_E_PATH_UNSAFE for a path that leaves the folder
+ * @throws NS_E_PATH_UNSAFE for a path that leaves the folder, NS_E_TOO_LARGE for too many folders
  */
 async function placeFiles(
   dir: string,
   files: readonly InputFile[],
   options: { share: boolean; signal?: AbortSignal }
 ): Promise<number> {
+  // they would take hours to make and to remove, outside of the task's time, and their names are in memory
+  const folders = countFolders(files.map(({ path }) => path))
+  if (folders > LIMITS.folders)
+    throw new NightshiftError('NS_E_TOO_LARGE', `its files are in ${folders} folders, ${LIMITS.folders} are allowed`)
   await mkdir(dir, { recursive: true, mode: 0o755 })
   await chmod(dir, 0o755)
   const made = new Set([dir])

@@ -29,6 +29,8 @@ export const LIMITS = {
   /** all secrets of one app; a system takes less than 128 KiB in one variable */
   secretBytes: 96 * 1024,
   chunksPerJob: 1_000_000,
+  /** in the input of a sandbox, and in the output of a job: each takes room, and a few names can have millions */
+  folders: 1_000_000,
   /** one file that is uploaded, or one input file of a job */
   inputBytes: 1024 ** 4
 } as const

@@ -162,3 +162,16 @@ test('no more files are placed for a task that was cancelled', async () => {
   expect(placed).toBe(2)
   expect(readdirSync(inputs)).toEqual([])
 })
+
+test('nothing is placed of an input whose names have millions of folders', async () => {
+  const dir = scratch()
+  const content = (): Promise<Uint8Array> => Promise.reject(new Error('it was begun'))
+  const files = Array.from({ length: 2000 }, (_, i) => ({ path: `${i}/${'a/'.repeat(500)}a`, size: 0, content }))
+  const services = {
+    inputs: join(dir, 'inputs'),
+    apps: new AppFolders(join(dir, 'apps')),
+    areas: new ResultAreas(dir, OWNER)
+  }
+  const task = hostTask('', { input: { directory: 'SOURCE_DIR', files } })
+  await expect(taskFolders(task, services, new AbortController().signal)).rejects.toThrow('1002000 folders')
+})

@@ -4,6 +4,7 @@ import { assemblerApart } from '../../engines/process/engine-process.ts'
 import type { Assembler, Block, ChunkResult, OutputSink, ProgramEngine, ResultSet } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { countFolders, type FileRef } from '../../model/files.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { InputFile, Task } from '../../model/task.ts'
 import { gather } from '../../util/byte-queue.ts'
@@ -149,8 +150,6 @@ async function toldToProgram(
 
 /** Longest list of output files: it is one record of the database, and in memory while somebody reads it. */
 const MOST_LIST_CHARS = 64 * 1024 * 1024
-/** Each takes room on the disk of the job's user, and one archive of a stranger can name thirty million. */
-const MOST_FOLDERS = 1_000_000
 
 /** Output files as they are written, each path once. */
 export class OutputCollector implements OutputSink {
@@ -188,8 +187,8 @@ export class OutputCollector implements OutputSink {
   /** @throws NS_E_TOO_LARGE for too many folders */
   files(): readonly FileRef[] {
     const folders = countFolders([...this.#files.keys()])
-    if (folders > MOST_FOLDERS)
-      throw new NightshiftError('NS_E_TOO_LARGE', `the output has ${folders} folders, ${MOST_FOLDERS} are allowed`, {
+    if (folders > LIMITS.folders)
+      throw new NightshiftError('NS_E_TOO_LARGE', `the output has ${folders} folders, ${LIMITS.folders} are allowed`, {
         remedy: 'run the job again with an assembler that makes fewer, such as "zip"'
       })
     return [...this.#files.values()].sort((a, b) => (a.path < b.path ? -1 : 1))
