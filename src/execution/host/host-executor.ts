@@ -47,7 +47,11 @@ export async function createHostExecutor(options: HostExecutorOptions): Promise<
   await mkdir(root, { recursive: true, mode: 0o700 })
   for (const name of await readdir(root)) {
     const [owner = '', , machine] = name.split('.')
-    if (machine === HOST_TAG && !isAlive(owner)) await removeTree(join(root, name))
+    if (machine !== HOST_TAG || isAlive(owner)) continue
+    // others choose how much is in it, and must not keep the node from starting
+    await removeTree(join(root, name)).catch((error: unknown) =>
+      options.log?.(`what an earlier start left in ${root} could not be removed: ${errorMessage(error)}`)
+    )
   }
   for (const name of ['inputs', 'results', 'tmp']) await mkdir(join(dir, name), { recursive: true, mode: 0o700 })
   await writeOwnSettings(join(dir, 'settings'))
