@@ -1,11 +1,15 @@
 import type { Server, Socket } from 'node:net'
+import { mostOpenFiles } from '../util/open-files.ts'
 
-/** Connections at a time: more would take the node's file descriptors. */
-const MOST = 512
+/**
+ * Connections at a time: more would take the node's file descriptors, and it ends when its database gets none. It may
+ * have three servers, and a file open for each connection.
+ */
+const MOST = Math.min(512, Math.floor((mostOpenFiles() ?? Infinity) / 8))
 /** Most connections of one user who has shown a token. */
-const MOST_OF_ONE = 256
+const MOST_OF_ONE = MOST / 2
 /** Most of all users together. Each connection begins without a token, and needs a place until it has shown one. */
-const MOST_OF_USERS = 448
+const MOST_OF_USERS = (MOST * 7) / 8
 
 type Ends = Pick<Socket, 'remoteAddress' | 'remotePort' | 'localAddress' | 'localPort'>
 

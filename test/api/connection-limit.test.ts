@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { connect, Server, Socket } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
@@ -62,3 +63,20 @@ it('a stranger behind a proxy keeps no user out with the connections that users 
   }
   expect(await ask(open(), '/', 'ana')).toContain('for users')
 })
+
+it.runIf(process.platform === 'linux')(
+  'leaves most descriptors of a node that has few: it ends when its database gets none',
+  () => {
+    const program = `
+      import { Server, Socket } from 'node:net'
+      import { ConnectionLimit } from '${new URL('../../src/api/connection-limit.ts', import.meta.url).href}'
+      const server = new Server()
+      new ConnectionLimit(server)
+      const sockets = Array.from({ length: 600 }, () => new Socket())
+      for (const socket of sockets) server.emit('connection', socket)
+      process.stdout.write(String(sockets.filter(socket => !socket.destroyed).length))`
+    const line = 'ulimit -n 1024; exec "$0" --import tsx --input-type=module -e "$1"'
+    expect(execFileSync('sh', ['-c', line, process.execPath, program], { encoding: 'utf8' })).toBe('128')
+  },
+  60_000
+)

@@ -40,7 +40,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'cli/service/service.ts': 'mkdir',
   'images/recipes/models.ts': 'chmod mkdir symlink writeFile',
   // a new file or folder, under a name that the program chooses
-  'cli/doctor/doctor-machine.ts': 'open readFile rm',
+  'cli/doctor/doctor-machine.ts': 'open rm',
   'cli/example/example.ts': 'mkdir',
   // only a certificate with its key is taken, and the key goes to nobody
   'cli/node/remote-api.ts': 'readFile'

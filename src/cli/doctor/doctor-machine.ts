@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { access, constants, open, readdir, readFile, rm } from 'node:fs/promises'
+import { access, constants, open, readdir, rm } from 'node:fs/promises'
 import os from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { connectEngine, type EngineInfo, findSocket } from '../../execution/containers/engine.ts'
@@ -11,6 +11,7 @@ import { errorMessage } from '../../model/errors.ts'
 import { isLendable } from '../../model/machine.ts'
 import { deadline } from '../../util/deadline.ts'
 import { freeBytes, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
+import { mostOpenFiles } from '../../util/open-files.ts'
 import { formatBytes } from '../output.ts'
 
 const GIB = 1024 ** 3
@@ -95,13 +96,11 @@ async function space(folder: string): Promise<Finding> {
 export async function checkOpenFiles(pid: number | undefined): Promise<readonly Finding[]> {
   if (process.platform !== 'linux') return []
   const folder = `/proc/${pid ?? 'self'}`
-  const limits = await readFile(`${folder}/limits`, 'utf8').catch(() => '')
-  const most = /^Max open files\s+(\d+|unlimited)/m.exec(limits)?.[1]
-  if (most === undefined)
+  const limit = mostOpenFiles(pid)
+  if (limit === undefined)
     return [note('OPEN_FILES', 'how many files the node may open is not known: it runs as another user')]
-  const limit = most === 'unlimited' ? Infinity : Number(most)
   const used = pid === undefined ? 0 : (await readdir(`${folder}/fd`).catch(() => [])).length
-  const text = `${used === 0 ? '' : `${used} of `}${most} files may be open`
+  const text = `${used === 0 ? '' : `${used} of `}${limit === Infinity ? 'unlimited' : limit} files may be open`
   const remedy = 'raise the limit: "ulimit -n 65536" before its start, or LimitNOFILE in its service'
   if (used > limit * MOST_USED) return [broken('OPEN_FILES', `${text}: connections will be refused`, remedy)]
   return [limit < FEW_FILES ? warning('OPEN_FILES', text, remedy) : ok('OPEN_FILES', text)]
