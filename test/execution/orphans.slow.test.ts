@@ -167,14 +167,14 @@ describe.runIf(isolations.length > 1)('a sandbox that ends while it is made', ()
 })
 
 describe.skipIf(process.platform !== 'linux')('a node without free descriptors', () => {
-  it('is told that its sandbox did not start, and lives on', async () => {
+  it('is told that its sandbox and its price script did not start, and lives on', async () => {
     const fixture = fileURLToPath(new URL('./fixtures/without-descriptors.ts', import.meta.url))
     const node = spawn('sh', ['-c', 'ulimit -n 100; exec "$0" --import tsx "$1"', process.execPath, fixture], {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc']
     })
     const answer = new Promise(resolve => node.once('message', resolve))
     const code = new Promise(resolve => node.once('exit', resolve))
-    expect(await Promise.race([answer, code])).toContain('EMFILE')
+    expect(await Promise.race([answer, code])).toEqual(Array(2).fill(expect.stringContaining('EMFILE')))
   })
 })
 
