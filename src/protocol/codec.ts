@@ -172,7 +172,8 @@ export function refFromWire({ sha256, size }: Pick<Ref, 'sha256' | 'size'>): Blo
   return { sha256: hex(sha256), size }
 }
 
-/** What a peer says. Its code may be one that only a later version knows. */
+/** What a peer says. Its code may be one that only a later version knows, but no other text: reports print it. */
 export function reasonFromWire(wire: WireReason | undefined): Reason {
-  return reason((wire?.code ?? 'CANCELLED') as ReasonCode, wire?.text ?? 'gave no reason')
+  const code = wire?.code.replaceAll(/[^A-Z0-9_]/g, '?') ?? 'CANCELLED'
+  return reason(code as ReasonCode, wire?.text ?? 'gave no reason')
 }

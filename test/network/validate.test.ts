@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { openFrame } from '../../src/network/control-frames.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
-import { encodeBody } from '../../src/protocol/codec.ts'
+import { encodeBody, reasonFromWire } from '../../src/protocol/codec.ts'
 import { Frame, Message, type Reveal } from '../../src/protocol/control.ts'
 import { validateMessage } from '../../src/protocol/validate.ts'
 import { SAMPLES } from './support/samples.ts'
@@ -149,4 +149,9 @@ describe('messages', () => {
       { seed: SEED, numRuns: 2000 }
     )
   })
+})
+
+it("a stranger's code of a reason puts no line of its own into a report", () => {
+  const codeOf = (code: string): string => reasonFromWire({ code, text: 'why' }).code
+  expect(['OF_LATER_2', 'A\nB', 'valueOf'].map(codeOf)).toEqual(['OF_LATER_2', 'A?B', '?????O?'])
 })
