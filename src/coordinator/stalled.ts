@@ -294,13 +294,14 @@ function noBidFits(job: Job): Reason | undefined {
       )
 }
 
-/** The first waiting chunk that no connected worker may take, now or later. */
+/**
+ * A waiting chunk that no connected worker may take, now or later: the first, or one that was begun. Newcomers begin no
+ * others while theirs are stuck.
+ */
 function firstStuck(state: CoordinatorState, job: Job): Chunk | undefined {
-  for (const index of job.wanting) {
-    const chunk = job.chunks[index]
-    if (chunk !== undefined) return canBeTaken(state, job, chunk) ? undefined : chunk
-  }
-  return undefined
+  const [first = -1] = job.wanting
+  const waiting = [first, ...job.active].filter(index => job.wanting.has(index))
+  return chunksAt(job, waiting).find(chunk => !canBeTaken(state, job, chunk))
 }
 
 function moveStuckChunks(turn: Turn, job: Job): boolean {

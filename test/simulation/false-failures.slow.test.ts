@@ -67,3 +67,17 @@ it('two hosts of ten fail no chunk while the others pause for leases that they g
   net.run(120_000)
   expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
 })
+
+it('a job says why it waits where three newcomers are too few, and the fourth fails its chunks', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  net.addWorker('x', { network: 'x', taskMs: 1, slots: 8, failsWith: 'app' })
+  for (let i = 0; i < 3; i++) net.addWorker(`w${i}`, { network: `w${i}`, taskMs: 1000, slots: 1 })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n)
+  net.quiet(500)
+  net.submit(record, 40)
+  net.run(40_000)
+  expect(record).toMatchObject({ state: 'STALLED', reason: { code: 'TOO_FEW_WORKERS' }, failed: 0 })
+  net.addWorker('w3', { network: 'w3', taskMs: 1000, slots: 1 })
+  net.run(300_000)
+  expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+})
