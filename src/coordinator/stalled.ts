@@ -30,6 +30,7 @@ import { whyBatchesWait } from './verification/audits.ts'
 import { whyFilesAreHeld } from './verification/awaited-files.ts'
 import { failDesertedChunks } from './verification/failures.ts'
 import { startReferenceRun } from './verification/reference-runs.ts'
+import { mayBeSabotage } from './verification/unable-hosts.ts'
 import { lacksChecks, whyChecksWait } from './verification/votes.ts'
 
 /** A running job that makes no progress for this long is stalled. */
@@ -322,14 +323,15 @@ function runStuckChunkHere(turn: Turn, job: Job): boolean {
 
 /**
  * A chunk that failed at one machine is kept from others of its host, which may be the same owner's. Where no other
- * host is left they may have it after all.
+ * host is left, nor will be back soon, they may have it after all: from then on each counts as a host that fails on it.
  */
 function letNeighboursTry(turn: Turn, job: Job): boolean {
   if (firstStuck(turn.state, job) === undefined) return false
   let found = false
   for (const chunk of chunksAt(job, job.wanting)) {
-    for (const attempt of attemptsIn(chunk, 'FAILED')) {
-      if (attempt.network === undefined) continue
+    const failed = attemptsIn(chunk, 'FAILED').filter(({ network }) => network !== undefined)
+    if (failed.length === 0 || mayBeSabotage(turn.state, job, chunk)) continue
+    for (const attempt of failed) {
       delete attempt.network
       turn.saveChunk(job, chunk)
       found = true

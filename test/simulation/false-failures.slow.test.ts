@@ -68,6 +68,24 @@ it('two hosts of ten fail no chunk while the others pause for leases that they g
   expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
 })
 
+it.each([1, undefined])('nor does one host with many keys (replicas %s)', replicas => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (let i = 0; i < 8; i++) net.addWorker(`x${i}`, { network: 'x', taskMs: 1, slots: 8, failsWith: 'app' })
+  for (let i = 0; i < 9; i++) net.addWorker(`w${i}`, { network: `w${i}`, taskMs: 1000, slots: 1 })
+  proveAll(net)
+  const [hear, until] = [net.onWorker.bind(net), net.now + 15_000]
+  const result = { ...failure('transport'), givenBack: reason('BUSY', '') }
+  net.onWorker = (name, event) => {
+    const givesBack = event.kind === 'task-done' && name.startsWith('w') && net.now < until
+    hear(name, givesBack ? { ...event, result } : event)
+  }
+  const record = simulatedJob(ID, { replicas, estimate: 1 }, 90_000_000_000n)
+  net.quiet(500)
+  net.submit(record, 20)
+  net.run(120_000)
+  expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+})
+
 it('a job says why it waits where three newcomers are too few, and the fourth fails its chunks', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   net.addWorker('x', { network: 'x', taskMs: 1, slots: 8, failsWith: 'app' })
