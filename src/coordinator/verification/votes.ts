@@ -145,7 +145,10 @@ export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value:
  * their way back after a break of the coordinator. Else two that cheat together would wait for such a moment.
  */
 export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
-  if (job.round !== undefined || wasBreak(state, chunk, now) || hostsAreMissing(job)) return true
+  if (wasBreak(state, chunk, now) || hostsAreMissing(job)) return true
+  // a host that has voted can keep a round open for good
+  if (job.round !== undefined && [...state.workers.values()].some(worker => mayRun(job, chunk, worker, Infinity)))
+    return true
   return canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk) || awaitsPaused(state, job, chunk)
 }
 
