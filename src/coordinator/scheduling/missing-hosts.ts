@@ -11,17 +11,19 @@ import { COALITION, independentAmong, isAdaptive, isNamed } from './trust.ts'
 // of a job are missing, strangers check nothing until the others have had time to come back.
 
 /**
- * Compares the hosts of a job with the most that it had. Not while a round is open: those it asks may never bid.
+ * Compares the hosts of a job with the most that it had. While a round is open, which any stranger can see to, that
+ * only shows when half have gone: those it asks may never bid.
  * @param silent workers that count as missing although they had no award
  */
-export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []): void {
+export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = job.round?.refusals.keys() ?? []): void {
   const { state, now } = turn
   const { record } = job
-  if (!isAdaptive(job) || job.round !== undefined) return
+  if (!isAdaptive(job)) return
   const taking = workersThere(state, job)
   const there = [...taking, ...leftOut(state, job)]
   const hosts = hostsOfStrangers(state, there)
   const expected = hostsOfStrangers(state, [...there, ...[...silent].flatMap(peer => state.workers.get(peer) ?? [])])
+  if (job.round !== undefined && (hostsAreMissing(job) || 2 * expected > (record.mostHosts ?? 0))) return
   // their time begins when the first of them gets through
   const since = hosts === 0 ? now : Math.max(job.missingSince ?? now, state.heardSince)
   const isTimeUp = Math.abs(now - since) >= RETURN_MS

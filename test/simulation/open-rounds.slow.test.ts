@@ -1,0 +1,54 @@
+import { expect, it } from 'vitest'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
+import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+
+it.each([undefined, 2])('a liar is outvoted although its keys keep a round open (replicas %s)', replicas => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (const name of ['x', 'late1', 'late2']) net.addWorker(name, { network: 'x', taskMs: 1, slots: 1, lies: true })
+  for (const name of ['a', 'b', 'c']) net.addWorker(name, { network: name, taskMs: 1000, slots: 1 })
+  proveAll(net)
+  // two keys answer in turns, and each is asked again as soon as the other has ended a round
+  const hear = net.onCoordinator.bind(net)
+  const bids: CoordinatorEvent[] = []
+  net.onCoordinator = event => {
+    if (event.kind === 'tick') for (const bid of bids.splice(0, 1)) hear(bid)
+    if (event.kind !== 'message' || event.message.bid === undefined || !event.peer.startsWith('late'))
+      return hear(event)
+    bids.push({ ...event, message: { bid: { ...event.message.bid, validForMs: 0 } } })
+  }
+  const record = simulatedJob(ID, { replicas, estimate: 1 }, 90_000_000_000n)
+  net.quiet(500)
+  net.submit(record, 8)
+  net.run(90_000)
+  expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+})
+
+it('three liars of ten are not left to check each other where the others are cut off during a round', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const honest = Array.from({ length: 7 }, (_, i) => `w${i}`)
+  let isCut = false
+  // on chunks that none of the others has had, and that are sure to be decided before the round ends
+  const lies = ({ chunk }: { chunk: number }): boolean => chunk >= 100 && chunk < 300
+  const liar = { taskMs: () => (isCut ? 1 : 150), slots: 8, lies, coalition: 'x' }
+  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...liar, network: name })
+  for (const name of honest) net.addWorker(name, { taskMs: 150, slots: 1, network: name })
+  const hear = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    if (event.kind !== 'message' || event.peer !== 'mute' || event.message.bid === undefined) hear(event)
+  }
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n)
+  net.quiet(500)
+  net.submit(record, 1000)
+  net.quiet(900)
+  net.addWorker('mute', { network: 'x0', taskMs: 1, slots: 1 })
+  net.quiet(60)
+  isCut = true
+  const bringBack = cut(net, honest)
+  net.quiet(15_000)
+  bringBack(honest)
+  net.run(120_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})
