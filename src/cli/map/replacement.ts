@@ -188,6 +188,12 @@ const HARMLESS = /^[\p{L}\p{M}\p{N} _@%+=:,./-]*$/u
 const EXPANSION = /\$\{(?![^'"`\\\s(){}]*\})/
 /** So they have within this one. */
 const ESCAPES = "$'"
+/** Stays first among what is open, once a line has had something that can be read in two ways. */
+const DOUBT = 'doubt'
+/** Within backquotes such a backslash goes before the command is read. */
+const READ_TWICE = /^\\([\\`"]|\$\W)/
+/** Behind these a "#" begins a comment, or is part of a word: `(a)#`, `$(a)#`, `=~ (a|#)`. */
+const BEFORE_DOUBTFUL_COMMENT = /([)|]|(?<!\$)\(|\\\\[\s;&]|\s\\\n)$/
 
 /**
  * Refuses values that could run where `readShell` may be wrong about the quotes.
@@ -202,10 +208,10 @@ function checkQuotable(values: readonly Value[], start: string, texts: readonly 
       return at === index ? !isQuote(placeBehind(start.slice(0, at), []).open.at(-1)) : from <= at && at < to
     })
   const unread = [...start.matchAll(/(?<!<)<<(?!<)(?=.*\n)/g)].find(({ index }) => !isRead(index))
-  const isEscaped = placeBehind(start, texts).open.includes(ESCAPES)
-  const from = unread?.index ?? (isEscaped ? start.lastIndexOf(ESCAPES) : start.search(EXPANSION))
-  if (from < 0) return
-  const [value, form] = [risky.text, start.slice(from)].map(text => JSON.stringify(text.slice(0, 40)))
+  const { open } = placeBehind(start, texts)
+  const from = unread?.index ?? (open.includes(ESCAPES) ? start.lastIndexOf(ESCAPES) : start.search(EXPANSION))
+  if (from < 0 && !open.includes(DOUBT)) return
+  const [value, form] = [risky.text, start.slice(Math.max(0, from))].map(text => JSON.stringify(text.slice(0, 40)))
   throw new NightshiftError('NS_E_USAGE', `the value ${value} cannot be quoted safely behind ${form}`, {
     remedy: 'begin the line with v={}; and write "$v" in that place'
   })
@@ -253,6 +259,7 @@ function readShell(text: string, open: string[]): boolean {
   let i = 0
   for (; i < text.length; i++) {
     const sign = text.charAt(i)
+    if (isInDoubt(text, i, open)) open.unshift(DOUBT)
     const end = open.at(-1)
     // a shell looks for the end of backquotes first, whatever is open within them
     if (sign === '`' && open.includes(sign)) open.length = open.indexOf(sign)
@@ -262,9 +269,12 @@ function readShell(text: string, open: string[]): boolean {
     else if (sign === '\\') i++
     else if (end === ESCAPES) continue
     else if (sign === '`' || (sign === '"' && !isText(end))) open.push(sign)
-    else if (sign === '(' && (!isText(end) || text[i - 1] === '$')) open.push(')')
-    else if (isText(end)) continue
     else if (text.startsWith('$$', i)) i++
+    else if (text.startsWith('$(', i)) {
+      open.push(')')
+      i++
+    } else if (isText(end)) continue
+    else if (sign === '(') open.push(')')
     else if (text.startsWith(ESCAPES, i)) {
       open.push(ESCAPES)
       i++
@@ -275,6 +285,12 @@ function readShell(text: string, open: string[]): boolean {
     else if (end === 'esac' && isCommand(end, text, i)) open.pop()
   }
   return i > text.length
+}
+
+function isInDoubt(text: string, at: number, open: readonly string[]): boolean {
+  if (text[at] !== '#') return open.includes('`') && READ_TWICE.test(text.slice(at, at + 3))
+  const end = open.at(-1)
+  return !isQuote(end) && !isText(end) && end !== '\n' && BEFORE_DOUBTFUL_COMMENT.test(text.slice(0, at))
 }
 
 function isCommand(word: string, text: string, at: number): boolean {

@@ -140,6 +140,8 @@ it.each([
   'X=a.b; printf %s "${X%.*}" {}',
   "cat <<E\ncout << x\nE\nprintf %s 'a << b' {}",
   "grep -c '^$' /dev/null; printf %s {}",
+  'grep -c "\\$(" {}',
+  'printf %s "$$(" {}',
   'printf %s ${}',
   'printf %s "${}"'
 ])('no value runs anything where its quotes mean something else: %s', words => {
@@ -167,7 +169,11 @@ it.each([
   "echo $'a\\'{}'",
   "cat <<A; cat <<E\nx\nA\nit's\nE\necho {}",
   "cat <<'E F'\nit's\nE F\necho {}",
-  "echo '<<E\n'\nE\n{}"
+  "echo '<<E\n'\nE\n{}",
+  "(true)# it's\necho {}",
+  '[[ a =~ (a|#) ]]; echo {}',
+  'echo `echo \\\\" {}`',
+  'echo `echo "\\$(echo {})"`'
 ])('a value with signs of the shell is refused where its quotes are in doubt: %s', words => {
   expect(() => filled([words], args('<(id)'))).toThrow('cannot be quoted safely')
   expect(filled([words], args('für dich.txt'))[2]).toContain('für dich.txt')
