@@ -233,13 +233,22 @@ export async function requireTrustInTemplate(
     place !== undefined && isRemote(place) ? [placeText(place)] : []
   )
   const money = MONEY_SETTINGS.filter(name => name in config)
-  const away = [app, partitioner, assembler].filter(name => isAbsolute(name) || name.split(/[/\\]/).includes('..'))
+  const away = await placeAway(app, '.')
+  for (const name of [partitioner, assembler])
+    away.push(...(await placeAway(name, name.startsWith('./') ? dirname(file) : '.')))
   const deeds = [
     ...away.map(name => `names the folder ${name}: any worker could get its files`),
     ...(places.length === 0 ? [] : [`may send results and secrets of yours to ${[...new Set(places)].join(' and ')}`]),
     ...(money.length === 0 ? [] : [`sets ${money.join(', ')}: it decides what you pay and how results are checked`])
   ]
   if (deeds.length > 0) await askForTrust(file, deeds.join('; it '))
+}
+
+/** Where a name leads out of the folder in which it is looked for, also by a link. Empty where it does not. */
+async function placeAway(name: string, folder: string): Promise<string[]> {
+  if (isAbsolute(name) || name.split(/[/\\]/).includes('..')) return [name]
+  const place = await realpath(join(folder, name)).catch(() => undefined)
+  return place === undefined || folderContains(await realpath(folder), place) ? [] : [place]
 }
 
 /** With the server, where it names one: the bucket may have the name of one of the user's. */
