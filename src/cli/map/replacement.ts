@@ -172,8 +172,10 @@ function shellLine(parts: readonly Piece[]): string {
       return isCode && isQuote(open.at(-1)) ? (open.at(-1) ?? '').repeat(2) + text : text
     })
     .join('')
-  for (const [, , word] of texts) {
-    const endsIn = (text: string): number => text.split(/\n\t*/).filter(row => row === word).length
+  for (const [, , word = ''] of texts) {
+    // within "$(" bash also ends a text at a line that only begins with the word, if a bracket follows
+    const isEnd = (row: string): boolean => row === word || (row.startsWith(word) && row.includes(')'))
+    const endsIn = (text: string): number => text.split(/\n\t*/).filter(isEnd).length
     if (endsIn(line) > endsIn(plain.join('')))
       throw new NightshiftError('NS_E_USAGE', `a value would end the text behind <<${word}, and the rest would run`, {
         remedy: 'end the text with another word'

@@ -186,6 +186,12 @@ it('no value ends a text, whose further lines would run', () => {
   expect(filled(words, args('EOFS', 'id'))[2]).toBe('cat <<EOF\nEOFS\nid\nEOF')
 })
 
+it('nor one within a command in brackets, which bash ends at a line that begins with its word', () => {
+  const words = ["m=$(cat <<EOF\nHere's the title:\n{}\nEOF\n)"]
+  expect(() => filled(words, args('EOF id #)'))).toThrow('would end the text')
+  expect(filled(words, args('Title (new)'))[2]).toContain('\nTitle (new)\n')
+})
+
 it('a file name in quotes does not look like an option either', () => {
   expect(filled([`rm '{}' "{}" "a "{}`], args(file('-rf')))[2]).toBe(`rm './-rf' "./-rf" "a "-rf`)
 })
