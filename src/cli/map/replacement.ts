@@ -195,7 +195,9 @@ const DOUBT = 'doubt'
 /** Within backquotes such a backslash goes before the command is read. */
 const READ_TWICE = /^\\([\\`"]|\$\W)/
 /** Behind these a "#" begins a comment, or is part of a word: `(a)#`, `$(a)#`, `=~ (a|#)`. */
-const BEFORE_DOUBTFUL_COMMENT = /([)|]|(?<!\$)\(|\\\\[\s;&]|\s\\\n)$/
+const BEFORE_DOUBTFUL_COMMENT = /([)|]|(?<!\$)\(|\\\\[\s;&]|\\\n|[^\S \t\n])$/
+/** Bash expands the name of a file behind `>&` a second time, when its quotes are gone. */
+const TO_BOTH = />&(?![\d-]+\b)[ \t]*("[^"]*("|$)|'[^']*('|$)|[^\s'"<>|&;()])*$/
 
 /**
  * Refuses values that could run where `readShell` may be wrong about the quotes.
@@ -204,6 +206,10 @@ const BEFORE_DOUBTFUL_COMMENT = /([)|]|(?<!\$)\(|\\\\[\s;&]|\s\\\n)$/
 function checkQuotable(values: readonly Value[], start: string, texts: readonly RegExpExecArray[]): void {
   const risky = values.find(({ text }) => !HARMLESS.test(text))
   if (risky === undefined) return
+  if (TO_BOTH.test(start))
+    throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(risky.text)} behind ">&"`, {
+      remedy: 'write "&>" in its place'
+    })
   const isRead = (at: number): boolean =>
     texts.some(({ index, indices }) => {
       const [from, to] = indices?.[4] ?? [0, 0]
@@ -297,7 +303,7 @@ function isInDoubt(text: string, at: number, open: readonly string[]): boolean {
 
 function isCommand(word: string, text: string, at: number): boolean {
   if (!text.startsWith(word, at) || !/[\s;&|)<>`]/.test(text.charAt(at + word.length))) return false
-  return /(^|[\n;&|({`]|\b(do|then|else)\s)\s*$/.test(text.slice(0, at))
+  return /(^|[\n;&|({`!]|\b(do|then|else|if|elif|while|until)\s)\s*$/.test(text.slice(0, at))
 }
 
 /**

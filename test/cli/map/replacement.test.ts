@@ -142,6 +142,8 @@ it.each([
   "grep -c '^$' /dev/null; printf %s {}",
   'grep -c "\\$(" {}',
   'printf %s "$$(" {}',
+  'printf %s "$(if case a in a) :;; esac; then printf %s {}; fi)"',
+  'printf %s "x 2>&1" >&2 {}',
   'printf %s ${}',
   'printf %s "${}"'
 ])('no value runs anything where its quotes mean something else: %s', words => {
@@ -171,6 +173,8 @@ it.each([
   "cat <<'E F'\nit's\nE F\necho {}",
   "echo '<<E\n'\nE\n{}",
   "(true)# it's\necho {}",
+  'echo a\\\n#{}',
+  'echo a\u00a0#{}',
   '[[ a =~ (a|#) ]]; echo {}',
   'echo `echo \\\\" {}`',
   'echo `echo "\\$(echo {})"`'
@@ -178,6 +182,12 @@ it.each([
   expect(() => filled([words], args('<(id)'))).toThrow('cannot be quoted safely')
   expect(filled([words], args('für dich.txt'))[2]).toContain('für dich.txt')
   expect(filled([`v={}; ${words.replace('{}', '"$v"')}`], args('<(id)'))[2]).toContain("v='<(id)'; ")
+})
+
+it.each(['echo >& {}.log', 'echo >&"my logs/{}"'])('bash gets no value to expand a second time: %s', words => {
+  expect(() => filled([words], args('$(id)'))).toThrow('could run the value')
+  expect(filled([words], args('a b'))[2]).toContain('a b')
+  expect(filled([words.replace('>&', '&>')], args('$(id)'))[2]).toContain('(id)')
 })
 
 it('no value ends a text, whose further lines would run', () => {
