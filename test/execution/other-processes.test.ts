@@ -1,6 +1,6 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { chmod, copyFile } from 'node:fs/promises'
+import { chmod, copyFile, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { processWords } from '../../src/execution/processes.ts'
@@ -20,6 +20,18 @@ it.runIf(canPose)('a node that starts does not look into what another user calls
   await endLeftSandboxes()
   child.stdin.on('error', () => undefined).end('\n')
   expect((await child.stdout.toArray()).join('')).toBe('alive\n')
+})
+
+it.runIf(canPose)('nor at the status of their processes, which many groups make half a megabyte each', async () => {
+  const groups = 'process.setgroups(Array.from({ length: 65_535 }, (_, i) => 100_000 + i)); process.setuid(65533)'
+  const many = `for (let i = 0; i < 10; i++) child_process.spawn('cat', { cwd: '/' })`
+  const child = spawn(process.execPath, ['-e', `${groups}; ${many}; console.log()`])
+  onTestFinished(() => void child.kill())
+  await once(child.stdout, 'data')
+  const bytesRead = async (): Promise<number> => Number(/\d+/.exec(await readFile('/proc/self/io', 'utf8')))
+  const before = await bytesRead()
+  await endLeftSandboxes()
+  expect((await bytesRead()) - before).toBeLessThan(4_000_000)
 })
 
 it.runIf(process.platform === 'linux')(

@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { readdir } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { processFile, processWords, signalProcess } from '../processes.ts'
 
@@ -89,6 +89,9 @@ const USERS = process.getuid?.() === 0 ? ['0', NOBODY] : [String(process.getuid?
 
 /** Whether the process waits inside a sandbox of a node for a bubblewrap that has ended. */
 async function isLeft(pid: string): Promise<boolean> {
+  // another user's status can have half a megabyte of groups; a set-uid bubblewrap is root's here
+  const owner = String((await stat(`/proc/${pid}`).catch(() => undefined))?.uid)
+  if (owner !== '0' && !USERS.includes(owner)) return false
   const [name = '', parent = '', user = '', ids = ''] = await statusOf(pid)
   // any user can give a process that name, and keep those waiting who ask for its words
   if (!USERS.includes(user)) return false
