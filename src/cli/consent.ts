@@ -233,9 +233,9 @@ export async function requireTrustInTemplate(
     place !== undefined && isRemote(place) ? [placeText(place)] : []
   )
   const money = MONEY_SETTINGS.filter(name => name in config)
-  const away = await placeAway(app, '.')
+  const away = await placeAway(app, file, '.')
   for (const name of [partitioner, assembler])
-    away.push(...(await placeAway(name, name.startsWith('./') ? dirname(file) : '.')))
+    away.push(...(await placeAway(name, file, name.startsWith('./') ? dirname(file) : '.')))
   const deeds = [
     ...away.map(name => `names the folder ${name}: any worker could get its files`),
     ...(places.length === 0 ? [] : [`may send results and secrets of yours to ${[...new Set(places)].join(' and ')}`]),
@@ -244,11 +244,16 @@ export async function requireTrustInTemplate(
   if (deeds.length > 0) await askForTrust(file, deeds.join('; it '))
 }
 
-/** Where a name leads out of the folder in which it is looked for, also by a link. Empty where it does not. */
-async function placeAway(name: string, folder: string): Promise<string[]> {
+/**
+ * The block to which a name in a template leads, where that is outside of the template's folder, also by a link. A bare
+ * name may mean one in the current folder, as it may mean a pushed one.
+ * @param from where the name is looked for
+ */
+async function placeAway(name: string, file: string, from: string): Promise<string[]> {
   if (isAbsolute(name) || name.split(/[/\\]/).includes('..')) return [name]
-  const place = await realpath(join(folder, name)).catch(() => undefined)
-  return place === undefined || folderContains(await realpath(folder), place) ? [] : [place]
+  const place = await realpath(join(from, name)).catch(() => undefined)
+  if (place === undefined || !existsSync(join(place, 'manifest.json'))) return []
+  return folderContains(await realpath(/[/\\]/.test(name) ? dirname(file) : from), place) ? [] : [place]
 }
 
 /** With the server, where it names one: the bucket may have the name of one of the user's. */

@@ -152,17 +152,6 @@ it('nor does it have a folder from elsewhere sent, also where it comes with an a
   for (const name of ['./../mine', app]) expect(told).toContain(`names the folder ${name}`)
 })
 
-it('nor by a link', async () => {
-  const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
-  const mine = await folder({ 'manifest.json': { ...manifest, type: 'partitioner' }, 'app/main.py': '' })
-  const template = { id: 'x', app: 'xy', partitioner: './cut' }
-  const app = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'template.json': template })
-  await symlink(mine, join(app, 'cut'))
-  type('n\n')
-  await expect(prepareJob({ app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-  expect(told).toContain(`names the folder ${await realpath(mine)}`)
-})
-
 it("a stranger's app that is tried here gets not the internet, and no other file as its example", async () => {
   const manifest = { name: 'xy', version: '1.0', type: 'app', platform: 'host', platform_config: { network: 'egress' } }
   const app = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'example/params.json': {} })

@@ -1,0 +1,49 @@
+import { realpath, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { prepareJob } from '../../src/cli/job/job-request.ts'
+import { folder } from '../support/folder.ts'
+import { hear, type } from '../support/heard.ts'
+
+let told = ''
+
+beforeEach(async () => {
+  vi.stubEnv('NIGHTSHIFT_CONFIG', await folder())
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
+  told = ''
+  hear('stderr', text => {
+    told += text
+  })
+})
+afterEach(() => {
+  vi.restoreAllMocks()
+  vi.unstubAllEnvs()
+})
+
+it("a stranger's template has no folder from elsewhere sent by a link", async () => {
+  const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
+  const mine = await folder({ 'manifest.json': { ...manifest, type: 'partitioner' }, 'app/main.py': '' })
+  const template = { id: 'x', app: 'xy', partitioner: './cut' }
+  const app = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'template.json': template })
+  await symlink(mine, join(app, 'cut'))
+  type('n\n')
+  await expect(prepareJob({ app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  expect(told).toContain(`names the folder ${await realpath(mine)}`)
+})
+
+it('nor by a path from the current folder; the name of a built-in engine may be that of a link there', async () => {
+  const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
+  const home = await folder({
+    'work/mine/manifest.json': manifest,
+    'work/mine/app/main.py': '',
+    'loaded/theirs.json': { id: 'x', app: 'work/mine' },
+    'loaded/plain.json': { id: 'x', app: 'hello', partitioner: 'files' }
+  })
+  await symlink(await folder(), join(home, 'files'))
+  const before = process.cwd()
+  onTestFinished(() => process.chdir(before))
+  process.chdir(home)
+  await prepareJob({ template: 'loaded/plain.json' })
+  type('n\n')
+  await expect(prepareJob({ template: 'loaded/theirs.json' })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
