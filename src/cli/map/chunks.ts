@@ -6,7 +6,8 @@ import { comparePaths } from '../../model/paths.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { fileBytes, openChecked } from '../../util/files/other-users.ts'
 import type { LocalFile } from './files.ts'
-import { quoted, SHELL } from './replacement.ts'
+import { SHELL } from './replacement.ts'
+import { quoted } from './shell-line.ts'
 import { RUNNER } from './runner-script.ts'
 
 /** One run of the user's command. */

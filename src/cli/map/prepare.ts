@@ -13,9 +13,9 @@ import {
   fill,
   fillWord,
   isShellLine,
-  quoted,
   type Value
 } from './replacement.ts'
+import { quoted } from './shell-line.ts'
 
 /** A command with its arguments, ready to be sent. */
 export interface MappedCommand {

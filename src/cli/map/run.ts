@@ -24,7 +24,8 @@ import { type MappedCommand, type MapWords, type PreparedMap, prepareMap } from 
 import { Printer } from './printing.ts'
 import { MapProgress } from './progress.ts'
 import { commandKey, CommandRecord, PlacedFiles } from './record.ts'
-import { commandText, quoted } from './replacement.ts'
+import { commandText } from './replacement.ts'
+import { quoted } from './shell-line.ts'
 
 /** `nightshift map`: runs a command for each input, on all machines, and brings back what the commands leave. */
 export async function runMap(words: MapWords, options: MapCommand): Promise<number> {

@@ -1,6 +1,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { describe, expect, it } from 'vitest'
-import { type Arguments, commandText, completed, fill, type Value, quoted } from '../../../src/cli/map/replacement.ts'
+import { type Arguments, commandText, completed, fill, type Value } from '../../../src/cli/map/replacement.ts'
+import { quoted } from '../../../src/cli/map/shell-line.ts'
 
 const file = (path: string): Value => ({
   text: path,
@@ -145,27 +146,9 @@ it.each([
   'printf %s "$(if case a in a) :;; esac; then printf %s {}; fi)"',
   'printf %s "x 2>&1" >&2 {}',
   'printf %s ${}',
-  'printf %s "${}"'
-])('no value runs anything where its quotes mean something else: %s', words => {
-  const run = 'printf RU; printf N'
-  for (const hard of [
-    `$(${run})`,
-    `(${run})`,
-    `\`${run}\``,
-    `a; ${run} #`,
-    `'; ${run}; '`,
-    `"; ${run}; "`,
-    `\\'; ${run}; '`,
-    `x\nE\n${run}\n`
-  ]) {
-    const [, , line = ''] = filled([words], args(hard))
-    expect(spawnSync('bash', ['-c', line], { encoding: 'utf8' }).stdout, hard).not.toContain('RUN')
-  }
-})
-
-it.each([
-  'echo "${X#{}}"',
-  'echo "${X/a/{}}"',
+  'printf %s "${}"',
+  'X=a; echo "${X#{}}"',
+  'X=a; echo "${X/a/{}}"',
   `echo "\${X:-"it's"}" {}`,
   'echo ${X:-a #b} {}',
   "echo $'a\\'{}'",
@@ -177,11 +160,43 @@ it.each([
   'echo a\u00a0#{}',
   '[[ a =~ (a|#) ]]; echo {}',
   'echo `echo \\\\" {}`',
-  'echo `echo "\\$(echo {})"`'
-])('a value with signs of the shell is refused where its quotes are in doubt: %s', words => {
-  expect(() => filled([words], args('<(id)'))).toThrow('cannot be quoted safely')
-  expect(filled([words], args('für dich.txt'))[2]).toContain('für dich.txt')
-  expect(filled([`v={}; ${words.replace('{}', '"$v"')}`], args('<(id)'))[2]).toContain("v='<(id)'; ")
+  'echo `echo "\\$(echo {})"`',
+  'echo "$\\\n(echo {})"',
+  "cat <<E\n\tE\nit's\nE\necho {}"
+])('no value runs anything where its quotes mean something else: %s', words => {
+  const run = 'printf RU >&3; printf N >&3'
+  for (const hard of [
+    `$(${run})`,
+    `(${run})`,
+    `<(${run})`,
+    `\`${run}\``,
+    `a; ${run} #`,
+    `'; ${run}; '`,
+    `"; ${run}; "`,
+    `\\'; ${run}; '`,
+    `x\nE\n${run}\n`
+  ]) {
+    const [, , line = ''] = filled([words], args(hard))
+    const { output } = spawnSync('bash', ['-c', line], { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe', 'pipe'] })
+    expect(output[3], hard).toBe('')
+  }
+})
+
+it('a value that could run is a variable, but where the line has no quotes to be wrong about', () => {
+  expect(filled(['wc {} | sort'], args('a (1)'))[2]).toBe("wc 'a (1)' | sort")
+  expect(filled(['grep "x" {}'], args('für dich'))[2]).toBe(`grep "x" 'für dich'`)
+  expect(filled(['grep "x" {}'], args('a (1)'))[2]).toBe(`export MAP_1='a (1)'; grep "x" "\${MAP_1}"`)
+})
+
+it.each([
+  'X=; printf %s "${X:-{}}"',
+  "printf %s $'{}'",
+  'sh <<E\nprintf %s {}\nE',
+  'sh <<E\nprintf %s "{}"\nE',
+  "sh <<'E'\nprintf %s {}\nE"
+])('values stay what they are in %s', words => {
+  for (const hard of HARD)
+    expect(execFileSync('bash', ['-c', filled([words], args(hard))[2] ?? ''], { encoding: 'utf8' })).toBe(hard)
 })
 
 it.each(['echo >& {}.log', 'echo >&"my logs/{}"'])('bash gets no value to expand a second time: %s', words => {
@@ -190,6 +205,15 @@ it.each(['echo >& {}.log', 'echo >&"my logs/{}"'])('bash gets no value to expand
   expect(filled([words.replace('>&', '&>')], args('$(id)'))[2]).toContain('(id)')
 })
 
+it.each(['echo $(( (1) + {} ))', 'echo "$(("{}"))"', '(( {} ))', 'echo $[{}]', 'echo ${X:{}}', 'echo "x"; X[{}]=1'])(
+  'nor one to calculate with that is no number: %s',
+  words => {
+    expect(() => filled([words], args('a[$(id)]'))).toThrow('could run the value')
+    expect(filled([words], args('-2'))[2]).toContain('-2')
+    expect(filled(['echo $(( $(wc -l < {}) + (1) )) {}'], args('a (1)'))[2]).toContain('MAP_2')
+  }
+)
+
 it('no value ends a text, whose further lines would run', () => {
   const words = ['cat <<EOF\n{1}\n{2}\nEOF']
   expect(() => filled(words, args('EOF', 'id'))).toThrow('would end the text')
@@ -197,7 +221,7 @@ it('no value ends a text, whose further lines would run', () => {
 })
 
 it('nor one within a command in brackets, which bash ends at a line that begins with its word', () => {
-  const words = ["m=$(cat <<EOF\nHere's the title:\n{}\nEOF\n)"]
+  const words = ["m=$(cat <<'EOF'\nHere's the title:\n{}\nEOF\n)"]
   expect(() => filled(words, args('EOF id #)'))).toThrow('would end the text')
   expect(filled(words, args('Title (new)'))[2]).toContain('\nTitle (new)\n')
 })
