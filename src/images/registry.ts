@@ -4,6 +4,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { IDLE_MS, isInnerAddress, isPublicNeighbour } from '../sources/network-guard.ts'
 import { gather } from '../util/byte-queue.ts'
 import { boundedDispatcher } from '../util/http-client.ts'
+import { requireSpareFiles } from '../util/open-files.ts'
 import { addressesOfName } from '../util/name-lookup.ts'
 import { connectorInTurns } from '../util/tls-turns.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
@@ -187,6 +188,7 @@ export class RegistryClient {
     let url = new URL(start)
     for (let left = MOST_REDIRECTS; left > 0; left--) {
       if (url.origin !== new URL(this.#base).origin) await this.#checkAddress(url)
+      requireSpareFiles()
       const isFirstHost = url.origin === new URL(start).origin
       const response = await fetch(url, {
         headers: { accept: ACCEPT, ...(authorization === undefined || !isFirstHost ? {} : { authorization }) },

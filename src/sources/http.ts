@@ -8,7 +8,7 @@ import type { RemoteStore } from './remote-stores.ts'
 type HttpPlace = Extract<Place, { readonly kind: 'http' }>
 
 /** One file by HTTP. */
-export function openHttp(place: HttpPlace, { dispatcher }: Connections): RemoteStore {
+export function openHttp(place: HttpPlace, { dispatcherUntil }: Connections): RemoteStore {
   const { url, login } = place
   const basic = Buffer.from(`${login?.accessKey ?? ''}:${login?.secretKey ?? ''}`).toString('base64')
   const refused = (why: string): NightshiftError =>
@@ -18,7 +18,8 @@ export function openHttp(place: HttpPlace, { dispatcher }: Connections): RemoteS
 
   async function get(headers: Readonly<Record<string, string>>, signal: AbortSignal): Promise<Response> {
     const response = await fetch(url, {
-      dispatcher,
+      // each redirect, and each look that is given up, would leave a connection for seconds
+      dispatcher: dispatcherUntil(signal),
       signal,
       headers: {
         // a compressed answer has no ranges and no known length

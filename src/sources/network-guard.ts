@@ -7,6 +7,7 @@ import type { Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
 import { boundedDispatcher, refusePadding } from '../util/http-client.ts'
 import { addressesOfName } from '../util/name-lookup.ts'
+import { requireSpareFiles } from '../util/open-files.ts'
 import { connectInTurns, connectorInTurns } from '../util/tls-turns.ts'
 
 const INNER = new BlockList()
@@ -131,6 +132,8 @@ export interface Connections {
   /** whether libraries that make their own, which nothing here guards, may be told where to */
   readonly allowsEndpoints: boolean
   readonly dispatcher: Dispatcher
+  /** One that keeps no connection for later, and gives up one that is not made yet when its signal aborts. */
+  readonly dispatcherUntil: (signal: AbortSignal) => Dispatcher
   readonly httpAgent: HttpAgent
   readonly httpsAgent: HttpsAgent
   readonly close: () => Promise<void>
@@ -147,15 +150,46 @@ export const IDLE_MS = 4_000
  * @param routers the public IPv4 addresses of that network's routers, which show their settings there to those inside
  */
 export function openConnections(allowInner: boolean, routers: () => readonly string[] = () => []): Connections {
-  const check = allowInner ? () => undefined : refusingInner(routers)
+  const refuse = allowInner ? () => undefined : refusingInner(routers)
+  const check: CheckAddress = (host, ip) => {
+    refuse(host, ip)
+    requireSpareFiles()
+  }
   const lookup = guardedLookup(check)
   // users take turns elsewhere: in a line for sockets Node would keep requests that were stopped, with their data
   const options = { keepAlive: true, timeout: IDLE_MS, lookup }
-  const dial = connectorInTurns({ lookup })
-  const dispatcher = boundedDispatcher({
+  const dispatcher = guardedDispatcher(check)
+  const httpAgent = new HttpAgent(options)
+  const httpsAgent = new HttpsAgent(options)
+  shakeHandsInTurns(httpsAgent, lookup)
+  for (const agent of [httpAgent, httpsAgent]) {
+    checkAnswers(agent)
+    requireIdleSilence(agent)
+    checkConnections(agent, check)
+  }
+  return {
+    allowsEndpoints: allowInner,
+    dispatcher,
+    dispatcherUntil: signal => guardedDispatcher(check, signal),
+    httpAgent,
+    httpsAgent,
+    close: async () => {
+      httpAgent.destroy()
+      httpsAgent.destroy()
+      await dispatcher.destroy()
+    }
+  }
+}
+
+function guardedDispatcher(check: CheckAddress, signal?: AbortSignal): Dispatcher {
+  const dial = connectorInTurns({ lookup: guardedLookup(check) }, signal)
+  // a server that is asked to close may not say where its content ends, and a broken line would look like that end
+  const idleMs = signal === undefined ? IDLE_MS : 1
+  return boundedDispatcher({
     bodyTimeout: SILENCE_MS,
     headersTimeout: SILENCE_MS,
-    keepAliveMaxTimeout: IDLE_MS,
+    keepAliveTimeout: idleMs,
+    keepAliveMaxTimeout: idleMs,
     connect: (target, done) => {
       try {
         checkNumbers(target.hostname, check)
@@ -166,25 +200,6 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
       dial(target, done)
     }
   })
-  const httpAgent = new HttpAgent(options)
-  const httpsAgent = new HttpsAgent(options)
-  shakeHandsInTurns(httpsAgent, lookup)
-  for (const agent of [httpAgent, httpsAgent]) {
-    checkAnswers(agent)
-    requireIdleSilence(agent)
-  }
-  if (!allowInner) for (const agent of [httpAgent, httpsAgent]) checkConnections(agent, check)
-  return {
-    allowsEndpoints: allowInner,
-    dispatcher,
-    httpAgent,
-    httpsAgent,
-    close: async () => {
-      httpAgent.destroy()
-      httpsAgent.destroy()
-      await dispatcher.destroy()
-    }
-  }
 }
 
 function shakeHandsInTurns(agent: HttpsAgent, lookup: LookupFunction): void {

@@ -16,15 +16,27 @@ let calmAt = 0
 
 type Lookup = Pick<TcpNetConnectOpts, 'lookup' | 'autoSelectFamily'>
 
-/** How `fetch` connects to servers of others. */
-export function connectorInTurns(options: Lookup): buildConnector.connector {
-  const dial = buildConnector(options)
+/**
+ * How `fetch` connects to servers of others.
+ * @param signal ends connections that are not made yet, which that of `fetch` does not
+ */
+export function connectorInTurns(options: Lookup, signal?: AbortSignal): buildConnector.connector {
   // its types do not say that it returns the socket, and takes any stream
-  const secure = dial as (target: object, done: buildConnector.Callback) => TLSSocket
+  const dial = buildConnector(options) as (target: object, done: buildConnector.Callback) => TLSSocket
   return (target, done) => {
-    if (target.protocol !== 'https:') return dial(target, done)
+    // not as an option of the socket: Node would keep each one for as long as the signal
+    const giveUp = (): void => void socket.destroy(new Error('the connection is not wanted any more'))
+    const end: buildConnector.Callback = (...result) => {
+      signal?.removeEventListener('abort', giveUp)
+      done(...result)
+    }
     const address = { ...options, host: target.hostname, port: Number(target.port || 443) }
-    connectInTurns(address, httpSocket => secure({ ...target, httpSocket }, done))
+    const socket =
+      target.protocol === 'https:'
+        ? connectInTurns(address, httpSocket => dial({ ...target, httpSocket }, end))
+        : dial(target, end)
+    if (signal?.aborted === true) giveUp()
+    else signal?.addEventListener('abort', giveUp)
   }
 }
 
