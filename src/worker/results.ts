@@ -122,9 +122,12 @@ function countUnpaidTime(turn: WorkerTurn, task: LeasedTask, { wallMs }: Usage):
   if (unpaid > 0n) addLoss(turn, task, unpaid)
 }
 
-/** True where this worker ended the task. One that wrote too much is given back too, but that is its own doing. */
+/**
+ * True where the owner ended the task. One that wrote too much, or lost its place to another, is given back too: a
+ * coordinator can bring both about once its app has printed the answer.
+ */
 function isTakenBack({ givenBack, code }: FailedTask): boolean {
-  return givenBack !== undefined && code === 'CANCELLED'
+  return givenBack !== undefined && givenBack.code !== 'BUSY' && code === 'CANCELLED'
 }
 
 function countWastedTime(turn: WorkerTurn, task: LeasedTask, ranMs: number): void {

@@ -44,7 +44,7 @@ export function failureOutsideSandbox(error: unknown, isCancelled: boolean): Tas
   }
 }
 
-/** The result of a task that ended because the machine's owner wanted it to; undefined for other tasks. */
+/** The result of a task that ended for the machine's owner, or for an older task; undefined for other tasks. */
 export function givenBack({ givesUp, why }: Pick<Pass, 'givesUp' | 'why'>): TaskResult | undefined {
   const because = why()
   return because === undefined

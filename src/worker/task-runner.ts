@@ -201,7 +201,7 @@ export class TaskRunner {
     try {
       await opened(pass.gate, either)
       const result = await this.#runApp(ready, either, pass)
-      return result.ok ? result : (givenBack(pass) ?? result)
+      return result.ok ? result : { ...(givenBack(pass) ?? result), usage: result.usage }
     } catch (error) {
       return givenBack(pass) ?? failureOutsideSandbox(error, either.aborted)
     } finally {

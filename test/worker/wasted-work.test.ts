@@ -34,6 +34,10 @@ describe('work of which a coordinator sees no result, but all that the app print
       'print their answer and then write too much',
       chunk => fail(chunk, HOUR_MS, { code: 'OUTPUT_EXCEEDED', givenBack: reason('DISK_TOO_SMALL', '') })
     ],
+    [
+      'print their answer and then lose their place to an older one',
+      chunk => fail(chunk, HOUR_MS, { code: 'CANCELLED', givenBack: reason('BUSY', '') })
+    ],
     ['are recalled while they run', chunk => [recall(chunk), fail(chunk, HOUR_MS)]],
     ['are recalled as they end', chunk => [recall(chunk), bench.finish(chunk, HOUR_MS)]],
     ['have a result that is never asked for', chunk => [bench.finish(chunk, HOUR_MS), recall(chunk)]]

@@ -48,6 +48,8 @@ interface Entry extends RunGate {
   isOpen: boolean
   /** it has run at some time */
   begun: boolean
+  /** its gate is shut for an older task, and not by the owner */
+  isDisplaced: boolean
   /** total time of its earlier suspensions */
   suspendedMs: number
   suspendedSinceMs: number | undefined
@@ -154,6 +156,7 @@ export class Admission {
       needs,
       isOpen: true,
       begun: false,
+      isDisplaced: false,
       suspendedMs: 0,
       suspendedSinceMs: undefined,
       slotMs: 0,
@@ -173,11 +176,11 @@ export class Admission {
   set(admitted: Admitted): void {
     this.#admitted = admitted
     this.#partTime.share = admitted.runShare ?? 1
-    this.#decide()
+    this.#decide(true)
   }
 
-  #decide(): void {
-    this.#setGates()
+  #decide(isByOwner = false): void {
+    this.#setGates(isByOwner)
     this.#countSlotTime()
   }
 
@@ -195,7 +198,7 @@ export class Admission {
     this.#inSlots = open.filter(entry => entry.needs?.hasGpus !== true || entry === withGpu).slice(0, this.#slots)
   }
 
-  #setGates(): void {
+  #setGates(isByOwner: boolean): void {
     const { suspended, tasks, memoryMiB, gpus = true } = this.#admitted
     if (suspended) {
       for (const entry of this.#entries) this.#setOpen(entry, entry.needs === undefined && this.#takesContent)
@@ -218,6 +221,7 @@ export class Admission {
         memory += needs.memoryMiB
         cores += own
       }
+      if (entry.isOpen || fits) entry.isDisplaced = entry.begun && !fits && !isByOwner
       this.#setOpen(entry, fits)
       // else it would wait until the owner lends more, and keep its place from others
       if (!isLent && !entry.begun) this.#giveUp(entry)
@@ -284,6 +288,7 @@ export class Admission {
   }
 
   #giveUp(entry: Entry): void {
+    if (entry.isDisplaced) entry.why ??= reason('BUSY', 'an older task has needed its place for too long')
     entry.why ??= this.#admitted.reason ?? reason('MACHINE_IN_USE', 'its owner lends less of the machine')
     entry.givesUp.abort(new NightshiftError('NS_E_ABORTED', `given back: ${entry.why.text}`))
   }

@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { cancelledFailure, withoutRun } from '../../../src/execution/failures.ts'
 import { Admission, type Admitted } from '../../../src/worker/owner/admission.ts'
 import { TwoStores } from '../support.ts'
 
@@ -195,6 +196,15 @@ describe('what an owner admits', () => {
       expect(told).toEqual([false, true])
     })
 
+    it('blames no older task for what its owner lends less', () => {
+      const admission = new Admission(2, ALL, 60_000)
+      const [, second] = [admission.enter(wasm(1)), admission.enter(wasm(1))]
+      admission.set({ ...ALL, tasks: 1 })
+      admission.enter(wasm(1)).leave()
+      vi.advanceTimersByTime(60_000)
+      expect(second.why()).toMatchObject({ code: 'MACHINE_IN_USE' })
+    })
+
     it('lets what has not begun wait its turn for as long as others run', () => {
       const admission = new Admission(2, { ...ALL, tasks: 1 }, 60_000)
       const [first, second] = [admission.enter(wasm(1)), admission.enter(wasm(1))]
@@ -232,6 +242,20 @@ describe('a worker whose owner paused it', () => {
       givenBack: { code: 'ON_BATTERY' }
     })
     expect(stores.tasks).toEqual([])
+  })
+
+  it('is not said to have taken the place that an older task took, and the time that was used counts', async () => {
+    const [small, large] = [stores.admission.enter(wasm(512)), stores.admission.enter(wasm(2048))]
+    onTestFinished(large.leave)
+    stores.app = async (_, { signal }) => {
+      small.leave()
+      await once(signal, 'abort')
+      return {}
+    }
+    const usage = { wallMs: 3_600_000, cpuMs: 0, peakMemoryBytes: 0 }
+    stores.outcome = { ...withoutRun(cancelledFailure()), usage }
+    const result = await stores.run(await stores.attempt(0, await stores.spec()))
+    expect(result).toMatchObject({ code: 'CANCELLED', givenBack: { code: 'BUSY' }, usage })
   })
 
   it('takes no content any more after a while, and gives the chunk back in the same way', async () => {
