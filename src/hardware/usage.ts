@@ -47,12 +47,20 @@ function systemMs(): { readonly busy: number; readonly total: number } {
   return { busy, total }
 }
 
-function ownMs(): number {
+let orphansMs = 0
+
+/** Keeps the time of processes of ours that have ended after their parent: the kernel adds it to that of another. */
+export function addOrphans(cpuMs: number): void {
+  orphansMs += cpuMs
+}
+
+/** Processor time of this process and of all that it started, milliseconds. */
+export function ownMs(): number {
   if (process.platform !== 'linux') {
     const { user, system } = process.cpuUsage()
     return (user + system) / 1000
   }
-  let sum = 0
+  let sum = orphansMs
   const left = [process.pid]
   for (let seen = 0; seen < MOST_PROCESSES; seen++) {
     const pid = left.pop()

@@ -3,6 +3,7 @@ import { rm } from 'node:fs/promises'
 import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
+import { addOrphans } from '../../hardware/usage.ts'
 import type { Limits, LogStream, RunGate, TaskIo, Variables } from '../../model/task.ts'
 import { areaFull, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
@@ -142,6 +143,8 @@ async function runIn(
     watch.end()
     if (first !== undefined) await gone(first)
     const { cpuMs, peakBytes, oomKilled } = await program.used()
+    // see `gone`
+    if (command.inNamespaces) addOrphans(cpuMs)
     // bubblewrap tells no exit code where a signal of the app to its group has ended it too
     const isTold = !command.inNamespaces || status.includes('"exit-code"')
     // for a signal without a name, Node tells the code 0

@@ -66,11 +66,9 @@ function canForbidNesting(): Promise<boolean> {
 /**
  * Ends a sandbox whose bubblewrap was started as the leader of a process group. Until a sandbox is made, its first
  * process waits for bubblewrap's own and would wait on when that one is gone: the group holds both.
- * @param first the first process inside the sandbox, once it is known
  */
-export function endSandbox(bubblewrap: number | undefined, first?: number): void {
+export function endSandbox(bubblewrap: number | undefined): void {
   if (bubblewrap !== undefined) signalProcess(-bubblewrap, 'SIGKILL')
-  if (first !== undefined) signalProcess(first, 'SIGKILL')
 }
 
 /**

@@ -148,7 +148,7 @@ export class RunnerProcess {
     this.#killed = true
     if (!this.#inNamespaces) this.#child.kill('SIGKILL')
     // once it has ended by itself, its ids may be those of other processes
-    else if (this.#child.exitCode === null && this.#child.signalCode === null) endSandbox(this.#child.pid, this.#pid)
+    else if (this.#child.exitCode === null && this.#child.signalCode === null) this.#endSandbox()
     this.#stdin.destroy()
     this.#stdout.resume()
   }
@@ -200,6 +200,14 @@ export class RunnerProcess {
     const before = this.#toldCpuMs ?? 0
     this.#toldCpuMs = this.cpuMs() ?? before
     return Math.max(0, this.#toldCpuMs - before)
+  }
+
+  /**
+   * Bubblewrap ends by itself once it has seen the end of the runner. Only so does the kernel add the runner's time to
+   * that of this node, which would else take it for the load of other programs, and pause.
+   */
+  #endSandbox(): void {
+    if (!this.#signal('SIGKILL')) endSandbox(this.#child.pid)
   }
 
   #signal(signal: NodeJS.Signals): boolean {
