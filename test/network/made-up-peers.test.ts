@@ -34,3 +34,9 @@ it('a node keeps no address whose name of a host reads as further parts', async 
   const { addresses } = await node.peerStore.merge(peer, { multiaddrs })
   expect(addresses.map(it => String(it.multiaddr))).toEqual([String(good)])
 })
+
+it('a node reads no port from beyond the end of an address, which would spoil its answers in the directory', () => {
+  const { bytes } = multiaddr('/ip4/192.0.2.1/tcp/4600')
+  expect(String(multiaddr(bytes))).toBe('/ip4/192.0.2.1/tcp/4600')
+  for (const cut of [1, 2]) expect(() => multiaddr(bytes.subarray(0, -cut))).toThrow('a part of an address has')
+})

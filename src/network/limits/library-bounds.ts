@@ -30,11 +30,14 @@ export function isOfKey(peer: PeerId): boolean {
 const { protocolsByCode } = registry as unknown as { readonly protocolsByCode: ReadonlyMap<number, ProtocolCodec> }
 
 for (const codec of protocolsByCode.values()) {
-  if (codec.size !== V) continue
-  const most = codec.code === CODE_P2P ? ID_BYTES : PART_BYTES
+  const { code, size = 0 } = codec
+  if (size === 0) continue
+  // libp2p reads a port that is cut off from what follows it in memory, and throws where nothing does
+  const [least, most] = size === V ? [0, code === CODE_P2P ? ID_BYTES : PART_BYTES] : [size / 8, size / 8]
   const bytesToValue = codec.bytesToValue?.bind(codec) ?? ((bytes: Uint8Array) => Buffer.from(bytes).toString())
   codec.bytesToValue = bytes => {
-    if (bytes.length > most) throw new PeerFault('MESSAGE_INVALID', `a part of an address has ${bytes.length} bytes`)
+    if (bytes.length < least || bytes.length > most)
+      throw new PeerFault('MESSAGE_INVALID', `a part of an address has ${bytes.length} bytes`)
     return bytesToValue(bytes)
   }
 }
