@@ -36,8 +36,8 @@ export interface SessionContext {
   readonly ratesOf: (peer: string) => HostRates
   /** what waits to be sent to all strangers */
   readonly backlogs: Backlogs
-  /** of the sites of strangers, to have a long frame decoded */
-  readonly longFrames: Turns
+  /** the turns of sites that a peer takes part in, to have a long frame decoded */
+  readonly turnsOf: (peer: string) => Turns
   /** called for every frame, in and out */
   readonly countFrame: () => void
 }
@@ -195,10 +195,10 @@ export class ControlSession {
    * @returns what ends the turn; undefined when the peer has left
    */
   async #turnFor(length: number, closed: AbortSignal): Promise<(() => void) | undefined> {
-    const { strangeness, longFrames } = this.#context
+    const { strangeness, turnsOf } = this.#context
     if (length <= SHORT_FRAME_BYTES || strangeness(this.peer) === 0) return () => undefined
     const patience = closed.aborted ? deadline(LAST_WORDS_MS, this.#stop.signal) : closed
-    return await longFrames.take(siteAt(this.connection), patience)
+    return await turnsOf(this.peer).take(siteAt(this.connection), patience)
   }
 
   /**
@@ -207,14 +207,17 @@ export class ControlSession {
    */
   async #handOn({ peer, messages, bytes = 0 }: ReceivedFrame, { onFrame }: SessionEvents): Promise<void> {
     if (this.#context.strangeness(peer) === 0) return await onFrame({ peer, messages })
-    for (let at = 0; at < messages.length; at += MESSAGES_AT_ONCE) {
+    for (let at = 0; at < messages.length;) {
       // one that has left takes no place, so a host could have any number of them wait here, each with its frames
       if (this.#closedAt !== undefined && this.#context.clock.now() - this.#closedAt > LAST_WORDS_MS)
         this.end(new Error('the peer closed its control stream'))
       // the rest must not pass for messages of the peer's next stream
       if (this.#stop.signal.aborted) return
-      const end = at + MESSAGES_AT_ONCE
-      await onFrame({ peer, messages: messages.slice(at, end), bytes: end < messages.length ? 0 : bytes })
+      // it adds the parts of those who wait for its turn too: else a few long frames would hold them up for a minute
+      const behind = bytes > SHORT_FRAME_BYTES ? this.#context.turnsOf(peer).waiting(siteAt(this.connection)) : 0
+      const part = messages.slice(at, at + MESSAGES_AT_ONCE * (1 + behind))
+      at += part.length
+      await onFrame({ peer, messages: part, bytes: at < messages.length ? 0 : bytes })
     }
   }
 

@@ -141,7 +141,10 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   })
 
   let frames = 0
-  const [knownRates, strangerRates] = [new HostRates(STRANGERS_RATE), new HostRates(STRANGERS_RATE)]
+  const newLimits = () => ({ rates: new HostRates(STRANGERS_RATE), turns: new Turns() })
+  const [ofKnown, ofStrangers] = [newLimits(), newLimits()]
+  // behind a relay or a proxy all have one address, and a new connection goes on with what an old one there owes
+  const limitsOf = (peer: string) => (isKnown(peer) || dialer.isTold(peer) ? ofKnown : ofStrangers)
   const ready = Promise.withResolvers<void>()
   const control = new ControlStreams({
     node,
@@ -152,10 +155,9 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       // coordinators pay with money that they make: to have paid gives none a right to a worker's time
       strangeness: peer =>
         local || isNamed(peer) ? 0 : role === 'coordinator' && isKnown(peer) ? KNOWN_STRANGENESS : 1,
-      // behind a relay or a proxy all have one address, and a new connection goes on with what an old one there owes
-      ratesOf: peer => (isKnown(peer) || dialer.isTold(peer) ? knownRates : strangerRates),
+      ratesOf: peer => limitsOf(peer).rates,
+      turnsOf: peer => limitsOf(peer).turns,
       backlogs: new Backlogs(),
-      longFrames: new Turns(),
       countFrame: () => {
         frames++
       }

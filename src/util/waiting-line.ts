@@ -59,11 +59,13 @@ export class Slots {
 /** One turn at a time for each name. */
 export class Turns {
   readonly #taken = new Set<string>()
+  readonly #waiting = new Map<string, number>()
   readonly #line = new WaitingLine()
 
   /** Resolves with what ends the turn, or with undefined when `signal` aborts first. */
   async take(name: string, signal: AbortSignal): Promise<(() => void) | undefined> {
-    return await this.#line.wait(() => {
+    this.#count(name, 1)
+    const endTurn = await this.#line.wait(() => {
       if (this.#taken.has(name)) return undefined
       this.#taken.add(name)
       return () => {
@@ -71,5 +73,17 @@ export class Turns {
         this.#line.next()
       }
     }, signal)
+    this.#count(name, -1)
+    return endTurn
+  }
+
+  /** How many wait for a turn of this name. */
+  waiting(name: string): number {
+    return this.#waiting.get(name) ?? 0
+  }
+
+  #count(name: string, change: number): void {
+    this.#waiting.set(name, this.waiting(name) + change)
+    if (this.waiting(name) === 0) this.#waiting.delete(name)
   }
 }

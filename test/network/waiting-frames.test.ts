@@ -22,10 +22,10 @@ async function nodeWith(onFrame: (frame: ReceivedFrame) => unknown, downs: strin
   return await startNode({ profile: 'open', events })
 }
 
-async function sending(message: Message, to: TestNode): Promise<RawPeer> {
+async function sending(message: Message, to: TestNode, more: readonly Message[] = []): Promise<RawPeer> {
   const stranger = await rawPeer()
   const stream = await greet(stranger, to)
-  stream.send(framed(stranger.frame([message])))
+  stream.send(framed(stranger.frame([message, ...more])))
   // its answer shows that all before it has come
   await stranger.node.services.ping.ping(stranger.node.getPeers()[0]!)
   return stranger
@@ -61,4 +61,39 @@ it('the long frames behind that one count as unread', async () => {
   await sending(LONG, node)
   await Promise.allSettled([sending(LONG, node), sending(LONG, node)])
   await until(() => downs.length === 1, 5000)
+})
+
+it('strangers of a host hold up the long frame of another there for few of the waits of a busy node', async () => {
+  const busy = Promise.withResolvers<void>()
+  const waits: string[] = []
+  const node = await nodeWith(async ({ peer }) => {
+    waits.push(peer)
+    await busy.promise
+  })
+  const many = Array.from({ length: 2047 }, () => ({ drain: {} }))
+  for (let i = 0; i < 7; i++) await sending(LONG, node, many)
+  const { peerId } = await sending(LONG, node)
+  busy.resolve()
+
+  await until(() => waits.includes(peerId))
+  // a busy node takes all that waits after each part, and one frame by itself has 64
+  expect(waits.indexOf(peerId)).toBeLessThan(2 * 64)
+})
+
+it('they do not hold up that of one there that the node has dealings with', async () => {
+  const [known, heard] = [await rawPeer(), [] as string[]]
+  const node = await startNode({
+    profile: 'open',
+    isKnown: peer => peer === known.peerId,
+    events: {
+      onPeerUp: () => undefined,
+      onPeerDown: () => undefined,
+      onFrame: async ({ peer }) => await new Promise(() => heard.push(peer))
+    }
+  })
+  await sending(LONG, node)
+  await until(() => heard.length === 1)
+  const stream = await greet(known, node)
+  stream.send(framed(known.frame([LONG])))
+  await until(() => heard.includes(known.peerId), 5000)
 })
