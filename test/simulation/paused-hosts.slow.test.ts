@@ -29,3 +29,33 @@ it.each([1, 2])('three liars of ten do not outvote one host while the leases of 
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
   expect([...net.coordinator.reputations.keys()].filter(isHostName).sort()).toEqual(['host x0', 'host x1', 'host x2'])
 })
+
+it.each([
+  ['wait for their pay', false],
+  ['have rejected the coordinator for its debts', true]
+])('two proven liars of seven do not win against two newcomers while three %s', (_, rejects) => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n, { determinism: 'class' })
+  const attemptsOf = (chunk: number) => net.coordinator.jobs.get(ID)?.chunks[chunk]?.attempts ?? []
+  // no lucky audit lets such a lie through
+  const lies = ({ chunk }: { chunk: number }): boolean => attemptsOf(chunk).some(({ worker }) => worker[0] === 'w')
+  const usual = { taskMs: 1000, slots: 1, numericClass: 'k' }
+  for (const name of ['x0', 'x1']) net.addWorker(name, { ...usual, network: name, lies, coalition: 'x' })
+  proveAll(net, record)
+  const unpaid = ['u0', 'u1', 'u2']
+  for (const name of ['w0', 'w1', ...unpaid]) net.addWorker(name, { ...usual, network: name })
+  const hear = net.onCoordinator.bind(net)
+  const reason = { code: 'CREDIT_LIMIT', text: '' }
+  net.onCoordinator = event => {
+    // as if they had results in another job
+    for (const name of unpaid) Object.assign(net.coordinator.workers.get(name) ?? {}, { undecidedAt: net.now })
+    if (event.kind !== 'message' || event.message.bid === undefined || !unpaid.includes(event.peer)) return hear(event)
+    const { jobId, round } = event.message.bid
+    hear({ ...event, message: { noBid: { jobId, round, reason } } })
+    if (rejects) hear({ ...event, message: { refusal: { reason } } })
+  }
+  net.quiet(500)
+  net.submit(record, 8)
+  net.run(40_000)
+  expect([record.disputes > 0, net.wrong(ID)]).toEqual([true, []])
+})

@@ -126,7 +126,7 @@ export function waitingVoters(state: CoordinatorState, job: Job, chunks: Iterabl
 }
 
 /** Connected workers that wait for their pay, and have no award. */
-function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
+export function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return outOfCredit(state, job).filter(({ peer, connected }) => connected && !job.awards.has(peer))
 }
 
@@ -191,14 +191,6 @@ function areLendersLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): boo
   const mayTake = (worker: WorkerView): boolean => mayRun(job, chunk, worker, Infinity)
   if (!heldBack(state, job).some(worker => job.extraAwards.has(worker.peer) && mayTake(worker))) return false
   return independentAmong(awardedWorkers(state, job).filter(mayTake)) <= COALITION * hostsThere(state, job)
-}
-
-/** True while one that waits for its pay lends a run for this chunk, or as many wait as have run it. */
-export function isLeftToFew(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
-  if (!isAdaptive(job)) return false
-  const others = heldBack(state, job).filter(worker => mayRun(job, chunk, worker, Infinity))
-  if (others.some(({ peer }) => job.extraAwards.has(peer))) return true
-  return others.length > 0 && independentAmong(others) >= openAttempts(chunk).length
 }
 
 /** True when no chunk can have its next run before workers are paid. */

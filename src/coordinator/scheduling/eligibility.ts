@@ -170,7 +170,8 @@ export function mayRun(job: Job, chunk: Chunk, worker: WorkerView, now: number):
   return (
     (chunk.retryAtMs ?? 0) <= now &&
     !chunk.excluded.includes(peer) &&
-    isComparable(chunk, workerClass(job, worker)) &&
+    // one that has rejected the coordinator for its debts makes no offer, and may be of any class
+    (worker.offer === undefined || isComparable(chunk, workerClass(job, worker))) &&
     !chunk.attempts.some(
       attempt =>
         (attempt.worker === peer || (isOfHost(attempt, network) && countsForHost(attempt))) && blocks(attempt, now)

@@ -5,7 +5,7 @@ import type { WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
-import { isLeftToFew, workersThere } from '../scheduling/credit.ts'
+import { heldBack, workersThere } from '../scheduling/credit.ts'
 import { canBeTaken, mayRun } from '../scheduling/eligibility.ts'
 import { checksForOne, restsOnFew } from '../scheduling/left-out.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
@@ -149,13 +149,17 @@ export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, n
   // a host that has voted can keep a round open for good
   if (job.round !== undefined && [...state.workers.values()].some(worker => mayRun(job, chunk, worker, Infinity)))
     return true
-  return canBeTaken(state, job, chunk) || isLeftToFew(state, job, chunk) || awaitsPaused(state, job, chunk)
+  return canBeTaken(state, job, chunk) || awaitsPaused(state, job, chunk)
 }
 
-/** Those that have to pause are waited for while all that agree may cheat together. One that differs adds nothing. */
+/**
+ * Those that have to pause, or wait for their pay, are waited for while all that agree may cheat together, or one of
+ * them lends a run. One that differs adds nothing.
+ */
 function awaitsPaused(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
-  const paused = isAdaptive(job) ? pausedWorkers(state, job) : []
+  const paused = isAdaptive(job) ? [...pausedWorkers(state, job), ...heldBack(state, job)] : []
   if (!paused.some(worker => mayStillAnswer(job, chunk, worker))) return false
+  if (paused.some(worker => job.extraAwards.has(worker.peer) && mayRun(job, chunk, worker, Infinity))) return true
   const voters = revealedAttempts(chunk)
   const hosts = new Set([...workersThere(state, job), ...voters, ...paused].map(hostOf))
   const agreeing = Math.max(...countsOf(voters.map(countedValue)).values())
