@@ -9,6 +9,9 @@ it.each([undefined, 2])('a liar is outvoted although its keys keep a round open 
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (const name of ['x', 'late1', 'late2']) net.addWorker(name, { network: 'x', taskMs: 1, slots: 1, lies: true })
   for (const name of ['a', 'b', 'c']) net.addWorker(name, { network: name, taskMs: 1000, slots: 1 })
+  // it is connected, and no round asks it
+  net.addWorker('unfit', { network: 'unfit', taskMs: 1000, slots: 1 })
+  net.coordinator.dismissed.add('unfit')
   proveAll(net)
   // two keys answer in turns, and each is asked again as soon as the other has ended a round
   const hear = net.onCoordinator.bind(net)

@@ -6,7 +6,7 @@ import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/wor
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
 import { heldBack, workersThere } from '../scheduling/credit.ts'
-import { canBeTaken, mayRun } from '../scheduling/eligibility.ts'
+import { mayRun, participants } from '../scheduling/eligibility.ts'
 import { checksForOne, restsOnFew } from '../scheduling/left-out.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, independentAmong, isAdaptive, isProven, weighedVote } from '../scheduling/trust.ts'
@@ -146,10 +146,11 @@ export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value:
  */
 export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
   if (wasBreak(state, chunk, now) || hostsAreMissing(job)) return true
-  // a host that has voted can keep a round open for good
-  if (job.round !== undefined && [...state.workers.values()].some(worker => mayRun(job, chunk, worker, Infinity)))
-    return true
-  return canBeTaken(state, job, chunk) || awaitsPaused(state, job, chunk)
+  // Not for any round: a host that has voted can keep one open for good. One that was asked and has left since counts
+  // as missing only when the round ends.
+  const mayTake = (worker: WorkerView): boolean =>
+    (worker.connected || job.round !== undefined) && mayRun(job, chunk, worker, Infinity)
+  return participants(state, job).some(mayTake) || awaitsPaused(state, job, chunk)
 }
 
 /**
