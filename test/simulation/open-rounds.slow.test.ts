@@ -55,3 +55,46 @@ it('three liars of ten are not left to check each other where the others are cut
   net.run(120_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
+
+/** Ten newcomers. From a sign on three make up results at once, of chunks that none of the others has had. */
+function tenHosts() {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const honest = Array.from({ length: 7 }, (_, i) => `w${i}`)
+  const liars = { haveBegun: false }
+  const lies = ({ chunk }: { chunk: number }): boolean => chunk >= 120
+  const liar = { taskMs: () => (liars.haveBegun ? 1 : 300), slots: 8, lies, coalition: 'x' }
+  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...liar, network: name })
+  for (const name of honest) net.addWorker(name, { taskMs: 300, slots: 1, network: name })
+  const submit = (): void => {
+    net.quiet(500)
+    net.submit(simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n), 300)
+  }
+  return { net, honest, liars, submit }
+}
+
+it.each(['PRICE_TOO_HIGH', 'CREDIT_LIMIT', 'BUSY'])('nor where the others answer a round with %s', code => {
+  const { net, honest, liars, submit } = tenHosts()
+  net.addWorker('mute', { network: 'x0', taskMs: 1, slots: 1 })
+  const hear = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    if (event.kind !== 'message' || event.message.bid === undefined || event.peer.startsWith('x')) return hear(event)
+    if (!honest.includes(event.peer)) return
+    const { bid } = event.message
+    if (bid.round === 1) return hear({ ...event, message: { bid: { ...bid, validForMs: 4000 } } })
+    liars.haveBegun = true
+    hear({ ...event, message: { noBid: { jobId: ID, round: bid.round, reason: { code, text: '' } } } })
+  }
+  submit()
+  net.quiet(8000)
+  expect([liars.haveBegun, net.wrong(ID).length]).toEqual([true, 0])
+})
+
+it('nor until the next tick', () => {
+  const { net, honest, liars, submit } = tenHosts()
+  submit()
+  net.quiet(3010)
+  liars.haveBegun = true
+  cut(net, honest)
+  net.quiet(3000)
+  expect(net.wrong(ID).length).toBe(0)
+})

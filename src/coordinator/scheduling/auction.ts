@@ -138,12 +138,20 @@ export function onBid(turn: Turn, worker: string, bid: Bid): void {
     },
     priceCeilingFor(turn.state, job, worker)
   )
+  explainRefusal(turn, job, worker)
+}
+
+/** At once: one that is left out counts among the hosts, and any stranger can put the end of the round off. */
+function explainRefusal({ state }: Turn, job: Job, worker: string): void {
+  const why = job.round?.refusals.get(worker)
+  if (why !== undefined) explain(state, job, worker, [why])
 }
 
 export function onNoBid(turn: Turn, worker: string, refusal: NoBid): void {
   const job = turn.state.jobs.get(refusal.jobId)
   if (job?.round?.number !== refusal.round) return
   job.round = withRefusal(job.round, worker, keptReason(turn.state, worker, reasonFromWire(refusal.reason)))
+  explainRefusal(turn, job, worker)
   const price = refusal.extraPrice
   if (price === undefined || price > priceCeilingFor(turn.state, job, worker)) job.extraAwards.delete(worker)
   else

@@ -35,6 +35,7 @@ import {
   worksForFree
 } from './trust.ts'
 import { noLeaseLeft, spendLease } from './leases-in-vain.ts'
+import { countHosts } from './missing-hosts.ts'
 import { countBegun, countRun, isFull, isNewcomer, nextChunk, provenAwards } from './next-chunk.ts'
 import { isFreeWithin, lineOf } from './work-left.ts'
 
@@ -80,6 +81,8 @@ function lessorOf(turn: Turn, job: Job): Lessor | undefined {
   let open = findOpen()
   if (open.length === 0 && findMoney(turn, job)) open = findOpen()
   if (open.length === 0) return undefined
+  // strangers may have gone since the last tick, and liars need no longer than until the next
+  if (job.record.mostHosts !== undefined) countHosts(turn, job)
   const classes = once(() => decisiveClasses(turn, job))
   if (!open.some(({ worker }) => decidesItsClass(turn, job, worker)) && classes().size === 0) return undefined
   const value = valuePerMs(job, job.awards.slots, turn.now)

@@ -15,7 +15,7 @@ import { COALITION, independentAmong, isAdaptive, isNamed } from './trust.ts'
  * only shows when half have gone: those it asks may never bid.
  * @param silent workers that count as missing although they had no award
  */
-export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = job.round?.refusals.keys() ?? []): void {
+export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []): void {
   const { state, now } = turn
   const { record } = job
   if (!isAdaptive(job)) return
