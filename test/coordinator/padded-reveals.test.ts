@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
-import { openFrame } from '../../src/network/control-frames.ts'
+import { openFrame } from '../../src/network/control/frames.ts'
 import '../../src/network/polyfill.ts'
 import { encodeBody, refToWire } from '../../src/protocol/codec.ts'
 import { Frame } from '../../src/protocol/control.ts'

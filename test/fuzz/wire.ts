@@ -15,7 +15,7 @@ import {
 import { NightshiftError } from '../../src/model/errors.ts'
 import { parseReply } from '../../src/network/blob-client.ts'
 import { parseRequest } from '../../src/network/blob-server.ts'
-import { openFrame } from '../../src/network/control-frames.ts'
+import { openFrame } from '../../src/network/control/frames.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
 import { parseMessage } from '../../src/network/questions.ts'
 import { DIAL_BACK, planDials } from '../../src/network/reach/dial-back.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
-import { encodeMessage, openFrame, weightOf } from '../../src/network/control-frames.ts'
+import { encodeMessage, openFrame, weightOf } from '../../src/network/control/frames.ts'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'

@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { LIMITS } from '../../src/model/limits.ts'
-import { ControlSession } from '../../src/network/control-session.ts'
+import { ControlSession } from '../../src/network/control/session.ts'
 import { framed } from '../../src/network/stream-io.ts'
 import { EventLoop } from '../../src/node/event-loop.ts'
 import { createLogger } from '../../src/util/logger.ts'

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { openFrame } from '../../src/network/control-frames.ts'
+import { openFrame } from '../../src/network/control/frames.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
 import { encodeBody, reasonFromWire } from '../../src/protocol/codec.ts'
 import { Frame, Message, type Reveal } from '../../src/protocol/control.ts'

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { LIMITS } from '../../src/model/limits.ts'
-import { encodeMessage } from '../../src/network/control-frames.ts'
+import { encodeMessage } from '../../src/network/control/frames.ts'
 import { type FinishedAttempt, localKey } from '../../src/worker/attempts.ts'
 import { Bench, JOB } from './bench.ts'
 

@@ -1,7 +1,7 @@
 import type { Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { onTestFinished } from 'vitest'
-import { CONTROL_PROTOCOL } from '../../../src/network/control-streams.ts'
+import { CONTROL_PROTOCOL } from '../../../src/network/control/streams.ts'
 import { DialPolicy } from '../../../src/network/limits/dial-policy.ts'
 import { loadIdentity } from '../../../src/network/identity.ts'
 import { createNode, type NetworkNode } from '../../../src/network/node.ts'

@@ -1,9 +1,9 @@
 import type { Stream } from '@libp2p/interface'
-import { LIMITS } from '../model/limits.ts'
-import { Frame } from '../protocol/control.ts'
-import { Watchdog } from '../util/deadline.ts'
-import { PeerFault } from './peer-faults.ts'
-import { drained, framed, toError } from './stream-io.ts'
+import { LIMITS } from '../../model/limits.ts'
+import { Frame } from '../../protocol/control.ts'
+import { Watchdog } from '../../util/deadline.ts'
+import { PeerFault } from '../peer-faults.ts'
+import { drained, framed, toError } from '../stream-io.ts'
 
 const FRAME_TARGET_BYTES = 200 * 1024
 const MESSAGE_OVERHEAD_BYTES = 6

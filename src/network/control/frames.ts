@@ -1,10 +1,10 @@
-import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { LIMITS } from '../model/limits.ts'
-import { encodeBody, frameDecoder } from '../protocol/codec.ts'
-import { Frame, type Message } from '../protocol/control.ts'
-import type { ReceivedFrame } from '../protocol/transport.ts'
-import { validateMessage } from '../protocol/validate.ts'
-import { PeerFault } from './peer-faults.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
+import { encodeBody, frameDecoder } from '../../protocol/codec.ts'
+import { Frame, type Message } from '../../protocol/control.ts'
+import type { ReceivedFrame } from '../../protocol/transport.ts'
+import { validateMessage } from '../../protocol/validate.ts'
+import { PeerFault } from '../peer-faults.ts'
 
 /** Room for one message in a frame, bytes. */
 const MESSAGE_BYTES = LIMITS.frameBytes - 128
