@@ -10,6 +10,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { folder } from '../support/folder.ts'
 import { openRig, type Rig, SOCKET, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, type TestImage } from './support/image.ts'
+import { runningContainer } from './support/running.ts'
 
 const IP = ['/sbin/ip', '/usr/sbin/ip', '/bin/ip'].find(path => existsSync(path))
 const NO_NET =
@@ -100,9 +101,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     })
     try {
       await vi.waitFor(() => expect(onLog).toHaveBeenCalled(), 60_000)
-      const { api } = await rig.engine()
-      const [listed] = await api.listContainers({ filters: { network: ['nightshift-egress'] } })
-      const { State, NetworkSettings } = await api.getContainer(listed?.Id ?? '').inspect()
+      const { State, NetworkSettings } = await runningContainer(await rig.engine(), { network: ['nightshift-egress'] })
       const inside = async (...words: string[]): Promise<string> =>
         (await promisify(execFile)('nsenter', [`--net=/proc/${State.Pid}/ns/net`, ...words])).stdout
       await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)

@@ -8,6 +8,7 @@ import { folder } from '../support/folder.ts'
 import { SLOW } from '../support/full.ts'
 import { HAS_ENGINE, openRig, SOCKET, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar } from './support/image.ts'
+import { runningContainer } from './support/running.ts'
 
 /** Its code starts a thread and ends the first one. Where there is an init process, it has that run the code. */
 const STAYS = `
@@ -49,8 +50,7 @@ async function start(skip: (why: string) => never) {
   await vi.waitFor(() => expect(onLog).toHaveBeenCalled(), 60_000)
   if (onLog.mock.lastCall?.[1] !== 'done') skip('this kernel keeps apps from their init process')
   const engine = await rig.engine()
-  const [listed] = await engine.api.listContainers({ filters: { label: [LABEL.task] } })
-  const { Id, State } = await engine.api.getContainer(listed?.Id ?? '').inspect()
+  const { Id, State } = await runningContainer(engine, { label: [LABEL.task] })
   const mark = processes.processMark(State.Pid) ?? ''
   const isThere = (): boolean => processes.processMark(State.Pid) === mark
   onTestFinished(() => {

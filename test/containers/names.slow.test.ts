@@ -3,6 +3,7 @@ import { promisify } from 'node:util'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { openRig, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage } from './support/image.ts'
+import { runningContainer } from './support/running.ts'
 
 /** Asks for a name that the engine knows itself, so many times in each packet, until no answer comes. */
 const ASKS = `
@@ -31,9 +32,7 @@ it.skipIf(WHY_NOT !== undefined || spawnSync('python3', ['-V']).status !== 0)(
     const options = { container: { network: 'egress' }, limits: { wallMs: 90_000 }, onLog } as const
     void rig.run(makeImage([await busyboxLayer()]), 'echo up; sleep 90', options)
     await vi.waitFor(() => expect(onLog).toHaveBeenCalled(), 60_000)
-    const { api } = await rig.engine()
-    const [listed] = await api.listContainers({ filters: { network: ['nightshift-egress'] } })
-    const { State, Id } = await api.getContainer(listed?.Id ?? '').inspect()
+    const { State, Id } = await runningContainer(await rig.engine(), { network: ['nightshift-egress'] })
     const inside = async (...words: string[]): Promise<string> =>
       (await promisify(execFile)('nsenter', [`--net=/proc/${State.Pid}/ns/net`, ...words])).stdout
     await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)
