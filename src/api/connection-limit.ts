@@ -2,7 +2,7 @@ import type { Server, Socket } from 'node:net'
 import { mostOpenFiles } from '../util/open-files.ts'
 
 /**
- * Connections at a time: more would take the node's file descriptors, and it ends when its database gets none. It may
+ * Connections at a time: more would take the node's file descriptors, and it waits when its database gets none. It may
  * have three servers, and a file open for each connection.
  */
 const MOST = Math.min(512, Math.floor((mostOpenFiles() ?? Infinity) / 8))

@@ -140,7 +140,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
     machine.catch(() => undefined)
     const database = opened.add('store', await openNodeStore(dataDir, identity, log))
     log.debug({}, STARTED.store)
-    const stored = opened.add('blobs', await openBlobStore(join(dataDir, 'blobs')))
+    const stored = opened.add('blobs', await openBlobStore(join(dataDir, 'blobs'), { log: it => log.warn({}, it) }))
     const logs = opened.add(
       'logs',
       new JobLogs(join(dataDir, 'logs'), err => log.error({ err }, 'a job log could not be written'))

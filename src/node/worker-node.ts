@@ -114,7 +114,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     await privateFolder(dataDir)
     const identity = await loadIdentity(dataDir)
     const store = opened.add('store', await openNodeStore(dataDir, identity, log, { snapshotBytes: SNAPSHOT_BYTES }))
-    const blobs = opened.add('blobs', await openBlobStore(join(dataDir, 'blobs')))
+    const blobs = opened.add('blobs', await openBlobStore(join(dataDir, 'blobs'), { log: it => log.warn({}, it) }))
     const hardware = await readHardware(dataDir)
     const slots =
       options.slots ?? Math.max(1, Math.floor(hardware.cores * (options.ownCluster === undefined ? 0.5 : 1)))

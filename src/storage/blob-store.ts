@@ -31,15 +31,24 @@ interface FolderStore extends OpenBlobStore {
   keepOnly: (needed: ReadonlySet<string>) => Promise<void>
 }
 
+interface BlobStoreOptions {
+  /** what no content may take */
+  readonly reserve?: DiskReserve
+  /** told why writes wait */
+  readonly log?: (message: string) => void
+}
+
 /**
  * Opens the content-addressed store in `dir`, creating it when missing.
  *
- * @param reserve what no content may take
  * @throws NS_E_DATA_LOCKED when another process holds the folder
  * @throws NS_E_DATA_CORRUPT when its database is damaged
  */
-export async function openBlobStore(dir: string, reserve = new DiskReserve(dir)): Promise<FolderStore> {
-  const small = await SmallBlobs.open(join(dir, 'small'))
+export async function openBlobStore(
+  dir: string,
+  { reserve = new DiskReserve(dir), log = () => undefined }: BlobStoreOptions = {}
+): Promise<FolderStore> {
+  const small = await SmallBlobs.open(join(dir, 'small'), log)
   try {
     return new FolderBlobStore(small, await LargeBlobs.open(join(dir, 'large')), reserve)
   } catch (error) {

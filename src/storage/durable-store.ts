@@ -4,7 +4,7 @@ import type { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Store, Write } from '../model/services.ts'
 import { DiskReserve, RESERVE_BYTES } from '../util/files/disk-reserve.ts'
-import { accessError, entriesOf, GroupCommit, openLevel, syncError } from './leveldb.ts'
+import { accessError, Database, entriesOf, GroupCommit, openLevel, syncError } from './leveldb.ts'
 import { batchesAfter, type Position } from './mirror-files.ts'
 import { Mirror, type SnapshotSigner } from './mirror.ts'
 import { finishRepair, removeUnfinished } from './repair.ts'
@@ -86,7 +86,7 @@ function withRepairRemedy(error: unknown, dir: string): unknown {
 
 /** A database and its mirror, written to as one. */
 class DurableStore implements Store {
-  readonly #level: Level<string, string>
+  readonly #database: Database<string>
   readonly #options: DurableStoreOptions
   readonly #reserve: DiskReserve
   readonly #commits = new GroupCommit<readonly Write[]>(async batches => await this.#commit(batches))
@@ -98,7 +98,12 @@ class DurableStore implements Store {
   #failed: unknown
 
   constructor(level: Level<string, string>, mirror: Mirror, head: Position, options: DurableStoreOptions) {
-    this.#level = level
+    const verify = async (): Promise<void> => {
+      // LevelDB passes over a log that it cannot open
+      const { n } = await verifiedHead(level, options.dir)
+      if (n !== this.#head.n) throw corrupt(options.dir, `it has lost the batches after ${n}`)
+    }
+    this.#database = new Database(level, { log: options.log, verify })
     this.#mirror = mirror
     this.#head = head
     this.#options = options
@@ -112,7 +117,7 @@ class DurableStore implements Store {
     if (position.n > this.#head.n) {
       let applied = 0
       for await (const batch of batchesAfter(mirrorDir, this.#head)) {
-        await writeStamped(this.#level, [batch], { sync: true })
+        await this.#database.write(async level => await writeStamped(level, [batch], { sync: true }))
         this.#head = batch.position
         applied++
       }
@@ -136,7 +141,7 @@ class DurableStore implements Store {
 
   async get(key: string): Promise<string | undefined> {
     try {
-      const stored = await this.#level.get(key)
+      const stored = await this.#database.read(async level => await level.get(key))
       return stored === undefined ? undefined : checkedValue(key, stored)
     } catch (error) {
       throw accessError(error, this.#options.dir)
@@ -145,7 +150,8 @@ class DurableStore implements Store {
 
   async *range(bounds: Parameters<Store['range']>[0]): AsyncIterable<readonly [string, string]> {
     try {
-      for await (const [key, stored] of entriesOf(this.#level, bounds)) yield [key, checkedValue(key, stored)]
+      const entries = await this.#database.read(level => entriesOf(level, bounds))
+      for await (const [key, stored] of entries) yield [key, checkedValue(key, stored)]
     } catch (error) {
       throw accessError(error, this.#options.dir)
     }
@@ -168,7 +174,7 @@ class DurableStore implements Store {
     try {
       await this.#mirror.close()
     } finally {
-      await this.#level.close()
+      await this.#database.close()
     }
   }
 
@@ -187,13 +193,15 @@ class DurableStore implements Store {
     const lines = mirror.encode(batches)
     const { positions } = lines
     const stamped = batches.map((writes, i) => ({ writes, position: positions[i] ?? this.#head }))
-    await Promise.all([writeStamped(this.#level, stamped, { sync: true }), mirror.append(lines)])
+    const written = this.#database.write(async level => await writeStamped(level, stamped, { sync: true }))
+    await Promise.all([written, mirror.append(lines)])
     this.#head = positions.at(-1) ?? this.#head
     this.#flushTimer ??= setTimeout(() => {
       this.#flushing = this.#flushMirror()
     }, MIRROR_FLUSH_MS)
     if (mirror.bytes >= (this.#options.snapshotBytes ?? SNAPSHOT_BYTES) && this.#snapshotting === undefined) {
-      await mirror.begin(this.#head)
+      // it opens files too
+      await this.#database.write(async () => await mirror.begin(this.#head))
       this.#snapshotting = this.#takeSnapshot(this.#reserve)
         .catch((error: unknown) =>
           this.#options.log(`a snapshot could not be taken, the mirror grows on: ${errorMessage(error)}`)
@@ -216,6 +224,9 @@ class DurableStore implements Store {
 
   /** Writes down everything as it is at the moment of the call; later batches do not show in it. */
   async #takeSnapshot(reserve?: DiskReserve): Promise<void> {
-    await this.#mirror.snapshot(this.#head, storedEntries(this.#level), this.#options.sign, reserve)
+    const { sign } = this.#options
+    await this.#database.read(
+      async level => await this.#mirror.snapshot(this.#head, storedEntries(level), sign, reserve)
+    )
   }
 }

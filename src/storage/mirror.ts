@@ -149,9 +149,14 @@ export class Mirror {
     const path = join(this.#dir, nameOf('batches', at.n))
     const file = await open(path + UNFINISHED, 'w', 0o600)
     const header = chainedLine(CHAIN_START, { batchesAfter: at.n, chain: at.hash })
-    await file.appendFile(header.text)
-    await file.datasync()
-    await moveFile(path + UNFINISHED, path)
+    try {
+      await file.appendFile(header.text)
+      await file.datasync()
+      await moveFile(path + UNFINISHED, path)
+    } catch (error) {
+      await file.close()
+      throw error
+    }
     await this.close()
     this.#file = file
     this.#position = at

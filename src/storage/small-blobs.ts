@@ -1,5 +1,4 @@
-import type { Level } from 'level'
-import { accessError, GroupCommit, openLevel, writeBatch } from './leveldb.ts'
+import { accessError, type Compactable, Database, GroupCommit, openLevel, writeBatch } from './leveldb.ts'
 
 /** A blob is kept under its SHA-256, in hex. */
 export const BLOB_KEY = /^[0-9a-f]{64}$/
@@ -10,33 +9,27 @@ const DELETED_PART = 1 / 4
 /** All keys lie between these. */
 const ALL_KEYS = ['', 'g'] as const
 
-/** What LevelDB can do in Node, and the types of `Level` do not know. */
-interface Compactable {
-  approximateSize: (start: string, end: string) => Promise<number>
-  compactRange: (start: string, end: string) => Promise<void>
-}
-
 /** Blobs small enough for a database. */
 export class SmallBlobs {
-  readonly #level: Level<string, Uint8Array>
+  readonly #database: Database<Uint8Array>
   readonly #dir: string
   readonly #puts = new GroupCommit<readonly [string, Uint8Array]>(async blobs => await this.#write(blobs))
   /** of blobs that were deleted, and may still be on the disk */
   #deletedBytes = 0
   #compacting: Promise<void> | undefined
 
-  private constructor(level: Level<string, Uint8Array>, dir: string) {
-    this.#level = level
+  private constructor(database: Database<Uint8Array>, dir: string) {
+    this.#database = database
     this.#dir = dir
   }
 
-  static async open(dir: string): Promise<SmallBlobs> {
-    return new SmallBlobs(await openLevel(dir, 'view'), dir)
+  static async open(dir: string, log: (message: string) => void): Promise<SmallBlobs> {
+    return new SmallBlobs(new Database(await openLevel(dir, 'view'), { log }), dir)
   }
 
   async get(key: string): Promise<Uint8Array | undefined> {
     try {
-      return await this.#level.get(key)
+      return await this.#database.read(async level => await level.get(key))
     } catch (error) {
       throw accessError(error, this.#dir)
     }
@@ -47,8 +40,8 @@ export class SmallBlobs {
   }
 
   async delete(key: string): Promise<void> {
-    const value = await this.#level.get(key).catch(() => undefined)
-    await this.#level.del(key)
+    const value = await this.get(key).catch(() => undefined)
+    await this.#database.write(async level => await level.del(key))
     this.#deletedBytes += key.length + (value?.length ?? 0)
     if (this.#deletedBytes >= LEAST_DELETED_BYTES) this.freeRoom()
   }
@@ -59,14 +52,14 @@ export class SmallBlobs {
    */
   freeRoom(deletedBytes = 0): void {
     this.#deletedBytes += deletedBytes
-    this.#compacting ??= this.#compact()
+    this.#compacting ??= this.#database
+      .read(async level => await this.#compact(level as unknown as Compactable))
       // the next read or write tells what is wrong
       .catch(() => undefined)
       .finally(() => (this.#compacting = undefined))
   }
 
-  async #compact(): Promise<void> {
-    const level = this.#level as unknown as Compactable
+  async #compact(level: Compactable): Promise<void> {
     for (;;) {
       const bytes = await level.approximateSize(...ALL_KEYS)
       if (this.#deletedBytes < Math.max(LEAST_DELETED_BYTES, bytes * DELETED_PART)) return
@@ -78,30 +71,27 @@ export class SmallBlobs {
 
   async *keys(): AsyncGenerator<string> {
     // the marker of `sync` is none
-    for await (const key of this.#level.keys()) if (BLOB_KEY.test(key)) yield key
+    for await (const key of await this.#database.read(level => level.keys())) if (BLOB_KEY.test(key)) yield key
   }
 
   /** Resolves once everything put before the call survives power loss. */
   async sync(): Promise<void> {
     await this.#puts.idle()
     // an empty marker is enough: syncing the log covers all that was written before it
-    await this.#level.put('', new Uint8Array(0), { sync: true })
+    await this.#database.write(async level => await level.put('', new Uint8Array(0), { sync: true }))
   }
 
   async close(): Promise<void> {
     await this.#puts.idle()
     await this.#compacting
-    await this.#level.close()
+    await this.#database.close()
   }
 
   async #write(blobs: readonly (readonly [string, Uint8Array])[]): Promise<void> {
     try {
-      await writeBatch(
-        this.#level,
-        batch => {
-          for (const [key, value] of blobs) batch.put(key, value)
-        },
-        { sync: false }
+      await this.#database.write(
+        async level =>
+          await writeBatch(level, batch => blobs.forEach(([key, value]) => batch.put(key, value)), { sync: false })
       )
     } catch (error) {
       throw accessError(error, this.#dir)

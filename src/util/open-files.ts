@@ -1,4 +1,6 @@
 import { closeSync, openSync, readFileSync } from 'node:fs'
+import { devNull } from 'node:os'
+import { setTimeout as delay } from 'node:timers/promises'
 
 /** How many files and connections a process may have open. Undefined where the system does not tell. */
 export function mostOpenFiles(pid: number | 'self' = 'self'): number | undefined {
@@ -12,16 +14,43 @@ export function mostOpenFiles(pid: number | 'self' = 'self'): number | undefined
 
 let ownMost: number | undefined
 
-/**
- * For connections that others have a node make. They leave it the last third of its files: it ends when its database
- * gets none.
- * @throws an error that may go away
- */
-export function requireSpareFiles(): void {
+/** Whether others may have this node make one more connection. They leave it the last third of its files. */
+export function hasSpareFiles(): boolean {
   ownMost ??= mostOpenFiles() ?? Infinity
-  if (ownMost === Infinity) return
   // the system gives the lowest free number, so all below it are in use
-  const next = openSync('/dev/null', 'r')
-  closeSync(next)
-  if (next > (ownMost * 2) / 3) throw new Error(`this node has too many of the ${ownMost} files open that it may`)
+  return ownMost === Infinity || lastOfNext(1) <= (ownMost * 2) / 3
+}
+
+/** @throws an error that may go away, without `hasSpareFiles` */
+export function requireSpareFiles(): void {
+  if (!hasSpareFiles()) throw new Error(`this node has too many of the ${ownMost} files open that it may`)
+}
+
+/** Whether the process or the system had no file to give. LevelDB tells that only in the words of the C library. */
+export function isOutOfFiles(error: unknown): boolean {
+  if (!(error instanceof Error)) return false
+  return /too many open files|file table overflow|no file descriptors/i.test(error.message) || isOutOfFiles(error.cause)
+}
+
+/** So many files must be free before work that lacked one is tried again. */
+const ENOUGH_FILES = 16
+const LOOK_MS = 100
+
+export async function untilFilesAreFree(): Promise<void> {
+  do await delay(LOOK_MS)
+  while (lastOfNext(ENOUGH_FILES) === Infinity)
+}
+
+/** The highest number that so many more files would get; Infinity where they cannot be had. */
+function lastOfNext(count: number): number {
+  const files: number[] = []
+  try {
+    while (files.length < count) files.push(openSync(devNull, 'r'))
+    return Math.max(...files)
+  } catch (error) {
+    if (isOutOfFiles(error)) return Infinity
+    throw error
+  } finally {
+    for (const file of files) closeSync(file)
+  }
 }

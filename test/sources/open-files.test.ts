@@ -24,7 +24,7 @@ it('gives up a connection that is not made yet with its request: a member could 
 })
 
 it.runIf(process.platform === 'linux')(
-  'leaves descriptors to a node that has few: it ends when its database gets none',
+  'leaves descriptors to a node that has few: it waits when its database gets none',
   () => {
     const program = `
       import { closeSync, openSync } from 'node:fs'

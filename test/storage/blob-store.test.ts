@@ -196,7 +196,7 @@ it('many blobs that come slowly are on the disk, and not in memory', async () =>
 describe('a disk that is as good as full', () => {
   it('gets no more content, so that the database can go on writing', async () => {
     await blobs.close()
-    blobs = await openBlobStore(dir, new DiskReserve(dir, Infinity))
+    blobs = await openBlobStore(dir, { reserve: new DiskReserve(dir, Infinity) })
     const endless = async function* (): AsyncGenerator<Uint8Array> {
       for (;;) yield randomBytes(1024 ** 2)
     }
@@ -210,7 +210,7 @@ describe('a disk that is as good as full', () => {
 
   it('gets none that comes in one piece, or while the disk is looked at for other content', async () => {
     await blobs.close()
-    blobs = await openBlobStore(dir, new DiskReserve(dir, Infinity))
+    blobs = await openBlobStore(dir, { reserve: new DiskReserve(dir, Infinity) })
     const inOnePiece = async function* (): AsyncGenerator<Uint8Array> {
       yield randomBytes(SMALL_BLOB_BYTES + 1)
     }

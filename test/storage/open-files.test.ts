@@ -1,0 +1,17 @@
+import { execFile } from 'node:child_process'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+import { expect, it } from 'vitest'
+import { folder } from '../support/folder.ts'
+
+const PROGRAM = fileURLToPath(new URL('support/short-of-files.ts', import.meta.url))
+
+it.each(['store', 'mirror', 'blobs', 'compacted database'])(
+  'writes to the %s wait while the process can open no file, say so, and none is lost',
+  async what => {
+    const line = 'ulimit -n 256; exec "$0" --import tsx "$@"'
+    const { stdout } = await promisify(execFile)('sh', ['-c', line, process.execPath, PROGRAM, what, await folder({})])
+    expect(stdout).toMatch(/no more files can be opened.*wait[^]*go on[^]*\nlost: 0\n$/)
+  },
+  60_000
+)
