@@ -8,6 +8,9 @@ import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
+import type { Logger } from '../util/logger.ts'
+import { hasSpareFiles } from '../util/open-files.ts'
+import { TokenBucket } from '../util/token-bucket.ts'
 import { HANDSHAKES, shareHandshakes } from './limits/connection-places.ts'
 import { type DialPolicy, dialToldApart, isToldDial } from './limits/dial-policy.ts'
 import { dialWithTicket, guardEntrance, Tickets } from './limits/entrance.ts'
@@ -58,6 +61,7 @@ interface NodeInit {
   readonly profile: Profile
   readonly bans: Pick<Bans, 'isBanned'>
   readonly traffic: Traffic
+  readonly log?: Logger
   /** addresses that may be dialled; default all */
   readonly policy?: DialPolicy
   /** whether the owner named a peer; default: none */
@@ -82,8 +86,15 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const local = init.profile === 'local'
   const relays = new RelayTransport(async (address, options) => await countDial(init.policy, address, options))
   const dials = new HostRates(DIALS, { local })
+  const warnings = new TokenBucket(1 / 60, 1, performance.now())
+  const hasFiles = (now: number): boolean => {
+    if (hasSpareFiles()) return true
+    if (warnings.tryTake(now))
+      init.log?.warn({ remedy: 'let it open more (ulimit -n)' }, 'this node is short of files, and refuses strangers')
+    return false
+  }
   const mayCome = (host: string, now = performance.now()): boolean =>
-    (local || hasPlaceFor(host)) && dials.of(host, now).tryTake(now)
+    hasFiles(now) && (local || hasPlaceFor(host)) && dials.of(host, now).tryTake(now)
   // a relay says who comes. One that lies gets no more than a second rate
   const relayedHost = (address: Multiaddr): string =>
     `${init.isNamed?.(peerOf(address) ?? '') === true ? 'named ' : ''}${hostAt(address)}`
@@ -144,10 +155,11 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
 async function countDial(policy: DialPolicy | undefined, address: Multiaddr, options: object): Promise<void> {
   // strangers cannot use up the dials that the owner asked for
   if (isToldDial(options)) return
-  if (policy?.takeDial(address, performance.now()) !== false) return
+  const hasFiles = hasSpareFiles()
+  if (hasFiles && policy?.takeDial(address, performance.now()) !== false) return
   // libp2p stores each failure and tries the next address: without a wait nothing else would run meanwhile
   await delay(REFUSAL_MS)
-  throw new Error('its host was dialled too often')
+  throw new Error(hasFiles ? 'its host was dialled too often' : 'this node has too many files open')
 }
 
 function boundedTcp(

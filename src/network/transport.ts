@@ -108,6 +108,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     profile: options.profile,
     bans,
     traffic,
+    log,
     policy,
     isNamed: isNamedOrTold,
     hasNamedWay: (peer): boolean => dialer.hasNamedWay(peer),
