@@ -118,6 +118,10 @@ export function createCoordinatorApi(
   server.addHook('onRequest', requireRights)
   // again, as a client can hold a request back for as long as it likes, until its key has ended
   server.addHook('preHandler', requireRights)
+  // else it would get no answer until the disk has space again
+  server.addHook('preHandler', async ({ method }) => {
+    if (method !== 'GET' && method !== 'HEAD') await service.requireSpace()
+  })
   queueRequests(server)
   endLostRights(server, service, page)
   server.addHook('preValidation', async request => {

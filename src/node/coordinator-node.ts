@@ -138,9 +138,14 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       if (found !== undefined) await closeExecutors(found.sandboxes)
     })
     machine.catch(() => undefined)
-    const database = opened.add('store', await openNodeStore(dataDir, identity, log))
+    const closing = new AbortController()
+    const { signal } = closing
+    const database = opened.add('store', await openNodeStore(dataDir, identity, log, { signal }))
     log.debug({}, STARTED.store)
-    const stored = opened.add('blobs', await openBlobStore(join(dataDir, 'blobs'), { log: it => log.warn({}, it) }))
+    const stored = opened.add(
+      'blobs',
+      await openBlobStore(join(dataDir, 'blobs'), { log: it => log.warn({}, it), signal })
+    )
     const logs = opened.add(
       'logs',
       new JobLogs(join(dataDir, 'logs'), err => log.error({ err }, 'a job log could not be written'))
@@ -359,7 +364,10 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       addresses: transport.addresses(),
       service,
       failed,
-      close: async () => await opened.close()
+      close: async () => {
+        closing.abort()
+        await opened.close()
+      }
     }
   } catch (error) {
     await opened.close()

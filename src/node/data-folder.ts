@@ -77,7 +77,7 @@ export async function openNodeStore(
   dataDir: string,
   identity: Identity,
   log: Logger,
-  options: { readonly snapshotBytes?: number } = {}
+  options: { readonly snapshotBytes?: number; readonly signal?: AbortSignal } = {}
 ): Promise<Store> {
   // each may be a link, as to a second disk
   for (const dir of Object.values(storeFolders(dataDir))) await checkPlace(dir)

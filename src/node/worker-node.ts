@@ -113,8 +113,16 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     const isolation = await isolationFor(options)
     await privateFolder(dataDir)
     const identity = await loadIdentity(dataDir)
-    const store = opened.add('store', await openNodeStore(dataDir, identity, log, { snapshotBytes: SNAPSHOT_BYTES }))
-    const blobs = opened.add('blobs', await openBlobStore(join(dataDir, 'blobs'), { log: it => log.warn({}, it) }))
+    const closing = new AbortController()
+    const { signal } = closing
+    const store = opened.add(
+      'store',
+      await openNodeStore(dataDir, identity, log, { snapshotBytes: SNAPSHOT_BYTES, signal })
+    )
+    const blobs = opened.add(
+      'blobs',
+      await openBlobStore(join(dataDir, 'blobs'), { log: it => log.warn({}, it), signal })
+    )
     const hardware = await readHardware(dataDir)
     const slots =
       options.slots ?? Math.max(1, Math.floor(hardware.cores * (options.ownCluster === undefined ? 0.5 : 1)))
@@ -356,6 +364,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       frames: () => transport.frames(),
       running: () => [...state.attempts.values()].filter(attempt => attempt.state === 'RUNNING').length,
       close: async ({ drain, hurry = new AbortController().signal }) => {
+        closing.abort()
         try {
           if (!drain) return
           await loop.request({ kind: 'drain', stops: true })

@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import type { Clock, Random, Store } from '../model/services.ts'
 import { type Connections, openConnections } from '../sources/network-guard.ts'
-import { DiskReserve } from '../util/files/disk-reserve.ts'
+import { databaseBytesLeft, DiskReserve, noSpace } from '../util/files/disk-reserve.ts'
 import type { Logger } from '../util/logger.ts'
 import { Catalog } from './catalog.ts'
 import { ContentRights } from './content-rights.ts'
@@ -42,6 +42,8 @@ export interface ServiceParts {
   readonly connections: Connections
   /** the store for what may be long, or many */
   readonly records: Store
+  /** @throws NS_E_DISK while a write would wait for space */
+  readonly requireSpace: () => Promise<void>
 }
 
 export async function openServiceParts({
@@ -56,10 +58,14 @@ export async function openServiceParts({
   const secrets = new Secrets(records, key, clock)
   const uploads = new Uploads(join(dataDir, 'uploads'))
   const connections = openConnections(allowInnerSources, routers)
-  return { key, secrets, uploads, connections, records, places: new Places({ secrets, key, uploads, connections }) }
+  const places = new Places({ secrets, key, uploads, connections })
+  const requireSpace = async (): Promise<void> => {
+    if ((await databaseBytesLeft(dataDir)) < 0) throw noSpace(dataDir)
+  }
+  return { key, secrets, uploads, connections, records, places, requireSpace }
 }
 
-/** The coordinator ends when its database cannot write, so people may not take the last of its disk. Deletions pass. */
+/** The coordinator waits when its disk is full, so people may not take the last of it. Deletions pass. */
 function sparingDisk(store: Store, reserve: DiskReserve): Store {
   return {
     get: async key => await store.get(key),

@@ -7,6 +7,7 @@ import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../mode
 import { ByteQueue } from '../util/byte-queue.ts'
 import { DiskReserve, noSpace } from '../util/files/disk-reserve.ts'
 import { flushFolder, moveByLink } from '../util/files/replace-file.ts'
+import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 
 /** Blobs up to this size live in the database, larger ones are files. Bytes. */
@@ -31,11 +32,9 @@ interface FolderStore extends OpenBlobStore {
   keepOnly: (needed: ReadonlySet<string>) => Promise<void>
 }
 
-interface BlobStoreOptions {
+interface BlobStoreOptions extends ShortageOptions {
   /** what no content may take */
   readonly reserve?: DiskReserve
-  /** told why writes wait */
-  readonly log?: (message: string) => void
 }
 
 /**
@@ -46,9 +45,9 @@ interface BlobStoreOptions {
  */
 export async function openBlobStore(
   dir: string,
-  { reserve = new DiskReserve(dir), log = () => undefined }: BlobStoreOptions = {}
+  { reserve = new DiskReserve(dir), ...options }: BlobStoreOptions = {}
 ): Promise<FolderStore> {
-  const small = await SmallBlobs.open(join(dir, 'small'), log)
+  const small = await SmallBlobs.open(join(dir, 'small'), options)
   try {
     return new FolderBlobStore(small, await LargeBlobs.open(join(dir, 'large')), reserve)
   } catch (error) {

@@ -4,7 +4,8 @@ import type { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Store, Write } from '../model/services.ts'
 import { DiskReserve, RESERVE_BYTES } from '../util/files/disk-reserve.ts'
-import { accessError, Database, entriesOf, GroupCommit, openLevel, syncError } from './leveldb.ts'
+import { Database, type ShortageOptions } from './database.ts'
+import { accessError, entriesOf, GroupCommit, openLevel, syncError } from './leveldb.ts'
 import { batchesAfter, type Position } from './mirror-files.ts'
 import { Mirror, type SnapshotSigner } from './mirror.ts'
 import { finishRepair, removeUnfinished } from './repair.ts'
@@ -15,7 +16,7 @@ const SNAPSHOT_BYTES = 64 * 1024 * 1024
 /** The mirror is flushed this long after a write at the latest. */
 const MIRROR_FLUSH_MS = 1000
 
-interface DurableStoreOptions {
+interface DurableStoreOptions extends ShortageOptions {
   /** folder of the database */
   readonly dir: string
   readonly mirrorDir: string
@@ -103,7 +104,7 @@ class DurableStore implements Store {
       const { n } = await verifiedHead(level, options.dir)
       if (n !== this.#head.n) throw corrupt(options.dir, `it has lost the batches after ${n}`)
     }
-    this.#database = new Database(level, { log: options.log, verify })
+    this.#database = new Database(level, { ...options, secondDir: options.mirrorDir, verify })
     this.#mirror = mirror
     this.#head = head
     this.#options = options
@@ -193,8 +194,11 @@ class DurableStore implements Store {
     const lines = mirror.encode(batches)
     const { positions } = lines
     const stamped = batches.map((writes, i) => ({ writes, position: positions[i] ?? this.#head }))
-    const written = this.#database.write(async level => await writeStamped(level, stamped, { sync: true }))
-    await Promise.all([written, mirror.append(lines)])
+    let mirrored: Promise<void> | undefined
+    await this.#database.write(
+      async level =>
+        await Promise.all([writeStamped(level, stamped, { sync: true }), (mirrored ??= mirror.append(lines))])
+    )
     this.#head = positions.at(-1) ?? this.#head
     this.#flushTimer ??= setTimeout(() => {
       this.#flushing = this.#flushMirror()

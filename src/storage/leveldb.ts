@@ -2,7 +2,6 @@ import { mkdir } from 'node:fs/promises'
 import { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
-import { isOutOfFiles, untilFilesAreFree } from '../util/open-files.ts'
 
 /** Entries read at once. */
 const READ_AT_ONCE = 1000
@@ -34,76 +33,6 @@ export async function openLevel(
 export interface Compactable {
   approximateSize: (start: string, end: string) => Promise<number>
   compactRange: (start: string, end: string) => Promise<void>
-}
-
-interface DatabaseOptions {
-  readonly log: (message: string) => void
-  /** throws when the database lacks something after it was opened again */
-  readonly verify?: () => Promise<void>
-}
-
-/**
- * A LevelDB whose writes wait while the process can open no file. LevelDB has written nothing of a batch that fails for
- * this reason, but may refuse all later ones until it is opened again.
- */
-export class Database<V> {
-  readonly #level: Level<string, V>
-  readonly #options: DatabaseOptions
-  #recovering: Promise<void> | undefined
-  /** the part of that in which it is closed */
-  #reopening: Promise<void> | undefined
-
-  constructor(level: Level<string, V>, options: DatabaseOptions) {
-    this.#level = level
-    this.#options = options
-  }
-
-  /** An iterator that it makes fails when the database is opened again. */
-  async read<T>(work: (level: Level<string, V>) => T | Promise<T>): Promise<T> {
-    while (this.#reopening !== undefined) await this.#reopening
-    return await work(this.#level)
-  }
-
-  /** The work may run more than once. */
-  async write(work: (level: Level<string, V>) => Promise<void>): Promise<void> {
-    for (;;) {
-      try {
-        return await this.read(work)
-      } catch (error) {
-        if (!isOutOfFiles(error)) throw error
-      }
-      await (this.#recovering ??= this.#recover().finally(() => (this.#recovering = undefined)))
-    }
-  }
-
-  async close(): Promise<void> {
-    await Promise.allSettled([this.#recovering])
-    await this.#level.close()
-  }
-
-  async #recover(): Promise<void> {
-    const { location } = this.#level
-    this.#options.log(
-      `no more files can be opened, so writes to ${location} wait until some are closed: ` +
-        'let this node open more (ulimit -n)'
-    )
-    await untilFilesAreFree()
-    await (this.#reopening = this.#reopen().finally(() => (this.#reopening = undefined)))
-    this.#options.log(`files can be opened again, and writes to ${location} go on`)
-  }
-
-  async #reopen(): Promise<void> {
-    for (;;) {
-      try {
-        await this.#level.close()
-        await this.#level.open({ createIfMissing: false })
-        return await this.#options.verify?.()
-      } catch (error) {
-        if (!isOutOfFiles(error)) throw error
-      }
-      await untilFilesAreFree()
-    }
-  }
 }
 
 interface Bounds {
@@ -184,6 +113,7 @@ export function accessError(error: unknown, dir: string): unknown {
  * what the system has thrown away. So a node that gets this error stops, and its next start verifies the database.
  */
 export function syncError(error: unknown, dir: string): NightshiftError {
+  if (error instanceof NightshiftError && error.code === 'NS_E_DISK') return error
   if (isCorruption(error)) return damageError(error, dir)
   return new NightshiftError(
     'NS_E_DISK',

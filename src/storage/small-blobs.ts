@@ -1,4 +1,5 @@
-import { accessError, type Compactable, Database, GroupCommit, openLevel, writeBatch } from './leveldb.ts'
+import { Database, type ShortageOptions } from './database.ts'
+import { accessError, type Compactable, GroupCommit, openLevel, writeBatch } from './leveldb.ts'
 
 /** A blob is kept under its SHA-256, in hex. */
 export const BLOB_KEY = /^[0-9a-f]{64}$/
@@ -23,8 +24,8 @@ export class SmallBlobs {
     this.#dir = dir
   }
 
-  static async open(dir: string, log: (message: string) => void): Promise<SmallBlobs> {
-    return new SmallBlobs(new Database(await openLevel(dir, 'view'), { log }), dir)
+  static async open(dir: string, options: ShortageOptions): Promise<SmallBlobs> {
+    return new SmallBlobs(new Database(await openLevel(dir, 'view'), options), dir)
   }
 
   async get(key: string): Promise<Uint8Array | undefined> {

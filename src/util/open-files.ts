@@ -1,6 +1,5 @@
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import { devNull } from 'node:os'
-import { setTimeout as delay } from 'node:timers/promises'
 
 /** How many files and connections a process may have open. Undefined where the system does not tell. */
 export function mostOpenFiles(pid: number | 'self' = 'self'): number | undefined {
@@ -32,13 +31,11 @@ export function isOutOfFiles(error: unknown): boolean {
   return /too many open files|file table overflow|no file descriptors/i.test(error.message) || isOutOfFiles(error.cause)
 }
 
-/** So many files must be free before work that lacked one is tried again. */
 const ENOUGH_FILES = 16
-const LOOK_MS = 100
 
-export async function untilFilesAreFree(): Promise<void> {
-  do await delay(LOOK_MS)
-  while (lastOfNext(ENOUGH_FILES) === Infinity)
+/** Whether work that lacked a file is worth another try. */
+export function hasFreeFiles(): boolean {
+  return lastOfNext(ENOUGH_FILES) < Infinity
 }
 
 /** The highest number that so many more files would get; Infinity where they cannot be had. */

@@ -3,7 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import pLimit from 'p-limit'
 import { NightshiftError } from '../../model/errors.ts'
 
-/** Space that stays free on the disk of a node, bytes: it ends when its database cannot write. */
+/** Space that stays free on the disk of a node, bytes: it stands still when its database cannot write. */
 export const RESERVE_BYTES = 256 * 1024 * 1024
 /** Bytes that may be written between two looks at the disk. */
 export const CHECKED_BYTES = 8 * 1024 * 1024
@@ -11,6 +11,16 @@ export const CHECKED_BYTES = 8 * 1024 * 1024
 export async function freeBytes(dir: string): Promise<number> {
   const { bavail, bsize } = await statfs(dir)
   return bavail * bsize
+}
+
+/** A database writes nothing with less than this: it puts a few megabytes into a new file now and then. */
+const LAST_BYTES = 16 * 1024 * 1024
+const LAST_FILES = 32
+
+/** What a database may still write; negative while it has to wait. Only other programs leave so little. */
+export async function databaseBytesLeft(dir: string): Promise<number> {
+  const { bavail, bsize, files, ffree } = await statfs(dir)
+  return files > 0 && ffree < LAST_FILES ? -1 : bavail * bsize - LAST_BYTES
 }
 
 /** Many file systems have room for a fixed number of files, however small. So many stay free, or a twentieth. */

@@ -3,8 +3,9 @@ import { createHash, randomBytes } from 'node:crypto'
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { openBlobStore } from '../../../src/storage/blob-store.ts'
+import { Database } from '../../../src/storage/database.ts'
 import { openDurableStore } from '../../../src/storage/durable-store.ts'
-import { type Compactable, Database, openLevel } from '../../../src/storage/leveldb.ts'
+import { type Compactable, openLevel } from '../../../src/storage/leveldb.ts'
 
 const [what = '', dir = ''] = process.argv.slice(2)
 const values = Array.from({ length: 512 }, () => randomBytes(8 * 1024).toString('hex'))
