@@ -1,10 +1,10 @@
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
+import { closeSync, existsSync, openSync, renameSync, symlinkSync } from 'node:fs'
 import { chown, access, mkdir, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { clusterUp, readCluster } from '../../src/cluster/cluster.ts'
 import { nodeIsRunning } from '../../src/cluster/node-process.ts'
@@ -118,6 +118,42 @@ describe('the folder of a throw-away cluster', () => {
     const parent = dirname(own)
     expect(parent.startsWith(join(dir, 'data'))).toBe(true)
     for (const folder of [own, parent]) expect((await stat(folder)).mode & 0o777).toBe(0o700)
+  })
+
+  it.skipIf(process.platform === 'win32')('is made although a pipe waits where others can write', async () => {
+    const pipe = join(dir, 'tmp', 'nightshift-local-trap', 'owner')
+    await mkdir(dirname(pipe), { recursive: true })
+    execFileSync('mkfifo', [pipe])
+    const made = await Promise.race([throwAwayFolder(), delay(10_000, 'it hangs', { ref: false })])
+    // frees a reader, which would keep the tests from ending
+    closeSync(openSync(pipe, 'r+'))
+    expect(made).toContain(join(dir, 'data'))
+  })
+
+  it.skipIf(process.platform === 'win32').each([
+    ['where others can write', async () => join(dir, 'tmp', 'nightshift-local-trap')],
+    ['in what a killed command left', async () => (await throwAwayFolder()).replace(`/${process.pid}-`, `/${DEAD}-`)]
+  ])('costs no file when a folder becomes a link while it is removed, %s', async (_, trapFolder) => {
+    const trap = await trapFolder()
+    const [bait, victim] = [join(trap, 'bait'), join(dir, 'victim')]
+    // Node's own removal goes by paths and takes a turn for each level, so the swap always comes before it is down
+    const deep = `${'a/'.repeat(100)}file`
+    for (const file of [join(bait, deep), join(bait, 'first'), join(victim, deep), join(trap, 'owner')]) {
+      await mkdir(dirname(file), { recursive: true })
+      await writeFile(file, String(DEAD))
+    }
+    let isOver = false
+    const swapping = (async () => {
+      while (existsSync(join(bait, 'first'))) {
+        if (isOver) return
+        await nextTurn()
+      }
+      renameSync(bait, join(dir, 'moved'))
+      symlinkSync(victim, bait)
+    })().catch(() => undefined) // the folder may be gone by then
+    await throwAwayFolder().finally(() => (isOver = true))
+    await swapping
+    expect(existsSync(join(victim, deep))).toBe(true)
   })
 
   it('is removed by the next command when its own was killed', async () => {
