@@ -3,7 +3,7 @@ import { readdir, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { abortable, connectEngine, findSocket, removeLeftovers } from '../execution/containers/engine.ts'
-import { processWords } from '../execution/processes.ts'
+import { processFile, processWords } from '../execution/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import { removeTree } from '../util/files/remove-tree.ts'
@@ -47,7 +47,10 @@ async function nodesBelow(dir: string): Promise<readonly { readonly pid: number;
       if ((await stat(`/proc/${pid}`).catch(() => undefined))?.uid !== process.geteuid?.()) return []
       const argv = await processWords(pid)
       const dataDir = argv[argv.indexOf('--data') + 1] ?? ''
-      return argv.includes('--data') && dataDir.startsWith(dir + sep) ? [{ pid: Number(pid), dataDir }] : []
+      if (!argv.includes('--data') || !dataDir.startsWith(dir + sep)) return []
+      // a set-uid program such as su is root's above, whoever has called it
+      const caller = /^Uid:\t(\d+)/m.exec((await processFile(pid, 'status')) ?? '')?.[1]
+      return Number(caller) === process.getuid?.() ? [{ pid: Number(pid), dataDir }] : []
     })
   )
   return found.flat()

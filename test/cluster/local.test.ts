@@ -1,4 +1,4 @@
-import { execFileSync, spawn } from 'node:child_process'
+import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, existsSync, openSync, renameSync, symlinkSync } from 'node:fs'
 import { chown, access, mkdir, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises'
@@ -89,6 +89,22 @@ describe('the folder of a cluster whose nodes were killed', () => {
         await delay(100)
         await removeClusterFolder(dir)
         expect(other.signalCode).toBeNull()
+      } finally {
+        other.kill()
+      }
+    }
+  )
+
+  it.runIf(process.getuid?.() === 0 && spawnSync('setpriv', ['--version']).status === 0)(
+    'nor for a set-uid program that they have called, such as su',
+    async () => {
+      const dir = await folder()
+      const words = [process.execPath, '-e', 'console.log(); process.stdin.resume()', '--', '--data', join(dir, 'w')]
+      const other = spawn('setpriv', ['--ruid', '65534', ...words])
+      try {
+        await once(other.stdout, 'data')
+        await removeClusterFolder(dir)
+        expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: join(dir, 'w') })).toBe(true)
       } finally {
         other.kill()
       }
