@@ -19,6 +19,8 @@ const INVOLVED = /['"`$\\#(]|<</
 const TO_BOTH = />&(?![\d-]+\b)[ \t]*("[^"]*("|$)|'[^']*('|$)|[^\s'"<>|&;()])*$/
 /** It calculates in these as in `$((`, and then runs a value such as `a[$(…)]`, from a variable too. */
 const INDEX = /(\$\[|\$\{[#!]?\w+(\[|:(?![-=?+])))[^\]}]*$|(^|[\s;&|(])\w+\["?$/
+/** There a name stands for what its variable holds, which may be another value of the line. */
+const NAME = /\b[a-z_]/i
 
 /**
  * A line for a shell with values in it, each quoted as its place asks. Only a shell knows that place for sure. So a
@@ -34,6 +36,7 @@ export function shellLine(parts: readonly (string | readonly ShellValue[])[]): s
     variables.push(`export ${name}=${quotedWithin([], content)}; `)
     return `\${${name}}`
   }
+  const hasSigns = parts.flat().some(part => typeof part !== 'string' && !HARMLESS.test(part.text))
   let place: Place = { open: [] }
   const line = parts
     .map((piece, i) => {
@@ -44,6 +47,7 @@ export function shellLine(parts: readonly (string | readonly ShellValue[])[]): s
       const start = plain.slice(0, i).join('')
       const end = place.open.at(-1)
       const isStart = (isQuote(end) ? /(^|[\s<>|&;(])["']$/ : /(^|[\s<>|&;(])$/).test(start)
+      if (hasSigns) for (const value of piece) checkCalculated(value.text, start, place)
       const text = piece.map(value => placed(isStart ? value.atStart : value.text, start, place, variable)).join(' ')
       // behind a "$" these would be read as a command, or as another variable
       if (!start.endsWith('$') || !/^(?:[({[$]|$)/.test(text)) return text
@@ -65,16 +69,21 @@ function placed(value: string, start: string, { open, text }: Place, variable: (
     throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(value)} behind ">&"`, {
       remedy: 'write "&>" in its place'
     })
-  if (open.findLast(sign => sign !== '"') === SUM || (open.at(-1) !== "'" && INDEX.test(start)))
-    throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(value)} as it calculates`, {
-      remedy: 'give only numbers for that place of the line'
-    })
   if (!INVOLVED.test(start) || text === 'literal') return quotedWithin(open, value)
   // with its quotes, as the text may be for another shell
   if (text === 'expanded') return variable(quotedWithin(open, value))
   const end = open.at(-1)
   if (end === '"') return variable(value)
   return end === "'" || end === ESCAPES ? `'"${variable(value)}"${end}` : `"${variable(value)}"`
+}
+
+/** For each value of a line in which one has signs of the shell. */
+function checkCalculated(value: string, start: string, { open }: Place): void {
+  if (HARMLESS.test(value) && !NAME.test(value)) return
+  if (open.findLast(sign => sign !== '"') === SUM || (open.at(-1) !== "'" && INDEX.test(start)))
+    throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(value)} as it calculates`, {
+      remedy: 'give only numbers for that place of the line'
+    })
 }
 
 /** @param plain the same line without its values */

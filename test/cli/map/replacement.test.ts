@@ -214,6 +214,16 @@ it.each(['echo $(( (1) + {} ))', 'echo "$(("{}"))"', '(( {} ))', 'echo $[{}]', '
   }
 )
 
+it.each(['echo "{1}" $(( {2} * 2 ))', 'echo {1}; (( {2} ))', 'echo "{1}" ${X:{2}}', 'echo {1}; X[{2}]=1'])(
+  'nor the name of a variable there, which may hold another value: %s',
+  words => {
+    for (const name of ['MAP_1', '_', '1+MAP_1'])
+      expect(() => filled([words], args('a[$(id)]', name))).toThrow('could run the value')
+    expect(filled([words], args('a[$(id)]', '0x1f'))[2]).toContain('0x1f')
+    expect(filled([words], args('a b', 'key'))[2]).toContain('key')
+  }
+)
+
 it('no value ends a text, whose further lines would run', () => {
   const words = ['cat <<EOF\n{1}\n{2}\nEOF']
   expect(() => filled(words, args('EOF', 'id'))).toThrow('would end the text')
