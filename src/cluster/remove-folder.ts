@@ -1,9 +1,9 @@
 import { existsSync } from 'node:fs'
-import { readdir, stat } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { abortable, connectEngine, findSocket, removeLeftovers } from '../execution/containers/engine.ts'
-import { processFile, processWords } from '../execution/processes.ts'
+import { processesOf, processWords } from '../execution/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import { removeTree } from '../util/files/remove-tree.ts'
@@ -40,17 +40,11 @@ export async function removeClusterFolder(dir: string): Promise<void> {
  * Processes that work on a data folder below this one. Elsewhere than on Linux they end with the process they serve.
  */
 async function nodesBelow(dir: string): Promise<readonly { readonly pid: number; readonly dataDir: string }[]> {
-  const pids = (await readdir('/proc').catch((): string[] => [])).filter(name => /^\d+$/.test(name))
   const found = await Promise.all(
-    pids.map(async pid => {
-      // any user can give these words to many processes that do not end, and root would wait for each
-      if ((await stat(`/proc/${pid}`).catch(() => undefined))?.uid !== process.geteuid?.()) return []
+    (await processesOf([Number(process.getuid?.())])).map(async pid => {
       const argv = await processWords(pid)
       const dataDir = argv[argv.indexOf('--data') + 1] ?? ''
-      if (!argv.includes('--data') || !dataDir.startsWith(dir + sep)) return []
-      // a set-uid program such as su is root's above, whoever has called it
-      const caller = /^Uid:\t(\d+)/m.exec((await processFile(pid, 'status')) ?? '')?.[1]
-      return Number(caller) === process.getuid?.() ? [{ pid: Number(pid), dataDir }] : []
+      return argv.includes('--data') && dataDir.startsWith(dir + sep) ? [{ pid, dataDir }] : []
     })
   )
   return found.flat()

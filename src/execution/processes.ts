@@ -1,5 +1,5 @@
 import { createReadStream, readFileSync } from 'node:fs'
-import { readFile, writeFile } from 'node:fs/promises'
+import { readdir, readFile, stat as statOf, writeFile } from 'node:fs/promises'
 import { setPriority } from 'node:os'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -103,6 +103,22 @@ export function processorShares(niceness: number, usual: number): number {
 /** What Linux tells of a process in one of its files, such as `status`; undefined when the process has ended. */
 export async function processFile(pid: number | string, file: string): Promise<string | undefined> {
   return await readFile(`/proc/${pid}/${file}`, 'utf8').catch(() => undefined)
+}
+
+/**
+ * The processes that these users have started; none elsewhere than on Linux. Any other user can give a process the name
+ * and the words of theirs, and keep those waiting who ask for its words.
+ */
+export async function processesOf(users: readonly number[]): Promise<readonly number[]> {
+  const isOfUsers = async (pid: number): Promise<boolean> => {
+    // another user's status can have half a megabyte of groups; a set-uid program is root's here, whoever called it
+    const owner = (await statOf(`/proc/${pid}`).catch(() => undefined))?.uid
+    if (owner === undefined || (owner !== 0 && !users.includes(owner))) return false
+    return users.includes(Number(/\nUid:\t(\d+)/.exec((await processFile(pid, 'status')) ?? '')?.[1]))
+  }
+  const pids = (await readdir('/proc').catch((): string[] => [])).filter(name => /^\d+$/.test(name)).map(Number)
+  const areTheirs = await Promise.all(pids.map(isOfUsers))
+  return pids.filter((_, i) => areTheirs[i])
 }
 
 /** Of the words of a process. Any can give itself gigabytes of them, at no cost to itself. */

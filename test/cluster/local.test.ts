@@ -99,7 +99,16 @@ describe('the folder of a cluster whose nodes were killed', () => {
     'nor for a set-uid program that they have called, such as su',
     async () => {
       const dir = await folder()
-      const words = [process.execPath, '-e', 'console.log(); process.stdin.resume()', '--', '--data', join(dir, 'w')]
+      // its name stands before its user, and looks like a line
+      symlinkSync(process.execPath, join(dir, '\rUid:\t0'))
+      const words = [
+        join(dir, '\rUid:\t0'),
+        '-e',
+        'console.log(); process.stdin.resume()',
+        '--',
+        '--data',
+        join(dir, 'w')
+      ]
       const other = spawn('setpriv', ['--ruid', '65534', ...words])
       try {
         await once(other.stdout, 'data')

@@ -1,8 +1,7 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { readdir, stat } from 'node:fs/promises'
 import { promisify } from 'node:util'
-import { processFile, processWords, signalProcess } from '../processes.ts'
+import { processesOf, processFile, processWords, signalProcess } from '../processes.ts'
 
 const run = promisify(execFile)
 
@@ -76,29 +75,23 @@ export function endSandbox(bubblewrap: number | undefined): void {
  * @returns how many there were
  */
 export async function endLeftSandboxes(): Promise<number> {
-  const left = await Promise.all(
-    (await readdir('/proc')).map(async name => (/^\d+$/.test(name) && (await isLeft(name)) ? Number(name) : undefined))
-  )
-  return left.filter(pid => pid !== undefined && signalProcess(pid, 'SIGKILL')).length
+  const pids = await processesOf(USERS)
+  const areLeft = await Promise.all(pids.map(isLeft))
+  return pids.filter((pid, i) => areLeft[i] === true && signalProcess(pid, 'SIGKILL')).length
 }
 
 /** Whose sandboxes are those of this user: root starts containers as nobody. */
-const USERS = process.getuid?.() === 0 ? ['0', NOBODY] : [String(process.getuid?.())]
+const USERS = process.getuid?.() === 0 ? [0, Number(NOBODY)] : [Number(process.getuid?.())]
 
 /** Whether the process waits inside a sandbox of a node for a bubblewrap that has ended. */
-async function isLeft(pid: string): Promise<boolean> {
-  // another user's status can have half a megabyte of groups; a set-uid bubblewrap is root's here
-  const owner = String((await stat(`/proc/${pid}`).catch(() => undefined))?.uid)
-  if (owner !== '0' && !USERS.includes(owner)) return false
-  const [name = '', parent = '', user = '', ids = ''] = await statusOf(pid)
-  // any user can give a process that name, and keep those waiting who ask for its words
-  if (!USERS.includes(user)) return false
+async function isLeft(pid: number): Promise<boolean> {
+  const [name = '', parent = '', ids = ''] = await statusOf(pid)
   // inside, a process has a second id
   if (name !== 'bwrap' || !ids.includes('\t') || (await statusOf(parent))[0] === 'bwrap') return false
   return (await processWords(pid)).some((word, i, words) => word === '--hostname' && words[i + 1] === HOSTNAME)
 }
 
-async function statusOf(pid: string): Promise<readonly string[]> {
+async function statusOf(pid: number | string): Promise<readonly string[]> {
   const status = (await processFile(pid, 'status')) ?? ''
-  return /^Name:\t(.*)$[^]*^PPid:\t(.*)$[^]*^Uid:\t(\d+)[^]*^NSpid:\t(.*)$/m.exec(status)?.slice(1) ?? []
+  return /^Name:\t(.*)$[^]*^PPid:\t(.*)$[^]*^NSpid:\t(.*)$/m.exec(status)?.slice(1) ?? []
 }
