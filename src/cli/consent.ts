@@ -13,7 +13,7 @@ import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import type { Recipe } from '../images/recipes/recipe.ts'
 import { addressOf, isRemote } from '../model/address.ts'
 import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
-import { MONEY_SETTINGS } from '../model/bytechip.ts'
+import { withoutMoney } from '../model/bytechip.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheFolder, clusterFile, clusterFolder, configFolder, dataFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
@@ -232,14 +232,15 @@ export async function requireTrustInTemplate(
   const places = [dataSource, dataDestination].flatMap(place =>
     place !== undefined && isRemote(place) ? [placeText(place)] : []
   )
-  const money = MONEY_SETTINGS.filter(name => name in config)
+  const harmless = withoutMoney(config)
+  const money = Object.keys(config).filter(name => !Object.hasOwn(harmless, name))
   const away = await placeAway(app, file, '.')
   for (const name of [partitioner, assembler])
     away.push(...(await placeAway(name, file, name.startsWith('./') ? dirname(file) : '.')))
   const deeds = [
     ...away.map(name => `names the folder ${name}: any worker could get its files`),
     ...(places.length === 0 ? [] : [`may send results and secrets of yours to ${[...new Set(places)].join(' and ')}`]),
-    ...(money.length === 0 ? [] : [`sets ${money.join(', ')}: it decides what you pay and how results are checked`])
+    ...(money.length === 0 ? [] : [`sets ${money.join(', ')}: it may decide what you pay and how results are checked`])
   ]
   if (deeds.length > 0) await askForTrust(file, deeds.join('; it '))
 }

@@ -140,6 +140,22 @@ it('nor does it decide what a job costs, or that one worker is believed', async 
   expect(told).toContain('sets budget, replicas')
 })
 
+it.each([{ Budget: '9999' }, { max_price: '9999' }, { config: { replicas: 1 } }])(
+  'nor by %j, which the page hands to the API as it is',
+  async config => {
+    const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', config } })
+    type('n\n')
+    await expect(prepareJob({ template: join(files, 'theirs.json') })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  }
+)
+
+it('but nothing is asked for its times and tries', async () => {
+  const config = { task_timeout: 60, retries: 1, allowPartial: true, priority: 1 }
+  const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', config } })
+  await prepareJob({ template: join(files, 'theirs.json') })
+  expect(told).toBe('')
+})
+
 it('nor does it have a folder from elsewhere sent, also where it comes with an app', async () => {
   const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
   const template = { id: 'x', app: 'xy', partitioner: './../mine' }
