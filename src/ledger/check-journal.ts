@@ -43,6 +43,8 @@ export async function checkJournal(
     if (replay === undefined) {
       replay = startOf(line, signer, known, signers)
       from = replay.head.seq + 1
+      // no entry of the file leads there, and a coordinator can sign two checkpoints of one number
+      if (replay.head.seq === known?.checkpoint.seq) replay.pass(known.checkpoint)
       if (line.checkpoint !== undefined) continue
     }
     if (line.checkpoint === undefined) {

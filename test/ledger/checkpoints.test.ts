@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { LedgerKeeper } from '../../src/coordinator/io/ledger-keeper.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
 import { checkBalances, MINT, peerAccount } from '../../src/ledger/accounts.ts'
+import { checkJournal } from '../../src/ledger/check-journal.ts'
 import { balancesHash, CHECKPOINT_IDLE_MS, checkpointIsDue, openCheckpoint } from '../../src/ledger/checkpoint.ts'
 import type { Entry, Transfer } from '../../src/ledger/journal-entry.ts'
 import { balancesLine, journalLines, newestEntries, openBalancesLine } from '../../src/ledger/journal-lines.ts'
@@ -285,6 +286,19 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     await expect(
       loadLedger(sourceOf(new Map([...kept.disk, [write?.key ?? '', write?.value ?? '']])), namedSigner('other'))
     ).rejects.toThrow('was signed by node, this node is other')
+  })
+
+  it('is not passed by a journal that begins with another one of the same entry', async () => {
+    const signer = namedSigner('node')
+    const lineAfter = (amount: bigint): string => {
+      const kept = filled(30)
+      kept.apply('more', 50, { kind: 'direct', debit: MINT, credit: 'user:a', amount, ref: {} })
+      const [write] = kept.ledger.takeCheckpoint(1, signer)
+      return balancesLine(openCheckpoint(JSON.parse(write?.value ?? ''), signer), kept.ledger.snapshot())
+    }
+    const known = openBalancesLine(JSON.parse(lineAfter(1n)), signer)
+    expect(await checkJournal([lineAfter(1n)], signer, known)).toMatchObject({ from: 32 })
+    await expect(checkJournal([lineAfter(500n)], signer, known)).rejects.toThrow('is of another journal')
   })
 
   it('is rewound to any entry before', () => {
