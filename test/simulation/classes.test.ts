@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import { RETURN_MS } from '../../src/coordinator/state.ts'
+import { reason } from '../../src/model/reasons.ts'
 import { unfairTo } from '../../src/worker/coordinator-fairness.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -110,4 +111,28 @@ it('a stranger that claims the class of a worker, and leaves, does not turn it a
   cut(net, ['x'])
   net.run(400_000)
   expect([record.state, unfairTo(net.worker('rare'), 'coordinator', net.now)]).toEqual(['COMPLETED', undefined])
+})
+
+it('a liar that takes its offer back while its bid stands gets no late chunk into a class of its own', () => {
+  const { net, record } = pool(HONEST, ['x'])
+  // one key is late with all that it gets, and another keeps each round open
+  net.addWorker('late', { taskMs: 1e8, slots: 32, network: 'late', numericClass: 'usual' })
+  net.addWorker('silent', { taskMs: 1e8, network: 'late', numericClass: 'usual' })
+  const classes = new Set<string | undefined>()
+  const handle = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    const bidder = event.kind === 'message' && event.message.bid !== undefined ? event.peer : undefined
+    if (bidder === 'silent') return
+    handle(event)
+    if (bidder === 'x') handle({ kind: 'message', peer: 'x', message: { refusal: { reason: reason('BUSY', '') } } })
+    const job = net.coordinator.jobs.get(ID)
+    for (const { numericClass } of job?.chunks.flatMap(({ attempts }) => attempts) ?? []) classes.add(numericClass)
+    const isOut = job?.awards.has('x') === false && job.round?.bids.has('x') !== true
+    if (event.kind === 'tick' && isOut) net.onWorker('x', { kind: 'offered', offered: net.worker('x').offered })
+  }
+  proveAll(net, record)
+  net.quiet(100)
+  net.submit(record, 40)
+  net.run(600_000)
+  expect([record.state, [...classes]]).toEqual(['COMPLETED', ['usual']])
 })

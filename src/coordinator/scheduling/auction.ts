@@ -181,6 +181,10 @@ function endRound(turn: Turn, job: Job): void {
     executionsWanted(job)
   )
   for (const bid of ranking) {
+    const { offer, rejection } = turn.state.workers.get(bid.worker) ?? {}
+    if (rejection !== undefined) explain(turn.state, job, bid.worker, [rejection])
+    // without an offer it has no numeric class: it could join any chunk, and take it where only accomplices check it
+    if (offer === undefined) continue
     job.awards.set(bid.worker, { ...bid, estimatedMs: job.announcedMs })
     job.extraAwards.delete(bid.worker)
     job.explanations.delete(bid.worker)
