@@ -10,6 +10,7 @@ import { type Endpoint, readEndpoint } from '../api/endpoint.ts'
 import { processWords } from '../execution/processes.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
+import { requireDatabaseSpace } from '../util/files/disk-reserve.ts'
 import { builtProgram } from '../util/program-files.ts'
 
 /** A node that runs in a process of its own. */
@@ -39,7 +40,7 @@ const LOG_TAIL_CHARS = 2000
 /**
  * Starts `nightshift <args>` and waits until it is ready. With `owned` the node ends with this process, even when this
  * process is killed; without, it lives on.
- * @throws NS_E_CLUSTER with the end of its log when it does not come up
+ * @throws NS_E_CLUSTER with the end of its log when it does not come up, or NS_E_DISK
  */
 export async function startNodeProcess(
   args: readonly string[],
@@ -51,6 +52,8 @@ export async function startNodeProcess(
   }: { readonly dataDir: string; readonly logFile: string; readonly owned: boolean; readonly signal?: AbortSignal }
 ): Promise<StartedProcess> {
   await mkdir(dirname(logFile), { recursive: true })
+  // the node would wait for space, and say so only in its log
+  await requireDatabaseSpace(dirname(logFile))
   const log = openSync(logFile, 'a', 0o600)
   const child = spawn(
     process.execPath,

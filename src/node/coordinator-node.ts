@@ -349,6 +349,9 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
     const diskWatch = setInterval(() => {
       const tell = (isFull: boolean): void => {
         if (isFull !== (state.isFull ?? false)) loop.post({ kind: 'disk', isFull })
+        if (isFull === (io.isFull ?? false)) return
+        io.isFull = isFull
+        for (const job of state.openJobs) changes.tell(job.record.id)
       }
       reserve.isUsed().then(tell, () => undefined)
     }, DISK_MS)

@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import type { Clock, Random, Store } from '../model/services.ts'
 import { type Connections, openConnections } from '../sources/network-guard.ts'
-import { databaseBytesLeft, DiskReserve, noSpace } from '../util/files/disk-reserve.ts'
+import { DiskReserve, requireDatabaseSpace } from '../util/files/disk-reserve.ts'
 import type { Logger } from '../util/logger.ts'
 import { Catalog } from './catalog.ts'
 import { ContentRights } from './content-rights.ts'
@@ -59,9 +59,7 @@ export async function openServiceParts({
   const uploads = new Uploads(join(dataDir, 'uploads'))
   const connections = openConnections(allowInnerSources, routers)
   const places = new Places({ secrets, key, uploads, connections })
-  const requireSpace = async (): Promise<void> => {
-    if ((await databaseBytesLeft(dataDir)) < 0) throw noSpace(dataDir)
-  }
+  const requireSpace = async (): Promise<void> => await requireDatabaseSpace(dataDir)
   return { key, secrets, uploads, connections, records, places, requireSpace }
 }
 

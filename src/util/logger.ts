@@ -37,11 +37,17 @@ export function createLogger(
   return pino(options, { write: writeInRate })
 }
 
-const stderr = pino.destination({ dest: 2, sync: true })
+const openStderr = () => pino.destination({ dest: 2, sync: true })
+let stderr = openStderr()
 
 /** What strangers say is in the lines, and somebody may watch them at a terminal. */
 function writeToStderr(line: string): void {
-  stderr.write(withoutControls(line))
+  try {
+    stderr.write(withoutControls(line))
+  } catch {
+    // as on a full disk. The line is left out: the old stream would keep it, and all that follow, in memory
+    stderr = openStderr()
+  }
 }
 
 const PER_SECOND = 10

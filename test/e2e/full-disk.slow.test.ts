@@ -1,9 +1,10 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { expect, it, onTestFinished, vi } from 'vitest'
+import { startBackgroundNode } from '../../src/cluster/node-process.ts'
 import { freeBytes } from '../../src/util/files/disk-reserve.ts'
 import { folder } from '../support/folder.ts'
-import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
+import { Api, ended, launch, type StartedNode, startNode } from '../support/nodes.ts'
 import { submitNoops } from '../support/wasm.ts'
 
 const waits = ({ log }: StartedNode): number =>
@@ -25,8 +26,11 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
       const id = await submitNoops(api, 2000)
       await api.waitFor(id, job => job.chunks.done > 0, 60_000)
       const before = waits(coordinator)
+      // a coordinator that sees the disk fill up gives out no more work, and may have nothing left to write
+      coordinator.process.kill('SIGSTOP')
       // a write that is under way must still find space
       execFileSync('fallocate', ['-l', String((await freeBytes(dir)) - 12 * 1024 ** 2), `${dir}/most`])
+      coordinator.process.kill('SIGCONT')
       await vi.waitUntil(() => waits(coordinator) > before, 60_000)
       spawnSync('dd', ['if=/dev/zero', `of=${dir}/rest`, 'bs=1M'])
       return id
@@ -34,7 +38,7 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
 
     const id = await fillInJob()
     expect((await api.request('POST', `/v1/computing/jobs/${id}/abort`)).status).toBe(507)
-    expect(ended(await api.job(id))).toBe(false)
+    await api.waitFor(id, job => job.reason?.code === 'COORDINATOR_FULL', 20_000)
     for (const name of ['rest', 'most']) rmSync(`${dir}/${name}`)
     expect((await api.waitFor(id, ended, 120_000)).state).toBe('COMPLETED')
     expect(nodes.map(node => node.process.exitCode)).toEqual([null, null])
@@ -43,4 +47,36 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
     await Promise.all(nodes.map(async node => await node.stop()))
   },
   240_000
+)
+
+it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
+  'a command that starts a node on a full disk says so, and does not wait for it',
+  async () => {
+    const dir = await folder({})
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=8m,mode=700', 'tmpfs', dir])
+    onTestFinished(() => void execFileSync('umount', ['-l', dir]))
+    await expect(startBackgroundNode('coordinator', dir)).rejects.toMatchObject({ code: 'NS_E_DISK' })
+  },
+  150_000
+)
+
+it.runIf(process.platform === 'linux').each(['json', 'text'])(
+  'nodes whose log in %s finds no space work on',
+  async format => {
+    const dir = await folder({})
+    const within = ['sh', '-c', 'exec "$@" 2>/dev/full', 'sh']
+    const options = ['--listen', '/ip4/127.0.0.1/tcp/0', '--profile', 'local', '--log-format', format]
+    options.push('--log-level', 'debug')
+    const coordinator = await launch(within, 'coordinator', `${dir}/coordinator`, options)
+    onTestFinished(async () => await coordinator.stop('SIGKILL'))
+    const worker = await launch(within, 'worker', `${dir}/worker`, [
+      ...options,
+      '--peer',
+      coordinator.addresses[0] ?? ''
+    ])
+    onTestFinished(async () => await worker.stop('SIGKILL'))
+    const api = await Api.of(coordinator.dataDir)
+    expect((await api.waitFor(await submitNoops(api, 3), ended, 60_000)).state).toBe('COMPLETED')
+  },
+  120_000
 )

@@ -147,6 +147,8 @@ export function speaksText({ logFormat }: NodeCommand): boolean {
 }
 
 function nodeLog(command: NodeCommand, role: string): Logger {
+  // its log may be on a full disk, which a node outlives
+  process.stderr.on('error', () => undefined)
   const write = speaksText(command) ? (line: string) => say(logLineText(line.trimEnd())) : undefined
   const log = createLogger(command.logLevel, { role }, write)
   // libraries print what users and servers have said, at any rate: that could fill the disk

@@ -27,6 +27,7 @@ import { JobCostCounter, type JobCosts } from '../reports/costs.ts'
 import { explainJob, type Explanation } from '../reports/explain.ts'
 import { type JobPlan, planOf } from '../reports/plan.ts'
 import { viewJob } from '../reports/views.ts'
+import { FULL } from '../scheduling/eligibility.ts'
 import { type Chunk, chunksAt, type Job, type JobRecord } from '../job-state.ts'
 import { CHUNKS, OUTPUTS } from '../tables.ts'
 import { type AttemptView, attemptViews, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
@@ -319,6 +320,7 @@ export class JobAccess {
     const step = this.#io.steps.view(job.record.id)
     const removedAt = keptUntil(job.record, this.#io.state.config.keepJobsMs)
     return {
+      ...(this.#io.isFull === true && job.record.state === 'RUNNING' ? { reason: FULL } : {}),
       ...viewJob(this.#io.state, job, this.#io.clock.now()),
       ...(step === undefined ? {} : { step }),
       ...(removedAt === undefined ? {} : { removedAt })

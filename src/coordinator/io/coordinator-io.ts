@@ -64,4 +64,6 @@ export interface CoordinatorIo {
   readonly request: (event: CoordinatorEvent) => Promise<void>
   /** resolves when every decision so far is on disk */
   readonly flushed: () => Promise<void>
+  /** whether the disk is full now; the state learns that in a turn, and the last one may wait for space */
+  isFull?: boolean
 }

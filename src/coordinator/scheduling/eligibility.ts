@@ -22,7 +22,7 @@ export const DISMISSAL = reason(
   'the operator gives it no more work: "nightshift node dismiss PEER --remove" takes that back'
 )
 
-const FULL = reason(
+export const FULL = reason(
   'COORDINATOR_FULL',
   'the disk of the coordinator has no room for results: free some space there, and it goes on by itself'
 )

@@ -23,6 +23,11 @@ export async function databaseBytesLeft(dir: string): Promise<number> {
   return files > 0 && ffree < LAST_FILES ? -1 : bavail * bsize - LAST_BYTES
 }
 
+/** @throws NS_E_DISK while a database in this folder would wait */
+export async function requireDatabaseSpace(dir: string): Promise<void> {
+  if ((await databaseBytesLeft(dir)) < 0) throw noSpace(dir)
+}
+
 /** Many file systems have room for a fixed number of files, however small. So many stay free, or a twentieth. */
 const RESERVE_FILES = 50_000
 
