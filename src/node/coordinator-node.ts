@@ -345,10 +345,10 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
     const host = sandboxes.get('host')
     if (host !== undefined)
       opened.add('tools watch', new ToolsWatch(host, log, tools => loop.post({ kind: 'tools', tools })))
-    const ticker = setInterval(() => loop.post({ kind: 'tick' }), TICK_MS)
+    const ticker = setInterval(() => loop.remind({ kind: 'tick' }), TICK_MS)
     const diskWatch = setInterval(() => {
       const tell = (isFull: boolean): void => {
-        if (isFull !== (state.isFull ?? false)) loop.post({ kind: 'disk', isFull })
+        if (isFull !== (state.isFull ?? false)) loop.remind({ kind: 'disk', isFull })
         if (isFull === (io.isFull ?? false)) return
         io.isFull = isFull
         for (const job of state.openJobs) changes.tell(job.record.id)

@@ -14,6 +14,9 @@ const MOST_WAITING = 2048
 /** The same for the frames that they came in, bytes: a single message can take megabytes. */
 const MOST_WAITING_BYTES = 4 * 1024 * 1024
 
+/** A write that takes longer waits for disk space or files, which may be for days. Milliseconds. */
+const HELD_UP_MS = 10_000
+
 /** A turn is decided in memory, then written to disk; only then its messages are sent. */
 type TurnPhase = 'decided' | 'written' | 'sent'
 
@@ -63,6 +66,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
   #waitingBytes = 0
   #running: Promise<void> | undefined
   #writing: Promise<void> = Promise.resolve()
+  #writingSince = Infinity
   #closed: Error | undefined
 
   constructor(options: {
@@ -84,6 +88,11 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
     if (this.#closed !== undefined) return
     this.#queue.push({ event, waiting: [] })
     this.#wake()
+  }
+
+  /** Hands in an event that comes again and again, but not while a write is held up: they would fill the memory. */
+  remind(event: E): void {
+    if (performance.now() - this.#writingSince < HELD_UP_MS) this.post(event)
   }
 
   /** Hands a request in; resolves when what it decided is on disk, rejects when it was refused. */
@@ -172,7 +181,9 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
     const writes = turn.writes()
     if (writes.length > 0) {
       this.#writing = this.#store.batch(writes)
+      this.#writingSince = performance.now()
       await this.#writing
+      this.#writingSince = Infinity
     }
     onTurn?.(events, turn, 'written')
     for (const { done } of accepted) done?.resolve()

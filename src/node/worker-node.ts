@@ -305,7 +305,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
           containersCpuMs: () => containers.cpuMs,
           log,
           post: news => {
-            loop.post({ kind: 'owner', news })
+            loop[news.seen === undefined ? 'post' : 'remind']({ kind: 'owner', news })
             // unused apps of a stranger could leave too little room for any task, and so stay
             runner.makeRoom()
           }
@@ -335,7 +335,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     const ticker = setInterval(() => {
       if (isQuiet(state) && ++skipped < QUIET_TICKS) return
       skipped = 0
-      loop.post({ kind: 'tick' })
+      loop.remind({ kind: 'tick' })
     }, TICK_MS)
     opened.onClose('ticker', () => clearInterval(ticker))
     if (containerOptions.enabled) {

@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { NightshiftError } from '../../src/model/errors.ts'
 import type { Store, Write } from '../../src/model/services.ts'
 import { tellingOfDamage } from '../../src/node/data-folder.ts'
@@ -72,6 +72,27 @@ describe('the loop of a node', () => {
     })
     return { loop, spoken, fatal }
   }
+
+  it('does not pile up ticks while a write waits for long', async () => {
+    vi.useFakeTimers({ toFake: ['performance'] })
+    onTestFinished(() => void vi.useRealTimers())
+    let goOn: (() => void) | undefined
+    const held = async (): Promise<void> => await new Promise(resolve => (goOn = resolve))
+    const batch = vi.spyOn(store, 'batch').mockImplementationOnce(held)
+    const { loop, spoken } = loopOn(store)
+    loop.post({ key: 'first' })
+    await vi.waitUntil(() => batch.mock.calls.length > 0)
+    for (let second = 0; second < 3600; second++) {
+      loop.remind({ key: 'tick' })
+      vi.advanceTimersByTime(1000)
+    }
+    goOn?.()
+    await loop.request({ key: '' })
+    expect(spoken.length).toBeLessThan(20)
+    loop.remind({ key: 'next' })
+    await vi.waitUntil(() => spoken.includes('next'))
+    await loop.close()
+  })
 
   it('lets other work in between many events that take long, and loses none of them', async () => {
     const { loop, spoken } = loopOn(store)
