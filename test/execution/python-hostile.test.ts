@@ -199,6 +199,11 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect(outcome.logs.stderr).toContain('EvalError: Code generation from strings disallowed')
   })
 
+  it.runIf(isFirst)('sends its node no frames by writing to a terminal', async () => {
+    const { outcome } = await run(executor, pythonTask('print("no frame", file=open("/dev/tty", "w"), flush=True)'))
+    expect(outcome).toMatchObject({ ok: true })
+  })
+
   it.runIf(isFirst)('gets no module of Node through a C function', async () => {
     const { outcome } = await run(executor, pythonTask(ESCAPES['a shell through its C function'] ?? ''))
     expect(outcome).toMatchObject({ message: expect.stringContaining('has no node:child_process') as string })

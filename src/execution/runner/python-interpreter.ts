@@ -41,6 +41,8 @@ type LoadOptions = NonNullable<Parameters<(typeof import('pyodide'))['loadPyodid
 const BASE: LoadOptions = {
   jsglobals: {},
   stdin: () => null,
+  // what an app writes to /dev/tty would go to the output of this process, which its node reads as frames
+  stdout: () => undefined,
   env: {
     HOME: '/tmp',
     PYTHONHASHSEED: '0',
