@@ -1,6 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { FRAME, FRAME_MAX } from '../../src/execution/runner/messages.ts'
+import { FILE_HEADER, FRAME, FRAME_MAX } from '../../src/execution/runner/messages.ts'
+import { ResultStream } from '../../src/execution/sandbox/result-stream.ts'
 import { RunnerProcess } from '../../src/execution/sandbox/runner-process.ts'
 import { TaskSession } from '../../src/execution/sandbox/task-session.ts'
 import type { TaskIo } from '../../src/model/task.ts'
@@ -24,8 +25,10 @@ function begin(wallMs: number, collect: TaskIo['collect'] = () => Promise.resolv
 }
 
 function file(path: string, size: number, inline = ''): Buffer {
-  const name = JSON.stringify({ path, size })
-  return Buffer.concat([Buffer.from([name.length, 0]), Buffer.from(name + inline)])
+  const head = Buffer.alloc(FILE_HEADER)
+  head.writeUIntLE(size, 0, 6)
+  head.writeUInt16LE(path.length, 6)
+  return Buffer.concat([head, Buffer.from(path + inline)])
 }
 
 function sendLarge(session: TaskSession, path: string): void {
@@ -51,6 +54,26 @@ describe.runIf(process.platform === 'linux')('an app that has taken its runner o
     await delay(300)
     expect(session.isDone).toBe(false)
     await vi.waitUntil(() => session.isDone, 2000)
+  })
+
+  it('is paused while many files wait to be stored, though they have no bytes', async () => {
+    let store = (): void => undefined
+    const stored = new Promise<void>(resolve => {
+      store = resolve
+    })
+    const [pause, resume] = [vi.fn(), vi.fn()]
+    const results = new ResultStream(() => stored, pause, resume)
+    for (let i = 0; i < 10_000; i++) results.open(String(i), 0)
+    expect(pause).toHaveBeenCalledOnce()
+    store()
+    await results.finished()
+    expect(resume).toHaveBeenCalledOnce()
+  })
+
+  it('has no JSON read for a file, in which it could send any amount of work', () => {
+    const parse = vi.spyOn(JSON, 'parse')
+    expect(begin(20_000).onFrame(FRAME.file, file('a', 0))).toBe(false)
+    expect(parse).not.toHaveBeenCalled()
   })
 
   it.each([

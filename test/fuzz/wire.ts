@@ -253,21 +253,15 @@ export function runnerFrames(): Target {
     head[4] = kind
     return Buffer.concat([head, payload])
   }
-  const announced = (json: string): Buffer => {
-    const text = Buffer.from(json)
-    const length = Buffer.alloc(2)
-    length.writeUInt16LE(Math.min(text.length, 0xffff), 0)
-    return Buffer.concat([length, text, Buffer.from('the file')])
-  }
+  const file = Buffer.from('\x08\0\0\0\0\0\x07\0out.binthe file')
   return {
     name: 'runner frames',
     every: 1,
     feed: dice => {
-      const file = mutateText(dice, { path: 'out.bin', size: 8 })
       const done = mutateText(dice, { exit: 0, cpuMs: 12, peakBytes: 1000, message: 'ended', stop: 'trap' })
       const whole = Buffer.concat([
         frame(FRAME.stdout, Buffer.from('hello')),
-        frame(FRAME.file, dice.chance(0.5) ? announced(file) : Buffer.from(mutateBytes(dice, announced(file)))),
+        frame(FRAME.file, dice.chance(0.5) ? file : Buffer.from(mutateBytes(dice, file))),
         frame(FRAME.done, Buffer.from(done))
       ])
       const bytes = dice.chance(0.3) ? Buffer.from(mutateBytes(dice, whole)) : whole

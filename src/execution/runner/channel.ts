@@ -1,6 +1,14 @@
 import { Buffer } from 'node:buffer'
 import { readSync, writeSync } from 'node:fs'
-import { type DoneReport, FRAME, FRAME_HEADER, FRAME_MAX, INLINE_FILE, type TaskHeader } from './messages.ts'
+import {
+  type DoneReport,
+  FILE_HEADER,
+  FRAME,
+  FRAME_HEADER,
+  FRAME_MAX,
+  INLINE_FILE,
+  type TaskHeader
+} from './messages.ts'
 import { process } from './own-process.ts'
 
 const BATCH_BYTES = 64 * 1024
@@ -39,11 +47,12 @@ export class Channel {
 
   /** Sends a result file, in several frames when it is large. */
   sendFile(path: string, bytes: Uint8Array): void {
-    const name = Buffer.from(JSON.stringify({ path, size: bytes.byteLength }))
+    const name = Buffer.from(path)
     const inline = bytes.byteLength <= INLINE_FILE
-    const head = Buffer.alloc(2)
-    head.writeUInt16LE(name.length)
-    this.#put(header(FRAME.file, 2 + name.length + (inline ? bytes.byteLength : 0)))
+    const head = Buffer.alloc(FILE_HEADER)
+    head.writeUIntLE(bytes.byteLength, 0, 6)
+    head.writeUInt16LE(name.length, 6)
+    this.#put(header(FRAME.file, FILE_HEADER + name.length + (inline ? bytes.byteLength : 0)))
     this.#put(head)
     this.#put(name)
     if (inline) this.#put(bytes)

@@ -12,6 +12,12 @@ export const FRAME_HEADER = 5
 /** Largest payload of a frame. */
 export const FRAME_MAX = 1024 * 1024
 
+/**
+ * Bytes before the path in a `file` frame: the size of the file (6) and that of its path (2), little-endian. JSON would
+ * let an app add what takes its node long to read, to each of a million files.
+ */
+export const FILE_HEADER = 8
+
 /** Largest result file that is sent inside its `file` frame. */
 export const INLINE_FILE = 64 * 1024
 

@@ -2,6 +2,8 @@ import type { OutputFile, TaskIo } from '../../model/task.ts'
 
 /** With more than this in memory the sender is paused. */
 const PAUSE_BYTES = 4 * 1024 * 1024
+/** What a file takes there beside its bytes and its path: a million empty ones would wait at once. */
+const FILE_BYTES = 1024
 
 /** Passes result files to the collector while their bytes still arrive, and pauses a sender that is faster than it. */
 export class ResultStream {
@@ -33,6 +35,8 @@ export class ResultStream {
     const incoming = new Incoming(size, bytes => this.#drained(bytes))
     this.#current = incoming
     const file: OutputFile = { path, size, data: incoming }
+    const ownBytes = FILE_BYTES + 2 * path.length
+    this.#filled(ownBytes)
     this.#chain = (this.#chain ?? Promise.resolve()).then(async () => {
       try {
         if (this.#error === undefined) await this.#collect(file)
@@ -40,17 +44,14 @@ export class ResultStream {
         this.#error = error
       }
       incoming.discard()
+      this.#drained(ownBytes)
     })
   }
 
   push(bytes: Uint8Array): void {
     if (bytes.byteLength === 0) return
-    this.#bufferedBytes += bytes.byteLength
+    this.#filled(bytes.byteLength)
     this.#current?.push(bytes)
-    if (this.#bufferedBytes > PAUSE_BYTES && !this.#isPaused) {
-      this.#isPaused = true
-      this.#pause()
-    }
   }
 
   /** Ends the files that are still open with an error. */
@@ -66,6 +67,13 @@ export class ResultStream {
 
   get isIdle(): boolean {
     return this.#chain === undefined
+  }
+
+  #filled(bytes: number): void {
+    this.#bufferedBytes += bytes
+    if (this.#isPaused || this.#bufferedBytes <= PAUSE_BYTES) return
+    this.#isPaused = true
+    this.#pause()
   }
 
   #drained(bytes: number): void {

@@ -3,6 +3,7 @@ import { pathProblem } from '../../model/paths.ts'
 import type { InputFile, Task } from '../../model/task.ts'
 import {
   type DoneReport,
+  FILE_HEADER,
   FRAME,
   FRAME_HEADER,
   FRAME_MAX,
@@ -62,11 +63,13 @@ interface FileReport {
 
 /** @throws FrameError */
 export function parseFile(payload: Buffer): FileReport {
-  if (payload.byteLength < 2) throw new FrameError('a malformed file announcement')
-  const end = 2 + payload.readUInt16LE(0)
-  const { path, size } = parseJson(payload.subarray(2, end))
-  if (typeof path !== 'string' || !isCount(size)) throw new FrameError('a malformed file announcement')
-  return { path, size, inline: payload.subarray(end) }
+  const end = FILE_HEADER + (payload.byteLength < FILE_HEADER ? 0 : payload.readUInt16LE(6))
+  if (payload.byteLength < end) throw new FrameError('a malformed file announcement')
+  return {
+    path: payload.toString('utf8', FILE_HEADER, end),
+    size: payload.readUIntLE(0, 6),
+    inline: payload.subarray(end)
+  }
 }
 
 /** @throws FrameError */
