@@ -9,7 +9,7 @@ import { packArchive, readArchive } from './archive.ts'
 import { verifiedLayer } from './layers.ts'
 import { parseConfig } from './manifests.ts'
 import { formatReference, type ImageReference, parseReference } from './references.ts'
-import { type Credentials, isLoopback, readAll, RegistryClient } from './registry.ts'
+import { type Credentials, isLoopback, readToParse, RegistryClient } from './registry.ts'
 
 const PREFIX = 'image/'
 const AFTER = 'image0'
@@ -213,7 +213,10 @@ export class ImageLibrary {
         `the image ${full} has ${mib(packed)} MiB packed, ${mib(maxBytes)} MiB unpacked are allowed here`,
         { remedy: 'raise --max-image-size of the coordinator' }
       )
-    const bytes = await readAll(await client.blob(reference, `sha256:${config.sha256}`, options.signal))
+    const bytes = await readToParse(
+      await client.blob(reference, `sha256:${config.sha256}`, options.signal),
+      options.signal
+    )
     requireSize(config, bytes.byteLength)
     const parsed = parseConfig(bytes, full)
     await blobs.put(bytes, { expect: config.sha256 })

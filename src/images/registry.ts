@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { IDLE_MS, isInnerAddress, isPublicNeighbour } from '../sources/network-guard.ts'
+import { turnToParse } from '../util/breaks.ts'
 import { gather } from '../util/byte-queue.ts'
 import { boundedDispatcher } from '../util/http-client.ts'
 import { requireSpareFiles } from '../util/open-files.ts'
@@ -66,7 +67,7 @@ export class RegistryClient {
   /** Fetches a manifest by tag or digest. A digest is checked. Throws NS_E_IMAGE, NS_E_UNREACHABLE. */
   async manifest({ repository }: ImageReference, which: string, signal: AbortSignal): Promise<Uint8Array> {
     const response = await this.#get(repository, `${repository}/manifests/${which}`, signal)
-    const bytes = await readAll(bodyOf(response, signal))
+    const bytes = await readToParse(bodyOf(response, signal), signal)
     const digest = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
     if (which.startsWith('sha256:') && which !== digest)
       throw new NightshiftError(
@@ -157,7 +158,8 @@ export class RegistryClient {
       await response.body?.cancel()
       throw this.#refusal(response.status === 404 ? 401 : response.status, repository)
     }
-    const bearer = tokenOf(Buffer.from(await readAll(bodyOf(response, signal), 1024 * 1024)).toString('utf8'))
+    const answer = await readToParse(bodyOf(response, signal), signal, 1024 * 1024)
+    const bearer = tokenOf(Buffer.from(answer).toString('utf8'))
     if (bearer === undefined)
       throw new NightshiftError('NS_E_UNREACHABLE', `the login service of ${this.#host} sent no token`)
     return `Bearer ${bearer}`
@@ -276,4 +278,15 @@ export async function readAll(data: AsyncIterable<Uint8Array>, most = MAX_DOCUME
   const tooLong = (): NightshiftError =>
     new NightshiftError('NS_E_IMAGE', `a registry sent more than ${most} bytes where a short document belongs`)
   return await gather(data, most, tooLong)
+}
+
+/** The same for a caller that parses it at once. A few kilobytes of gzip can be JSON that takes most of a second. */
+export async function readToParse(
+  data: AsyncIterable<Uint8Array>,
+  signal: AbortSignal,
+  most = MAX_DOCUMENT_BYTES
+): Promise<Uint8Array> {
+  const bytes = await readAll(data, most)
+  await turnToParse(bytes.length, signal)
+  return bytes
 }

@@ -135,4 +135,18 @@ describe('a hostile registry', () => {
     await expect(readAll(config)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(sent).toBeLessThan(64)
   })
+
+  it('cannot stop the process for the sum of the times of long documents that come together', async () => {
+    vi.stubGlobal('fetch', () => Promise.resolve(new Response(`[${'{},'.repeat(100_000)}1]`)))
+    let ticks = 0
+    const timer = setInterval(() => ticks++, 1)
+    const endedAt = await Promise.all(
+      Array.from({ length: 10 }, async () => {
+        const manifest = new RegistryClient(IMAGE.registry).imageManifest(IMAGE, 'amd64', deadline(60_000))
+        await expect(manifest).rejects.toThrow('not an image manifest')
+        return ticks
+      })
+    ).finally(() => clearInterval(timer))
+    expect(new Set(endedAt).size).toBeGreaterThan(5)
+  })
 })
