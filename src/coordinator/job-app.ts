@@ -42,11 +42,14 @@ export function mendedSpec(job: Job, { task, app, params, images }: MendedApp): 
     throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has results of ${earlier.length} apps, which is the most`, {
       remedy: 'submit a new job'
     })
+  // an app without results leaves nothing behind: a job can be mended any number of times
+  const { [spec.app.hash]: _, ...others } = spec.images ?? {}
+  const stay = earlier.some(it => it.app.hash === spec.app.hash) ? spec.images : others
   return {
     ...spec,
     app,
     params: { ...spec.params, app: params },
-    ...(images === undefined ? {} : { images: { ...spec.images, ...images } }),
+    ...((images ?? spec.images) === undefined ? {} : { images: { ...stay, ...images } }),
     ...(earlier.length === 0 ? {} : { earlier })
   }
 }

@@ -100,6 +100,19 @@ describe('a job with chunks that failed', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', strikes: 0 })
   })
 
+  it('keeps no image of an app that is replaced without a result: its user could add any number', () => {
+    const network = new SimulatedNetwork(38, { platforms: [] })
+    const record = simulatedJob(ID, { replicas: 1 })
+    network.submit(record, 3)
+    const image = { reference: 'a', architecture: 'amd64', config: { sha256: 'a'.repeat(64), size: 1 }, layers: [] }
+    for (const hash of ['c', 'd', 'e', 'e'].map(letter => letter.repeat(64))) {
+      network.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'late' } })
+      const mended = { app: { ...record.spec.app, hash }, params: {}, images: { [hash]: image } }
+      network.onCoordinator({ kind: 'retry', jobId: ID, mended: { ...mended, task: taskRef(record, 3) } })
+      expect(network.coordinator.jobs.get(ID)?.record.spec.images).toEqual({ [hash]: image })
+    }
+  })
+
   it('refuses a mended app when all of its chunks are done', () => {
     const network = new SimulatedNetwork(35)
     network.addWorker('w1', { taskMs: 100 })
