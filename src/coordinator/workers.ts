@@ -111,6 +111,13 @@ export function onOffer(turn: Turn, worker: WorkerView, offer: Offer): void {
 const MOST_SLOTS = 256
 /** An offer holds this long at most, whatever it says. */
 const MOST_VALID_MS = 600_000
+/** In the names of all its GPUs together. Each job that waits for a model searches them in every turn. */
+const GPU_CHARS = 2048
+
+/** Drivers write them in ASCII. Other letters can take twenty times as long to compare without their case. */
+function plainModels(gpus: readonly string[]): readonly string[] {
+  return gpus.map(model => model.slice(0, GPU_CHARS / gpus.length).replaceAll(/[^ -~]+/g, '?'))
+}
 
 function viewOf(offer: Offer, now: number): OfferView {
   return {
@@ -119,7 +126,7 @@ function viewOf(offer: Offer, now: number): OfferView {
     cores: offer.cores,
     memoryMiB: offer.memoryMiB,
     diskMiB: offer.diskMiB,
-    gpus: offer.gpus,
+    gpus: plainModels(offer.gpus),
     platforms: offer.platforms,
     isolation: offer.isolation as Isolation,
     runtimes: offer.runtimes,

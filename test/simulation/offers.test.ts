@@ -1,0 +1,30 @@
+import { expect, it } from 'vitest'
+import { pickGpus } from '../../src/model/machine.ts'
+import type { Offer } from '../../src/protocol/control.ts'
+import { SAMPLES } from '../network/support/samples.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const OFFER = SAMPLES.find(({ offer }) => offer !== undefined)?.offer as Offer
+
+/** What a coordinator keeps of so many GPUs of a stranger. */
+function kept(count: number, model: string): readonly string[] {
+  const net = new SimulatedNetwork(1)
+  const gpus = Array.from({ length: count }, () => model)
+  net.onCoordinator({ kind: 'peer-up', peer: 'x', role: 'worker' })
+  net.onCoordinator({ kind: 'message', peer: 'x', message: { offer: { ...OFFER, gpus } } })
+  return net.coordinator.workers.get('x')?.offer?.gpus ?? []
+}
+
+it("the names of a stranger's GPUs are short and plain, as each job that waits searches them in every turn", () => {
+  const gpus = kept(64, 'İ'.repeat(256))
+  expect(gpus).toHaveLength(64)
+  expect(gpus.join('')).toMatch(/^[ -~]{0,2048}$/)
+})
+
+it.each([
+  [16, 'NVIDIA RTX PRO 6000 Blackwell Max-Q Workstation Edition'],
+  [64, 'NVIDIA A100-SXM4-80GB']
+])('a machine with %i of %s is found by that name', (count, model) => {
+  const gpus = kept(count, model).map(name => ({ model: name }))
+  expect(pickGpus(gpus, [model.toLowerCase()])).toEqual([{ model }])
+})
