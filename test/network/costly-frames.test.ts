@@ -43,6 +43,10 @@ describe('a stranger with costly frames', () => {
     expect(weightOf([{ offer }])).toBeGreaterThanOrEqual(10)
   })
 
+  it('pays for saying that it takes no more work, which has thousands of jobs looked through', () => {
+    expect(weightOf([{ drain: {} }])).toBeGreaterThanOrEqual(1000)
+  })
+
   it('is not one that shows as many files as fit into a frame', () => {
     const hash = new Uint8Array(32)
     const files = Array.from({ length: 100 }, () => ({ path: 'a', content: refToWire({ sha256: hex(hash), size: 0 }) }))

@@ -74,7 +74,9 @@ it.each([
     })
     const stranger = await rawPeer()
     const stream = await greet(stranger, node)
-    const frame = framed(stranger.frame(Array.from({ length }, () => ({ drain: {} })))).subarray()
+    const frame = framed(
+      stranger.frame(Array.from({ length }, () => ({ heartbeat: { live: [], sentAtMs: 0 } })))
+    ).subarray()
     stream.send(Buffer.alloc(frames * frame.length, frame))
     await until(() => heard > 0)
     await stranger.node.stop()

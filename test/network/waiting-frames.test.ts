@@ -70,7 +70,7 @@ it('strangers of a host hold up the long frame of another there for few of the w
     waits.push(peer)
     await busy.promise
   })
-  const many = Array.from({ length: 2047 }, () => ({ drain: {} }))
+  const many = Array.from({ length: 2047 }, () => ({ heartbeat: { live: [], sentAtMs: 0 } }))
   for (let i = 0; i < 7; i++) await sending(LONG, node, many)
   const { peerId } = await sending(LONG, node)
   busy.resolve()

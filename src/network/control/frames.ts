@@ -52,6 +52,7 @@ const WEIGHTS = {
   resume: 1000,
   resumeReply: 1000,
   refusal: 1000,
+  drain: 1000,
   settleRequest: 100,
   receipt: 100,
   receiptAck: 10,
