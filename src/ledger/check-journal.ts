@@ -18,6 +18,8 @@ export interface CheckedJournal extends Replayed {
   readonly checkpoints: number
   /** of the checkpoints */
   readonly signers: ReadonlySet<string>
+  /** entries after the last checkpoint: anybody can have added them */
+  readonly unsigned: number
 }
 
 type Line = Partial<Entry> & { readonly checkpoint?: unknown; readonly accounts?: unknown }
@@ -37,6 +39,7 @@ export async function checkJournal(
   let replay: Replay | undefined
   let from = 1
   let checkpoints = 0
+  let unsigned = 0
   let number = 0
   for await (const text of lines) {
     const line = parsed(text, ++number)
@@ -50,11 +53,13 @@ export async function checkJournal(
     if (line.checkpoint === undefined) {
       replay.enter(line as Entry)
       if (replay.head.seq === known?.checkpoint.seq) replay.pass(known.checkpoint)
+      unsigned = replay.head.seq <= (known?.checkpoint.seq ?? 0) ? 0 : unsigned + 1
     } else {
       const checkpoint = openCheckpoint(line.checkpoint, signer)
       replay.pass(checkpoint)
       signers.add(checkpoint.peer)
       checkpoints++
+      unsigned = 0
     }
   }
   replay ??= new Replay(known?.ledger)
@@ -68,7 +73,7 @@ export async function checkJournal(
       'NS_E_LEDGER',
       `it begins after entry ${from - 1}, the checkpoint is of entry ${known.checkpoint.seq}: nothing joins the two`
     )
-  return { ...replay.result(), from, checkpoints, signers }
+  return { ...replay.result(), from, checkpoints, signers, unsigned }
 }
 
 function startOf(

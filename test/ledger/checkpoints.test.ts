@@ -301,6 +301,17 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     await expect(checkJournal([lineAfter(500n)], signer, known)).rejects.toThrow('is of another journal')
   })
 
+  it('tells how many entries of a journal no checkpoint signs', async () => {
+    const kept = filled(30)
+    const unsigned = async (): Promise<number> =>
+      (await checkJournal(journalLines(sourceOf(kept.disk), kept.archive), kept.signer)).unsigned
+    expect(await unsigned()).toBe(30)
+    kept.checkpoint(1)
+    expect(await unsigned()).toBe(0)
+    kept.apply('more', 50, { kind: 'direct', debit: MINT, credit: 'user:a', amount: 1n, ref: {} })
+    expect(await unsigned()).toBe(1)
+  })
+
   it('is rewound to any entry before', () => {
     const kept = filled(40)
     const at = kept.ledger.snapshot()

@@ -30,10 +30,13 @@ export async function verifyFile(file: string, checkpoint: string | undefined, f
     const figures = figuresOf(journal)
     printResult(
       format,
-      { ok: true, ...figures },
+      { ok: true, ...figures, unsigned: journal.unsigned },
       `${file} is whole: ${figures.entries} entries${figures.from > 1 ? ` from entry ${figures.from} on` : ''}, ` +
         `${figures.issued} BYC issued, every credit has its debit`,
-      ...figures.signers.map(peer => `  its checkpoints are signed by ${peer}`)
+      ...figures.signers.map(peer => `  its checkpoints are signed by ${peer}`),
+      ...(journal.unsigned === 0
+        ? []
+        : [`  no checkpoint signs its last ${journal.unsigned}: anybody can have added them`])
     )
     return EXIT.done
   } catch (error) {
