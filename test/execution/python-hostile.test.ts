@@ -204,6 +204,12 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect(outcome).toMatchObject({ ok: true })
   })
 
+  it.runIf(isFirst)('does not have its node blamed by flooding a terminal', async () => {
+    const flood = 'tty = open("/dev/tty1", "w")\nfor _ in range(100): print("x" * 100_000, file=tty, flush=True)'
+    const { outcome } = await run(executor, pythonTask(flood))
+    expect(outcome).toMatchObject({ ok: true })
+  })
+
   it.runIf(isFirst)('gets no module of Node through a C function', async () => {
     const { outcome } = await run(executor, pythonTask(ESCAPES['a shell through its C function'] ?? ''))
     expect(outcome).toMatchObject({ message: expect.stringContaining('has no node:child_process') as string })

@@ -43,6 +43,8 @@ const BASE: LoadOptions = {
   stdin: () => null,
   // what an app writes to /dev/tty would go to the output of this process, which its node reads as frames
   stdout: () => undefined,
+  // and a flood at /dev/tty1 would end this process, which passes for a fault of the node
+  stderr: () => undefined,
   env: {
     HOME: '/tmp',
     PYTHONHASHSEED: '0',
