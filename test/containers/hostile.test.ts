@@ -51,12 +51,12 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
       'dd if=/dev/zero of=/cache/user/a bs=1M count=31 2>/dev/null; dd if=/dev/zero of=/tmp/a bs=1M count=31 ' +
         '2>/dev/null; dd if=/dev/zero of=/dev/shm/a bs=1M 2>/dev/null; cat /tmp/a /dev/shm/a > /dev/null; exit 9'
     )
-    // Podman tells of the kernel's doing only when it ended the main process
+    // an older Podman tells of the kernel's doing only when it ended the main process
     const name = HAS_ENGINE ? (await rig.engine()).info.name : 'docker'
     expect(outcome).toMatchObject({
       ok: false,
       failureClass: 'app',
-      code: name === 'docker' ? 'MEMORY_EXCEEDED' : 'EXIT_NONZERO'
+      code: name === 'docker' ? 'MEMORY_EXCEEDED' : (expect.stringMatching(/MEMORY_EXCEEDED|EXIT_NONZERO/) as string)
     })
   })
 
