@@ -110,6 +110,8 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     http: LIMITS,
     // the schemas of the routes bound their ids, which have up to 256 characters of two code units each
     routerOptions: { maxParamLength: 512 },
+    // HTTP allows a whole address here. The router would parse its host, and a made-up one takes a tenth of a second.
+    rewriteUrl: ({ url = '' }) => url.replace(/^https?:\/\/[^/?#]*\/?/i, '/'),
     ...(tls === undefined ? {} : { https: { ...tls, ...LIMITS, ecdhCurve: CURVES } }),
     ...(proxy === undefined ? {} : { trustProxy: proxy }),
     schemaErrorFormatter: (errors, part) =>

@@ -3,6 +3,7 @@ import { get, type IncomingMessage } from 'node:http'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
 import tls from 'node:tls'
 import { Type } from '@sinclair/typebox'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -10,6 +11,7 @@ import { tolerantInput } from '../../src/api/tolerant-input.ts'
 import { readEndpoint } from '../../src/api/endpoint.ts'
 import { sendLasting } from '../../src/api/lasting-answer.ts'
 import { processMetrics, serveMetrics } from '../../src/api/metrics.ts'
+import { sessionOf } from '../../src/api/routes/sessions.ts'
 import { createServer as createApi, listenAtHost } from '../../src/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { ownCertificate } from '../support/certificate.ts'
@@ -68,6 +70,29 @@ it('reads no body whose length is hidden behind very many headers: it would coun
   }
   expect(await answerBehind(200)).toContain('200 OK')
   for (const headers of [998, 2100]) expect(await answerBehind(headers)).toContain('NS_E_TOO_LARGE')
+})
+
+it('reads no host in the address of a request, as a made-up one costs a tenth of a second', async () => {
+  const server = createApi('coordinator', createLogger('error', {}))
+  onTestFinished(async () => await server.close())
+  server.get('/*', async ({ url }) => url)
+  const { port } = new URL(await listenAtHost(server, '127.0.0.1', 0))
+  const ask = async (path: string): Promise<string> => {
+    const [answer] = (await once(get({ host: '127.0.0.1', port, path }), 'response')) as [IncomingMessage]
+    return String(await buffer(answer))
+  }
+  // accents in the wrong order: the parser of addresses would sort them one by one, and then refuse the name
+  const host = `xn--q-xbb${'a'.repeat(7499)}6568m${'a'.repeat(7499)}`
+  const answers = await Promise.all([`http://${host}/a?b`, `HTTPS://${host}?b`, '/a?http://b/'].map(ask))
+  expect(answers).toEqual(['/a?b', '/?b', '/a?http://b/'])
+})
+
+it('decodes no cookies, as thousands of broken ones fit into a request and each costs an error', () => {
+  const decode = vi.spyOn(globalThis, 'decodeURIComponent')
+  onTestFinished(() => decode.mockRestore())
+  const request = { headers: { cookie: 'a=%; b=%', 'x-nightshift-page': 'proof' } }
+  expect(sessionOf(request as never, { nodeId: 'node' } as never)).toBeUndefined()
+  expect(decode).toHaveBeenCalledTimes(0)
 })
 
 it('tells a proxy to keep no answer for others, and to hold no lasting one back', async () => {

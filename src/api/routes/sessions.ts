@@ -29,7 +29,8 @@ const cookieName = ({ nodeId }: PageAccess): string => `nightshift-${nodeId.slic
  */
 export function sessionOf(request: FastifyRequest, access: PageAccess): Session | undefined {
   const proof = request.headers[PROOF_HEADER]
-  const cookie = parseCookie(request.headers.cookie ?? '')[cookieName(access)]
+  // ours needs no decoding, and each of thousands of broken ones would cost an error
+  const cookie = parseCookie(request.headers.cookie ?? '', { decode: text => text })[cookieName(access)]
   if (typeof proof !== 'string' || cookie === undefined) return undefined
   requireOwnOrigin(request)
   return access.sessions.find(cookie, proof)
