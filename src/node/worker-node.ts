@@ -201,7 +201,8 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     })
     const post = (event: WorkerEvent): void => loop.post(event)
     const given = new GivenContent()
-    const inbox = new LeaseInbox({ state, blobs, given, log, post })
+    const locks = new ContentLocks()
+    const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
     const meter = new BandwidthMeter(systemClock, (await readMeasured(dataDir)).bandwidth)
     const transport = opened.add(
       'network',
@@ -236,7 +237,6 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     )
     seenAt = transport.seenAt
     const hook = options.hook?.(slots) ?? {}
-    const locks = new ContentLocks()
     const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })
     const fetch = fetchBeside(transport.fetch, blobs, options.beside ?? [])
     const measured: Pick<Transport, 'fetch' | 'send' | 'secrets'> = {

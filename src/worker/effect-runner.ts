@@ -179,6 +179,7 @@ export class WorkerEffectRunner {
 interface LeaseInboxInit {
   readonly state: Pick<WorkerState, 'coordinators'>
   readonly blobs: BlobStore
+  readonly locks: ContentLocks
   readonly given: GivenContent
   readonly log: Logger
   readonly post: (event: WorkerEvent) => void
@@ -211,10 +212,12 @@ export class LeaseInbox {
   }
 
   async #store(peer: string, message: Message, { sha256, inline }: Ref): Promise<void> {
-    const { blobs, given, post } = this.#init
+    const { blobs, locks, given, post } = this.#init
     const expect = hex(sha256)
     this.#storing++
     try {
+      // stored during a deletion it would stay for good: that would pass for the one that its lease asks for
+      await locks.lock(message, expect)
       await blobs.put(inline, { expect })
       given.add(peer, expect)
     } catch (error) {
@@ -225,6 +228,7 @@ export class LeaseInbox {
         'a lease carried content that is not what its hash says'
       )
     }
+    locks.unlock(message)
     this.#storing--
     post({ kind: 'message', peer, message })
   }

@@ -79,7 +79,7 @@ async function startWorker(dataDir: string): Promise<void> {
     loop.post(event)
   }
   const given = new GivenContent()
-  const inbox = new LeaseInbox({ state, blobs, given, log, post })
+  const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
   const transport = await openTransport({
     dataDir,
     listen: [],

@@ -234,6 +234,7 @@ describe('what a worker forgets', () => {
     const inbox = new LeaseInbox({
       state: worker.state,
       blobs: stores.here,
+      locks: stores.holds,
       given: stores.given,
       log: createLogger('silent'),
       post: event => posted.push(worker.turn(event))
@@ -254,6 +255,29 @@ describe('what a worker forgets', () => {
     await Promise.all(posted)
     await settled(...inputs)
     for (const sha256 of inputs) expect(await stores.here.has(sha256)).toBe(false)
+  })
+
+  it('is also what comes inside a lease while it is being deleted', async () => {
+    const { here, holds, given } = stores
+    const inline = new Uint8Array(randomBytes(1000))
+    const { sha256 } = await here.put(inline)
+    const { message } = leaseOf(await stores.attempt(0, await stores.spec())) as { message: Message }
+    // a deletion has several steps, and the content is gone after the first
+    const deletion = holds.delete(sha256, async () => {
+      await here.delete(sha256)
+      await new Promise(resolve => setTimeout(resolve, 200))
+    })
+    await vi.waitFor(async () => expect(await here.has(sha256)).toBe(false), { interval: 1 })
+    const input = { sha256: Uint8Array.from(Buffer.from(sha256, 'hex')), size: 1000, inline }
+    await new Promise<void>(resolve => {
+      const post = (event: WorkerEvent): void => resolve(worker.turn(event))
+      const log = createLogger('silent')
+      const inbox = new LeaseInbox({ state: worker.state, blobs: here, locks: holds, given, log, post })
+      inbox.receive({ peer: PEER, messages: [{ lease: { ...message.lease!, input, price: 0n } }] })
+    })
+    await deletion
+    await settled(sha256)
+    expect(await here.has(sha256)).toBe(false)
   })
 
   it('is everything a recalled task had fetched or made, once it has ended', async () => {

@@ -1,5 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import type { Message } from '../../src/protocol/control.ts'
+import { ContentLocks } from '../../src/storage/content-locks.ts'
 import { GivenContent } from '../../src/storage/given-content.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { LeaseInbox } from '../../src/worker/effect-runner.ts'
@@ -13,6 +14,7 @@ it('a coordinator cannot fill the log of a worker with leases that carry false c
   const inbox = new LeaseInbox({
     state: bench.state,
     blobs: memoryBlobs(),
+    locks: new ContentLocks(),
     given: new GivenContent(),
     log: createLogger('info', {}, () => lines++),
     post: () => posted++
