@@ -273,7 +273,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
         executors,
         hook,
         log,
-        isNeeded: sha256 => state.attempts.need(sha256),
+        isNeeded: (sha256, size) => state.attempts.need(sha256, size),
         post
       })
     )

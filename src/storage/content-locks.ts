@@ -28,14 +28,16 @@ export class ContentLocks {
     return [...(this.#byOwner.get(owner) ?? [])]
   }
 
-  /** Ends all locks of an owner. */
-  unlock(owner: unknown): void {
-    for (const sha256 of this.#byOwner.get(owner) ?? []) {
+  /** Ends locks of an owner; all by default. */
+  unlock(owner: unknown, hashes?: Iterable<string>): void {
+    const locked = this.#byOwner.get(owner) ?? new Set()
+    for (const sha256 of hashes ?? locked) {
+      if (!locked.delete(sha256)) continue
       const left = (this.#owners.get(sha256) ?? 1) - 1
       if (left === 0) this.#owners.delete(sha256)
       else this.#owners.set(sha256, left)
     }
-    this.#byOwner.delete(owner)
+    if (locked.size === 0) this.#byOwner.delete(owner)
   }
 
   isLocked(sha256: string): boolean {

@@ -205,8 +205,10 @@ export class Attempts extends Map<string, WorkerAttempt> {
   /** what each turn needs, apart: a stranger can leave thousands of results here */
   readonly unfinished = new Map<string, QueuedAttempt | StartedAttempt>()
   readonly kept = new Map<string, KeptResults>()
-  /** attempts by the hash of what they were given or have made */
+  /** finished ones by the hash of what they were given or have made */
   readonly #needed = new Map<string, number>()
+  /** the others by the hash and size of their input */
+  readonly #awaited = new Map<string, number>()
   /** those whose result was shown by the hash of what they made, by coordinator */
   readonly #shown = new Map<string, Map<string, number>>()
 
@@ -237,9 +239,12 @@ export class Attempts extends Map<string, WorkerAttempt> {
     attempt.shownAtMs = now
   }
 
-  /** True for content that an attempt here needs, or has made. */
-  need(sha256: string): boolean {
-    return this.#needed.has(sha256)
+  /**
+   * True for content that an attempt here needs, or has made.
+   * @param size its true one. Leases count only with it: they could keep large content, and reserve a byte for it
+   */
+  need(sha256: string, size?: number): boolean {
+    return this.#needed.has(sha256) || (size !== undefined && this.#awaited.has(sizedKey({ sha256, size })))
   }
 
   /**
@@ -253,8 +258,9 @@ export class Attempts extends Map<string, WorkerAttempt> {
   #count(attempt: WorkerAttempt | undefined, by: 1 | -1): void {
     if (attempt === undefined) return
     this.#sum(attempt, by)
+    if (!isFinished(attempt)) return add(this.#awaited, contentOf(attempt), by, sizedKey)
     add(this.#needed, contentOf(attempt), by)
-    if (isFinished(attempt) && attempt.shown !== undefined) this.#countShown(attempt, by)
+    if (attempt.shown !== undefined) this.#countShown(attempt, by)
   }
 
   #sum(attempt: WorkerAttempt, by: 1 | -1): void {
@@ -275,10 +281,14 @@ export class Attempts extends Map<string, WorkerAttempt> {
   }
 }
 
-function add(counts: Map<string, number>, content: readonly BlobRef[], by: 1 | -1): void {
-  for (const { sha256 } of content) {
-    const count = (counts.get(sha256) ?? 0) + by
-    if (count === 0) counts.delete(sha256)
-    else counts.set(sha256, count)
+const hashKey = ({ sha256 }: BlobRef): string => sha256
+const sizedKey = ({ sha256, size }: BlobRef): string => `${sha256} ${size}`
+
+function add(counts: Map<string, number>, content: readonly BlobRef[], by: 1 | -1, keyOf = hashKey): void {
+  for (const ref of content) {
+    const key = keyOf(ref)
+    const count = (counts.get(key) ?? 0) + by
+    if (count === 0) counts.delete(key)
+    else counts.set(key, count)
   }
 }

@@ -25,8 +25,8 @@ interface EffectServices {
   readonly executors: ReadonlyMap<string, Executor>
   readonly hook: TaskHook
   readonly log: Logger
-  /** whether an attempt needs this content now */
-  readonly isNeeded: (sha256: string) => boolean
+  /** whether an attempt needs this content now, see `Attempts.need` */
+  readonly isNeeded: (sha256: string, size?: number) => boolean
   readonly post: (event: WorkerEvent) => void
 }
 
@@ -117,10 +117,13 @@ export class WorkerEffectRunner {
 
   async #deleteOne(sha256: string): Promise<void> {
     const { blobs, isNeeded, locks, log } = this.#services
-    // it may have come again meanwhile
-    if (isNeeded(sha256)) return
     await locks
-      .delete(sha256, async it => await blobs.delete(it))
+      .delete(sha256, async it => {
+        // what cannot be read goes too
+        const size = await blobs.size(it).catch(() => 0)
+        // a lease may wait for it, or it has come again meanwhile
+        if (size !== undefined && !isNeeded(it, size)) await blobs.delete(it)
+      })
       .catch((error: unknown) => log.warn({ sha256, why: errorMessage(error) }, 'content could not be removed'))
   }
 

@@ -149,15 +149,22 @@ export class TaskRunner {
   }
 
   async #fetch(owner: string, coordinator: string, ref: BlobRef, signal: AbortSignal): Promise<void> {
-    const { blobs, transport, locks, given, isOwn } = this.#services
+    const { blobs, transport, locks, given, isOwn, onUnused } = this.#services
     const { sha256 } = ref
-    await locks.lock(owner, sha256)
-    let size = await blobs.size(sha256)
+    const lock = async (): Promise<void> => await locks.lock(owner, sha256)
     const mayUse = isOwn(coordinator) || given.has(coordinator, sha256)
-    if (size === undefined || !mayUse) {
-      // fetched although it is here, or has come from another coordinator just now
-      const again = { has: () => Promise.resolve(false), put: blobs.put.bind(blobs) }
-      await transport.fetch(coordinator, { sha256, size: ref.size }, mayUse ? blobs : again, signal)
+    if (mayUse) await lock()
+    let size = mayUse ? await blobs.size(sha256) : undefined
+    if (size === undefined) {
+      // What others send is locked once it has come: a few bytes that never end would keep large content of that hash.
+      // It is fetched although it is here, or has come from another coordinator just now.
+      if (mayUse && !isOwn(coordinator)) {
+        locks.unlock(owner, [sha256])
+        onUnused([sha256])
+      }
+      const put: BlobStore['put'] = async (data, options) => await blobs.put(data, { ...options, lock })
+      const into = isOwn(coordinator) ? blobs : { has: () => Promise.resolve(false), put }
+      await transport.fetch(coordinator, { sha256, size: ref.size }, into, signal)
       given.add(coordinator, sha256)
       // what has come in another way meanwhile was not fetched, and nothing has compared its size
       size = await blobs.size(sha256)

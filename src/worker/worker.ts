@@ -130,7 +130,9 @@ function onMessage(turn: WorkerTurn, peer: string, message: Message): void {
 
 /** The input that came inside a lease is here already, and stays only if that was taken. */
 function forgetUntakenInput(turn: WorkerTurn, { lease }: Message): void {
-  if (lease?.input !== undefined && lease.input.inline.length > 0) turn.forget([hex(lease.input.sha256)])
+  if (lease?.input === undefined || lease.input.inline.length === 0) return
+  const sha256 = hex(lease.input.sha256)
+  if (!turn.state.attempts.need(sha256, lease.input.size)) turn.forget([sha256])
 }
 
 function onWorkMessage(turn: WorkerTurn, view: CoordinatorView, message: Message): void {

@@ -133,7 +133,7 @@ async function startWorker(dataDir: string): Promise<void> {
     executors,
     hook,
     log,
-    isNeeded: sha256 => state.attempts.need(sha256),
+    isNeeded: (sha256, size) => state.attempts.need(sha256, size),
     post
   })
   const loop = new EventLoop<WorkerEvent, WorkerTurn>({

@@ -60,7 +60,7 @@ class Worker {
       executors: new Map(),
       hook: {},
       log: createLogger('silent'),
-      isNeeded: sha256 => this.state.attempts.need(sha256),
+      isNeeded: (sha256, size) => this.state.attempts.need(sha256, size),
       transport: {
         self: 'worker',
         addresses: () => [],
@@ -226,6 +226,37 @@ describe('what a worker forgets', () => {
     await settled(sha256)
     expect(await stores.here.has(sha256)).toBe(false)
     await worker.taskDone()
+  })
+
+  it.each(['waits', 'is being fetched'])('is content that a lease names with a false size, which %s', async how => {
+    const first = await stores.attempt(0, await stores.spec())
+    await worker.turn(leaseOf(first))
+    await worker.taskDone()
+    const done = await stores.there.put(Buffer.from('done'))
+    let fetches = 0
+    stores.onFetch = async () => {
+      fetches++
+      await new Promise(() => undefined)
+    }
+    const before = how === 'waits' ? 100 : 0
+    for (let chunk = 1; chunk <= before; chunk++) await worker.turn(leaseOf(await stores.attempt(chunk, first.spec)))
+    await worker.turn(leaseOf({ ...(await stores.attempt(before + 1, first.spec)), input: { ...done, size: 1 } }))
+    expect([...worker.state.attempts.values()].at(-1)?.state).toBe(how === 'waits' ? 'QUEUED' : 'RUNNING')
+    await vi.waitFor(() => expect(fetches).toBeGreaterThan(0))
+    await worker.turn(recalled(first))
+    await settled(done.sha256)
+    expect(await stores.here.has(done.sha256)).toBe(false)
+  })
+
+  it('is not the input of a lease that waits', async () => {
+    const first = await stores.attempt(0, await stores.spec())
+    await worker.turn(leaseOf(first))
+    await worker.taskDone()
+    stores.onFetch = async () => await new Promise(() => undefined)
+    for (let chunk = 1; chunk <= 100; chunk++) await worker.turn(leaseOf(await stores.attempt(chunk, first.spec)))
+    await worker.turn(leaseOf({ ...first, id: { ...first.id, chunk: 101 } }), recalled(first))
+    await settled(first.input.sha256)
+    expect(await stores.here.has(first.input.sha256)).toBe(true)
   })
 
   it('is what came inside leases that it does not take', async () => {

@@ -13,6 +13,7 @@ describe('a coordinator that has its worker handle very many files at once', () 
     const deleted = new Set<string>()
     let [now, most] = [0, 0]
     const blobs = {
+      size: () => Promise.resolve(1),
       delete: async (sha256: string) => {
         most = Math.max(most, ++now)
         await Promise.resolve()

@@ -87,7 +87,7 @@ describe('a worker that runs what a stranger asks', () => {
   it('believes no size of a file that another task brings just while it is asked for', async () => {
     const content = Buffer.from('longer than is said')
     const { sha256 } = await stores.there.put(content)
-    stores.given.add('coordinator', sha256)
+    stores.own = 'coordinator'
     stores.onFetch = async ref => {
       if (ref.sha256 === sha256) await stores.here.put(content)
     }
@@ -269,6 +269,7 @@ describe('a worker that runs what a stranger asks', () => {
     const file = await stores.there.put(Buffer.from('the app'))
     const [attempt, recall] = [await stores.attempt(0, await stores.spec()), new AbortController()]
     const stored = Promise.withResolvers<void>()
+    stores.own = 'coordinator'
     stores.onFetch = async ({ sha256 }) => {
       if (sha256 !== file.sha256) return
       if (recall.signal.aborted) throw new Error('it is not given again')
