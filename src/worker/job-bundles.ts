@@ -31,6 +31,11 @@ const MIB = 1024 ** 2
 const MEMORY_BYTES = 256 * MIB
 /** A specification takes so many times its length in memory. */
 const SPEC_FACTOR = 3
+/**
+ * The part of the disk for apps that the tasks of one host use. Their last byte may never come, and its inputs can take
+ * half: the rest is for others.
+ */
+const PART_OF_HOST = 1 / 4
 
 /** What a task says of the bundle that it needs. */
 type BundleTask = Pick<LeasedTask, 'coordinator' | 'charged' | 'spec'>
@@ -73,6 +78,9 @@ export class JobBundles {
     const key = `${task.coordinator}/${task.spec.sha256}`
     const known = this.#kept.get(key)
     const kept = known === undefined || known.load.abandoned ? this.#startLoad(key, task) : known
+    // alone it has fitted, and has made the room smaller since
+    const isTakenUp = kept === known && kept.users === 0 && this.#usedBeside(kept) > 0
+    if (isTakenUp && kept.charged !== task.coordinator && this.#isBeyondPart(kept)) throw noRoom()
     kept.users++
     try {
       return await run(await this.#loaded(key, kept, signal))
@@ -140,10 +148,20 @@ export class JobBundles {
       disk.add(other.charged, other.bytes)
       memory.add(other.charged, other.memoryBytes)
     }
-    if (!disk.hasRoom(charged, kept.bytes, this.#bounds().diskMiB * MIB))
-      throw new NightshiftError('NS_E_TOO_LARGE', 'the disk has no room for this app beside those that run')
+    const room = this.#bounds().diskMiB * MIB
+    if (this.#isBeyondPart(kept) || !disk.hasRoom(charged, kept.bytes, room)) throw noRoom()
     if (!memory.hasRoom(charged, kept.memoryBytes, MEMORY_BYTES))
       throw new NightshiftError('NS_E_TOO_LARGE', 'the memory has no room for this app beside those that run')
+  }
+
+  #isBeyondPart(kept: Kept): boolean {
+    return kept.bytes + this.#usedBeside(kept) > this.#bounds().diskMiB * MIB * PART_OF_HOST
+  }
+
+  /** Bytes of the other apps of its host that tasks use. */
+  #usedBeside(kept: Kept): number {
+    const others = [...this.#kept.values()].filter(it => it !== kept && it.charged === kept.charged && it.users > 0)
+    return others.reduce((sum, { bytes }) => sum + bytes, 0)
   }
 
   async #load(key: string, owner: string, task: BundleTask, signal: AbortSignal): Promise<JobBundle> {
@@ -182,6 +200,10 @@ function parseJson(text: string): unknown {
   } catch {
     throw malformed('it is not JSON')
   }
+}
+
+function noRoom(): NightshiftError {
+  return new NightshiftError('NS_E_TOO_LARGE', 'the disk has no room for this app beside those that run')
 }
 
 function malformed(why: string): NightshiftError {

@@ -223,7 +223,7 @@ describe('a worker that runs what a stranger asks', () => {
 
   it("has no apps of a stranger fill the disk, and room for another's beside them", async () => {
     const task = async (chunk: number, host: string) => {
-      const file = await stores.there.put(Buffer.alloc(300_000, host + String(chunk)))
+      const file = await stores.there.put(Buffer.alloc(80_000, host + String(chunk)))
       const spec = await stores.spec({ files: [{ path: 'app.wasm', ...file }] })
       return { ...(await stores.attempt(chunk, spec)), charged: host }
     }
@@ -243,11 +243,29 @@ describe('a worker that runs what a stranger asks', () => {
     await vi.waitFor(() => expect(stores.tasks).toHaveLength(4))
     end()
     expect((await Promise.all([...results, other])).filter(({ ok }) => ok)).toHaveLength(4)
+    // those that no task uses are not in the way
+    expect(await stores.run(await task(7, '192.0.2.1'))).toMatchObject({ ok: true })
+  })
+
+  it('has no apps of a stranger fill the disk that came one after the other', async () => {
+    const content = { fetch: () => Promise.resolve(), release: () => undefined }
+    const bundles = new JobBundles(stores.there, () => ({ memoryMiB: 1024, diskMiB: 1, outputBytes: 1 }), content)
+    const files = [{ path: 'app.wasm', ...(await stores.there.put(Buffer.alloc(200_000))) }]
+    const use = async (chunkCount: number, run = () => Promise.resolve()): Promise<void> => {
+      const task = { coordinator: 'c', charged: '192.0.2.1', spec: await stores.spec({ files, chunkCount }) }
+      await bundles.use(task, new AbortController().signal, run)
+    }
+    for (const app of [1, 2]) await use(app)
+    await use(1, async () => {
+      await use(1)
+      await expect(use(2)).rejects.toThrow('the disk has no room')
+    })
+    await use(2)
   })
 
   it('has no apps fill its memory that name one small file ten thousand times', async () => {
     const released: string[] = []
-    const bundles = new JobBundles(stores.there, () => ({ memoryMiB: 1024, diskMiB: 1000, outputBytes: 1 }), {
+    const bundles = new JobBundles(stores.there, () => ({ memoryMiB: 1024, diskMiB: 4000, outputBytes: 1 }), {
       fetch: () => Promise.resolve(),
       release: owner => released.push(owner)
     })
