@@ -50,7 +50,7 @@ export type CoordinatorEvent =
   | ResultsStored
   | ResultsChecked
   | { readonly kind: 'paid-read'; readonly jobId: string; readonly read: readonly PaidChunk[] }
-  | { readonly kind: 'assembled'; readonly jobId: string; readonly outputs: readonly FileRef[] }
+  | { readonly kind: 'assembled'; readonly jobId: string; readonly outputs: number }
   /** the output is at the job's destination */
   | { readonly kind: 'delivered'; readonly jobId: string }
   /** the receipt of the job that ended then is stored */

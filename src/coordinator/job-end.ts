@@ -1,6 +1,5 @@
 import { balance, escrowAccount, userAccount } from '../ledger/accounts.ts'
 import { NightshiftError } from '../model/errors.ts'
-import type { FileRef } from '../model/files.ts'
 import type { JobError } from '../model/job.ts'
 import { reason, type Reason, shortened } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
@@ -10,18 +9,17 @@ import { settleJob } from './payment/settlement.ts'
 import { countSpending } from './payment/monthly-limit.ts'
 import { endAttempt } from './scheduling/attempts.ts'
 import { chunksAt, keptChunk, type Job } from './job-state.ts'
-import { OUTPUTS, UNCLEANED } from './tables.ts'
+import { UNCLEANED } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { dropLateResults } from './verification/apply.ts'
 import { tellDraw, withheldResults } from './verification/audits.ts'
 import { doubtUnaudited } from './verification/failures.ts'
 import { doubtWorker } from './verification/strikes.ts'
 
-/** The output is whole. It stays here, and is copied to the job's destination where there is one. */
-export function takeOutputs(turn: Turn, job: Job, outputs: readonly FileRef[]): void {
+/** The output is whole and listed. It stays here, and is copied to the job's destination where there is one. */
+export function takeOutputs(turn: Turn, job: Job, outputs: number): void {
   if (job.record.state !== 'ASSEMBLING') return
-  turn.write(OUTPUTS.put(job.record.id, outputs))
-  job.record.outputs = outputs.length
+  job.record.outputs = outputs
   setState(turn, job, 'DELIVERING')
   if (job.record.spec.dataDestination === undefined) completeJob(turn, job)
   else turn.effect({ kind: 'deliver', jobId: job.record.id })

@@ -198,7 +198,7 @@ export interface JobRecord {
   leftManyOut?: true
 
   // what came of it
-  /** output files, listed under a key of their own */
+  /** output files, listed under keys of their own */
   outputs: number
   /** the job has ended, and its receipt is to be made */
   receiptDue?: boolean

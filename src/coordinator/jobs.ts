@@ -123,6 +123,8 @@ export function advanceJob(turn: Turn, job: Job): void {
   if (record.state === 'STALLED') setState(turn, job, 'RUNNING')
   setState(turn, job, 'SETTLING')
   settleJob(turn, job)
+  // the list from before a retry is written over
+  record.outputs = 0
   setState(turn, job, 'ASSEMBLING')
   turn.effect({ kind: 'assemble', jobId: record.id })
 }

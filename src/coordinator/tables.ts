@@ -32,7 +32,7 @@ export const JOBS = new Collection<StoredJob>('job', {
 export const JOB_SPECS = new Collection<JobSpec>('spec')
 /** what every task of a job is given, by job */
 export const TASK_SPECS = new Collection<BlobRef>('task')
-/** the output files of a job */
+/** the output files of a job: the first ones by job, further ones by job and their place in the list */
 export const OUTPUTS = new Collection<readonly FileRef[]>('outputs')
 
 /** what a built-in partitioner tells the assembler of a job: the places at which it cut each file */

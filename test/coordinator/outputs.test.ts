@@ -11,7 +11,7 @@ afterEach(async () => {
   await bench.close()
 })
 
-it('an output with more names than one record of the database can hold ends its job with a reason', async () => {
+it('an output with more names than the memory should hold ends its job with a reason', async () => {
   const outputs = new OutputCollector(bench.io, 'j-a', new AbortController().signal, 2000)
   const write = async (i: number): Promise<void> => {
     await outputs.write(`${'long/'.repeat(100)}${i}`, (async function* () {})())

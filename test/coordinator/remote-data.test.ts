@@ -60,7 +60,7 @@ it.each([
     const steps = []
     for (const [i, bytes] of [...Array<number>(6).fill(size), 1].entries()) {
       const job = await bench.job(`j-${i}`, 'DELIVERING')
-      Object.assign(job.record, { spec: { ...job.record.spec, dataDestination: {} } })
+      Object.assign(job.record, { outputs: 4, spec: { ...job.record.spec, dataDestination: {} } })
       const files = ['a', 'b', 'c', 'd'].map(path => ({ ...file, path, size: bytes }))
       await bench.io.store.batch([OUTPUTS.put(`j-${i}`, files)])
       steps.push(deliverOutputs({ ...bench.io, openPlace }, job, stop.signal).catch(() => undefined))

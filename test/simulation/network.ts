@@ -349,7 +349,7 @@ export class SimulatedNetwork {
       this.#later(5, () => this.onCoordinator(read))
     } else if (effect.kind === 'assemble') {
       this.#later(5, () => {
-        this.onCoordinator({ kind: 'assembled', jobId: effect.jobId, outputs: [] })
+        this.onCoordinator({ kind: 'assembled', jobId: effect.jobId, outputs: 0 })
       })
     }
   }

@@ -20,7 +20,7 @@ describe('a job that is removed', () => {
     const earned = network.earned('w1')
     network.onCoordinator({ kind: 'remove', jobId: ID })
     // a step may report late
-    network.onCoordinator({ kind: 'assembled', jobId: ID, outputs: [] })
+    network.onCoordinator({ kind: 'assembled', jobId: ID, outputs: 0 })
     expect(network.coordinator.jobs.size).toBe(0)
     expect(network.written().some(({ key }) => key === JOBS.key(ID))).toBe(false)
     expect(network.earned('w1')).toBe(earned)

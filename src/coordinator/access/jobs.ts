@@ -20,6 +20,7 @@ import {
   type RequireRight,
   type Submitter
 } from '../io/submit.ts'
+import { readOutputs } from '../io/output-list.ts'
 import { noteShown, noteUploadsUsed } from '../io/user-content.ts'
 import { newJob } from '../jobs.ts'
 import { keptUntil } from '../removal.ts'
@@ -29,7 +30,7 @@ import { type JobPlan, planOf } from '../reports/plan.ts'
 import { viewJob } from '../reports/views.ts'
 import { FULL } from '../scheduling/eligibility.ts'
 import { type Chunk, chunksAt, type Job, type JobRecord } from '../job-state.ts'
-import { CHUNKS, OUTPUTS } from '../tables.ts'
+import { CHUNKS } from '../tables.ts'
 import { type AttemptView, attemptViews, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
 import { acceptedResults, idsOfChangedJobs, JobNews, linesOfJob, viewsOfJob } from './job-feeds.ts'
 
@@ -224,8 +225,9 @@ export class JobAccess {
       const known = this.#outputs.get(record)?.deref()
       if (known !== undefined) return known
       await this.#io.flushed()
-      const found = (await OUTPUTS.get(this.#io.store, record.id)) ?? []
-      if (record.state === 'COMPLETED') this.#outputs.set(record, new WeakRef(found))
+      const isComplete = record.state === 'COMPLETED'
+      const found = await readOutputs(this.#io.store, record)
+      if (isComplete) this.#outputs.set(record, new WeakRef(found))
       return found
     })
   }

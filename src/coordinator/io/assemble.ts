@@ -148,7 +148,7 @@ async function toldToProgram(
   }
 }
 
-/** Longest list of output files: it is one record of the database, and in memory while somebody reads it. */
+/** Longest list of output files: it is in memory while it is made, and while somebody reads it. */
 const MOST_LIST_CHARS = 64 * 1024 * 1024
 
 /** Output files as they are written, each path once. */

@@ -15,6 +15,7 @@ import { assembleJob } from './assemble.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { removeJobContent, tidyContent } from './job-content.ts'
 import { storeReceipt } from './job-receipt.ts'
+import { writeOutputs } from './output-list.ts'
 import { partitionJob } from './partition.ts'
 import { placeOfEngine } from './run-engine.ts'
 import { runReference, runResultChecker } from './reference-run.ts'
@@ -128,7 +129,9 @@ export class EffectRunner {
           // its user may be fetching results that are files of the output too
           await noteShown(io, job.record, 'kept', outputs)
           await io.blobs.sync()
-          io.post({ kind: 'assembled', jobId: effect.jobId, outputs })
+          await writeOutputs(io, effect.jobId, outputs, signal)
+          signal.throwIfAborted()
+          io.post({ kind: 'assembled', jobId: effect.jobId, outputs: outputs.length })
         })
         break
       case 'deliver':

@@ -22,6 +22,7 @@ import {
 } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { blocksOf } from './job-images.ts'
+import { listedOutputs } from './output-list.ts'
 import { shortenLists } from './refused-lists.ts'
 import { forgetOldUploads, forgetShown, isAwaitedUpload, LOOSE_MS, noteUploadsUsed } from './user-content.ts'
 
@@ -190,9 +191,9 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
       const source = (await JOB_SPECS.get(store, id))?.source ?? []
       await forgetShown(io, id, signal)
       await deleteContent(io, contentOf(io, id, source), used, signal)
-      await deleteContent(io, outputsOf(io, id), used, signal)
+      await deleteContent(io, listedOutputs(store, id), used, signal)
       await io.logs.remove(id)
-      for (const records of [RESULTS, REJECTED, LONG_LISTS, CHUNKS, BATCHES])
+      for (const records of [RESULTS, REJECTED, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS])
         await deleteRecords(io, records, id, signal)
       await store.batch([UNCLEANED, CUTS, OUTPUTS, TASK_SPECS, JOB_SPECS].map(records => records.delete(id)))
       io.log.info({ job: id }, 'a job was removed')
@@ -289,10 +290,6 @@ async function* listedApart({ store }: CoordinatorIo, id: string): AsyncGenerato
   for (const lists of [REJECTED, LONG_LISTS]) for await (const files of lists.values(store, id)) yield* files
 }
 
-async function* outputsOf({ store }: CoordinatorIo, id: string): AsyncGenerator<BlobRef> {
-  yield* (await OUTPUTS.get(store, id)) ?? []
-}
-
 /** True when a job was delivered without some of its chunks. */
 function lacksChunks({ state, failed }: JobRecord): boolean {
   return state === 'COMPLETED' && failed > 0
@@ -313,7 +310,7 @@ async function* neededBy(io: CoordinatorIo, record: JobRecord): AsyncGenerator<B
 export async function bytesOf(io: CoordinatorIo, record: JobRecord): Promise<number> {
   const sizes = new Map<string, number>()
   for await (const { sha256, size } of neededBy(io, record)) sizes.set(sha256, size)
-  for await (const { sha256, size } of outputsOf(io, record.id)) sizes.set(sha256, size)
+  for await (const { sha256, size } of listedOutputs(io.store, record.id)) sizes.set(sha256, size)
   return [...sizes.values()].reduce((sum, size) => sum + size, record.receipt?.size ?? 0)
 }
 
@@ -330,8 +327,8 @@ async function withContentInUse(io: CoordinatorIo, pass: (used: HashSet) => Prom
 async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> {
   const { store, state } = io
   for await (const { files } of BLOCKS.values(store)) for (const { sha256 } of files) used.add(sha256)
-  for await (const [id, files] of OUTPUTS.entries(store))
-    if (state.jobs.has(id)) for (const { sha256 } of files) used.add(sha256)
+  for await (const [key, files] of OUTPUTS.entries(store))
+    if (state.jobs.has(key.split('/')[0] ?? '')) for (const { sha256 } of files) used.add(sha256)
   for (const { image } of await io.images.list())
     for (const { sha256 } of [image.config, ...image.layers]) used.add(sha256)
   for (const { record } of state.jobs.values()) {

@@ -21,8 +21,9 @@ import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../v
 import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
 import { specOfApp, taskOf } from '../scheduling/task.ts'
 import type { Chunk, JobRecord } from '../job-state.ts'
-import { BATCHES, CHUNKS, OUTPUTS, TASK_SPECS } from '../tables.ts'
+import { BATCHES, CHUNKS, TASK_SPECS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { readOutputs } from './output-list.ts'
 import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
 
 /** The job as it was accepted, with its input by number and hash only. Receipts are shown to others. */
@@ -141,7 +142,7 @@ async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineS
     sums.addChunk(line)
     yield sealLine(line)
   }
-  for (const { path, size, sha256 } of (await OUTPUTS.get(store, record.id)) ?? []) {
+  for (const { path, size, sha256 } of await readOutputs(store, record)) {
     sums.outputs.push({ path, size, sha256 })
     yield sealLine({ output: path, size, sha256 })
   }

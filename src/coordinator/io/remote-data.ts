@@ -5,9 +5,9 @@ import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { readRemoteFile, untilDone } from '../../sources/remote-stores.ts'
 import type { Job } from '../job-state.ts'
-import { OUTPUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { partsIn, requireRoom } from './job-room.ts'
+import { readOutputs } from './output-list.ts'
 import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
 
 /** Files copied at a time: many small ones wait for answers most of the time. */
@@ -64,7 +64,7 @@ export async function deliverOutputs(io: CoordinatorIo, job: Job, signal: AbortS
 
 async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, signal: AbortSignal): Promise<void> {
   const { id, user } = job.record
-  const outputs = (await OUTPUTS.get(io.store, id)) ?? []
+  const outputs = await readOutputs(io.store, job.record)
   const { store, name } = await io.openPlace(job.record, destination)
   const step = io.steps.start(id, sumOf(outputs))
   const oneLarge = pLimit(1)

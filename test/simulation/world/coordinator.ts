@@ -404,7 +404,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
         sha => this.#blobs.has(sha)
       )
     })
-    this.post({ kind: 'assembled', jobId, outputs: [{ path: 'result', size: 1, sha256: sha256(`output ${jobId}`) }] })
+    this.post({ kind: 'assembled', jobId, outputs: 1 })
   }
 
   /** A step of a job, which ends with the job and with the process. */
