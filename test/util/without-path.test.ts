@@ -15,3 +15,20 @@ test.runIf(process.platform === 'linux')('without a PATH no program of the curre
   expect(spawnSync(process.execPath, args, { cwd, env: {} }).status).toBe(0)
   expect(readdirSync(ran)).toEqual([])
 })
+
+test.runIf(process.platform === 'linux').each(['/usr/bin:/bin:', '.:/usr/bin:/bin', 'bin:/usr/bin:/bin', ''])(
+  'nor does a command run one where the PATH is "%s"',
+  async PATH => {
+    const [ran, HOME] = [await folder(), await folder()]
+    const program = `#!/bin/sh\n: > ${ran}/nvidia-smi`
+    const programs = { 'nvidia-smi': program, 'bin/nvidia-smi': program }
+    const cwd = await folder(programs)
+    for (const name of Object.keys(programs)) chmodSync(join(cwd, name), 0o755)
+    const { stdout } = spawnSync(process.execPath, [resolve('dist/cli/main.js'), 'doctor'], {
+      cwd,
+      env: { PATH, HOME }
+    })
+    expect(String(stdout)).toContain('this machine')
+    expect(readdirSync(ran)).toEqual([])
+  }
+)
