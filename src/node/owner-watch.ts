@@ -134,7 +134,7 @@ export class OwnerWatch {
 
   /** Tells the owner's rules, then watches. */
   static async start(watched: Watched): Promise<OwnerWatch> {
-    const watch = new OwnerWatch(watched, await TrafficBook.open(watched.dataDir))
+    const watch = new OwnerWatch(watched, await TrafficBook.open(watched))
     watch.#tellRules(watched.settings.rules)
     await watch.#look(0)
     watch.#watching = watch.#watch()
@@ -247,19 +247,21 @@ const WRITE_MS = 30_000
 class TrafficBook {
   readonly #file: string
   readonly #days: Map<number, number>
+  readonly #log: Logger
   #counted = 0
   #writtenAt = 0
   #writing: Promise<void> = Promise.resolve()
 
-  private constructor(file: string, days: Map<number, number>) {
+  private constructor(file: string, days: Map<number, number>, log: Logger) {
     this.#file = file
     this.#days = days
+    this.#log = log
   }
 
-  static async open(dataDir: string): Promise<TrafficBook> {
+  static async open({ dataDir, log }: Watched): Promise<TrafficBook> {
     const file = join(dataDir, 'traffic.json')
     const text = await readFile(file, 'utf8').catch(() => '[]')
-    return new TrafficBook(file, new Map(readDays(text)))
+    return new TrafficBook(file, new Map(readDays(text)), log)
   }
 
   /** @param total bytes since this node started */
@@ -285,8 +287,11 @@ class TrafficBook {
     await this.#write()
   }
 
+  /** Does not throw: the disk may be full for a while, and all later writes wait for this one. */
   async #write(): Promise<void> {
-    await replaceFile(this.#file, JSON.stringify([...this.#days]))
+    await replaceFile(this.#file, JSON.stringify([...this.#days])).catch((error: unknown) =>
+      this.#log.warn({ why: errorMessage(error) }, 'the traffic of this node could not be kept')
+    )
   }
 }
 
