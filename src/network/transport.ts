@@ -70,6 +70,8 @@ export interface TransportOptions extends ReachOptions {
   readonly isNamed?: (peer: string) => boolean
   /** whether the owner's quota is used up: a relay then connects only peers that the owner named; default: never */
   readonly hasNoTrafficLeft?: () => boolean
+  /** whether the node takes no events for now, as on a full disk; default: never */
+  readonly isHeldUp?: () => boolean
   /** which content a peer may fetch; what it may not is refused alike, stored here or not */
   readonly authorize: Authorize
   /** how machines join this coordinator with a code; undefined while it starts. Default: they cannot */
@@ -169,6 +171,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     ready: ready.promise,
     onHello: ({ connection }) => places.greeted(connection),
     onFault: (peer, { message: why, remedy }) => dialer.explainClose(peer, { why, remedy }),
+    isHeldUp: () => options.isHeldUp?.() === true,
     isUseful: (peer, hello) => hello.role !== role || dialer.isWanted(peer),
     events: {
       onUp: session => {

@@ -255,6 +255,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
           isNamed(state, peer) ||
           (state.workers.get(peer)?.inFlight.size ?? 0) > 0 ||
           (state.reputations.get(peer)?.passes ?? 0) > 0,
+        isHeldUp: (): boolean => loop.isHeldUp,
         authorize: contentOfLeases(state),
         joins: () => ready.service?.joinCodes,
         secretsFor: secretsOfLeases(state, { clock: systemClock, secrets }),

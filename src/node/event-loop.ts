@@ -90,9 +90,14 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
     this.#wake()
   }
 
+  /** Whether a write waits for long, so that no event is taken. */
+  get isHeldUp(): boolean {
+    return performance.now() - this.#writingSince >= HELD_UP_MS
+  }
+
   /** Hands in an event that comes again and again, but not while a write is held up: they would fill the memory. */
   remind(event: E): void {
-    if (performance.now() - this.#writingSince < HELD_UP_MS) this.post(event)
+    if (!this.isHeldUp) this.post(event)
   }
 
   /** Hands a request in; resolves when what it decided is on disk, rejects when it was refused. */

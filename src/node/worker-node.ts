@@ -218,6 +218,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
         blobs,
         isNamed: peer => state.config.own?.has(peer) === true,
         isKnown: peer => !isNew(state, peer),
+        isHeldUp: (): boolean => loop.isHeldUp,
         hasNoTrafficLeft: () => hasNoTrafficLeft(state),
         authorize: (peer, sha256) =>
           state.attempts.shownTo(peer, sha256) && (state.config.own?.has(peer) === true || !hasNoTrafficLeft(state)),

@@ -97,3 +97,20 @@ it('they do not hold up that of one there that the node has dealings with', asyn
   stream.send(framed(known.frame([LONG])))
   await until(() => heard.includes(known.peerId), 5000)
 })
+
+it('a node that is held up lets no stranger begin, as each visit would leave frames; later they come back', async () => {
+  let isHeldUp = true
+  const named = await rawPeer()
+  const node = await startNode({
+    role: 'coordinator',
+    profile: 'open',
+    isNamed: peer => peer === named.peerId,
+    isHeldUp: () => isHeldUp
+  })
+  const stranger = await startNode({ peers: [node.address] })
+  await greet(named, node)
+  await until(() => stranger.ups.length > 0 && node.ups.length > 0 && stranger.downs.length + node.ups.length > 1)
+  expect(node.ups.map(({ peer }) => peer)).toEqual([named.peerId])
+  isHeldUp = false
+  await until(() => node.ups.length === 2)
+})

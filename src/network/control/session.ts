@@ -45,7 +45,7 @@ export interface SessionContext {
 interface SessionEvents {
   /** The peer has said Hello, and may have to wait for its turn. */
   readonly onHello: (session: ControlSession) => void
-  /** Both have said Hello. Returns false when another stream to this peer is kept instead. */
+  /** Both have said Hello. Returns false when this stream is not taken, as where another to the peer is kept. */
   readonly onUp: (session: ControlSession) => boolean
   /** The next frame is read once this resolves. */
   readonly onFrame: (frame: ReceivedFrame) => Promise<void>

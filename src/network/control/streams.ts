@@ -32,6 +32,8 @@ interface ControlInit {
   readonly events: ControlEvents
   /** Whether the two nodes have a use for each other; those that met for the DHT or at a relay may not. */
   readonly isUseful: (peer: string, hello: Hello) => boolean
+  /** whether the node takes no events for now, which may be for days */
+  readonly isHeldUp: () => boolean
   /** called for every Hello, also where another stream to the peer is kept */
   readonly onHello?: (session: ControlSession) => void
   /** called before a peer is disconnected for a fault */
@@ -184,6 +186,8 @@ export class ControlStreams {
       session.useless = true
       return false
     }
+    // each time that a stranger came and went would leave its events and unread frames in memory; it tries again later
+    if (this.#init.isHeldUp() && this.#init.context.strangeness(session.peer) > 0) return false
     const current = this.#sessions.get(session.peer)
     if (current !== undefined && !this.#prefers(session, current)) {
       void closeConnection(session.connection)
