@@ -6,12 +6,13 @@ import { localNetwork } from '../support/network.ts'
 vi.hoisted(() => vi.resetModules())
 afterAll(() => void vi.resetModules())
 
-const disk = vi.hoisted((): { free?: number } => ({}))
+const disk = vi.hoisted((): { free?: number; files?: number } => ({}))
 vi.mock(import('node:fs/promises'), async original => {
   const fs = await original()
   const statfs = async (dir: string) => ({
     ...(await fs.statfs(dir)),
-    ...(disk.free === undefined ? {} : { bsize: 1, bavail: disk.free })
+    ...(disk.free === undefined ? {} : { bsize: 1, bavail: disk.free }),
+    ...(disk.files === undefined ? {} : { files: 1_000_000, ffree: disk.files })
   })
   return { ...fs, statfs: statfs as typeof fs.statfs }
 })
@@ -62,4 +63,18 @@ it('a token that is signed out on a full disk works no more', async () => {
   // its user is told, as it would work again after a restart
   await expect(api.as(token).call('POST', '/v1/auth/signout', {})).rejects.toThrow('no space')
   await expect(api.as(token).call('GET', '/v1/auth/user')).rejects.toThrow('no valid access token')
+}, 60_000)
+
+it('content leaves a disk its last files too, without which nobody could be shut out', async () => {
+  disk.files = 15_000
+  const { api, coordinator, close } = await localNetwork(0)
+  onTestFinished(async () => {
+    delete disk.files
+    await close()
+  })
+  const { apiKey, id } = (await api.call('POST', '/v1/auth/api_key', { name: 'a' })) as { apiKey: string; id: string }
+  const headers = { authorization: apiKey, 'content-type': 'application/octet-stream' }
+  const request = { method: 'PUT', headers, body: Buffer.alloc(20_000) }
+  expect((await fetch(`${coordinator.apiUrl}/v1/computing/content`, request)).status).toBe(507)
+  await api.call('POST', `/v1/auth/api_keys/${id}/revoke`, {})
 }, 60_000)

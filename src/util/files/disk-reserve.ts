@@ -43,6 +43,17 @@ export async function isDiskLow(dir: string, coming = 0, comingFiles = 0): Promi
   )
 }
 
+/** Smaller content takes no file of its own. Bytes. */
+const LEAST_FILE_BYTES = 16 * 1024
+
+/** The free space of a disk, as far as it has files left for it: the reserve keeps some of those too. */
+async function usableBytes(dir: string): Promise<number> {
+  const { bavail, bsize, files, ffree } = await statfs(dir)
+  // a disk with few files keeps no more than a twentieth
+  const bytesOfFile = Math.max(LEAST_FILE_BYTES, RESERVE_BYTES / (files / 20))
+  return Math.min(bavail * bsize, files > 0 ? ffree * bytesOfFile : Infinity)
+}
+
 /** A database has what it stores several times for a while: in its log, its files and their mirror. */
 const COPIES = 4
 /** A disk that was full is looked at this often, milliseconds. */
@@ -70,7 +81,7 @@ export class DiskReserve {
   async admit(bytes: number, share = 1): Promise<void> {
     this.#unchecked += bytes
     if (this.#unchecked < CHECKED_BYTES) return
-    const left = (await freeBytes(this.#dir)) - bytes
+    const left = (await usableBytes(this.#dir)) - bytes
     // only now, and only with room for all: else others would pass a full disk during each look, or after it
     if (left >= this.#bytes) this.#unchecked = 0
     if (left < share * this.#bytes) throw noSpace(this.#dir)
@@ -78,7 +89,7 @@ export class DiskReserve {
 
   /** What content may still take. */
   async spareBytes(): Promise<number> {
-    return (await freeBytes(this.#dir)) - this.#bytes
+    return (await usableBytes(this.#dir)) - this.#bytes
   }
 
   /** Whether content is refused for now. */
