@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import { newJob } from '../../src/coordinator/jobs.ts'
 import { obstacles } from '../../src/coordinator/scheduling/eligibility.ts'
@@ -88,4 +89,35 @@ it('a liar whose disputes the coordinator has to drop turns no worker against it
   const net = run(jobOf(2, { ...LARGE, determinism: 'fuzzy', comparator: 'compare' }))
   const honest = [...net.workers.keys()].filter(name => name !== 'liar')
   expect(honest.filter(name => unfairTo(net.worker(name), 'coordinator', net.now) !== undefined)).toEqual([])
+})
+
+it.each([
+  [['honest', 'late']],
+  // the first is believed and keeps its files back, so that two others are left
+  [['empty-handed', 'late', 'honest']]
+])('results of %j for one chunk wait for no comparator that cannot run, where each is believed', order => {
+  const net = new SimulatedNetwork(1, { platforms: [] })
+  const record = simulatedJob(ID, { replicas: 1, taskTimeout: 600 }, 400_000_000_000n, {
+    determinism: 'fuzzy',
+    comparator: 'compare'
+  })
+  const handle = net.onCoordinator.bind(net)
+  const held = { commit: new Map<string, CoordinatorEvent>(), reveal: new Map<string, CoordinatorEvent>() }
+  net.onCoordinator = event => {
+    if (event.kind === 'results-checked') return handle({ ...event, verdict: undefined })
+    if (event.kind !== 'message' || (event.message.commit ?? event.message.reveal) === undefined) return handle(event)
+    held[event.message.commit === undefined ? 'reveal' : 'commit'].set(event.peer, event)
+  }
+  net.submit(record, 1)
+  // each gets a copy, as those before it are late
+  for (const name of [...order.filter(other => other !== 'honest'), 'honest']) {
+    net.addWorker(name, { taskMs: 100, network: name, bits: name, withholds: name === 'empty-handed' })
+    net.run(300_000, () => held.commit.has(name))
+  }
+  for (const events of [held.commit, held.reveal]) {
+    for (const name of order) handle(events.get(name) as CoordinatorEvent)
+    net.run(100)
+  }
+  net.run(60_000)
+  expect([record.state, net.earned('honest') > 0n]).toEqual(['COMPLETED', true])
 })

@@ -62,7 +62,7 @@ export type Plan =
   | { readonly kind: 'ask-for-reveals' }
   /** the audit of the batch this result is in decides */
   | { readonly kind: 'wait-for-batch'; readonly attempt: Attempt }
-  /** these runs were overtaken, and cannot check the results that are there */
+  /** these runs were overtaken, or cannot be compared: they cannot check the results that are there */
   | { readonly kind: 'recall'; readonly attempts: readonly Attempt[] }
   /** one more worker runs the chunk */
   | { readonly kind: 'run-again' }
@@ -99,7 +99,7 @@ export type Blame = 'worker' | 'own-machine' | 'app' | 'result-checker' | 'uncle
 export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
   if (isStored(chunk)) return decideLateResults(state, job, chunk, now)
   if (chunk.state !== 'ACTIVE' || revealIsDue(state, job, chunk)) return { kind: 'wait', for: 'results' }
-  const first = hasResultChecker(job) ? followResultChecker(job, chunk) : undefined
+  const first = hasResultChecker(job) ? followResultChecker(state, job, chunk) : undefined
   if (first !== undefined) return first
   const decision = compareResults(state, job, chunk, now)
   if (decision.kind === 'agreed') return acceptValue(state, job, chunk, decision.value, now)
@@ -130,12 +130,26 @@ function revealIsDue(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
  * result checker decides, which is not called again for a late result.
  */
 export function awaitsReveals(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
-  return attemptsIn(chunk, 'REVEALED').some(({ worker }) => worker === state.self) || hasResultChecker(job)
+  const isChecked = hasResultChecker(job) && !believesUnchecked(state, job)
+  return attemptsIn(chunk, 'REVEALED').some(({ worker }) => worker === state.self) || isChecked
+}
+
+/**
+ * True where the submitter believes every worker, and the app's comparator cannot run here. A stranger could show its
+ * result beside that of a copy, and the chunk would wait for good to have the two compared.
+ */
+function believesUnchecked(state: CoordinatorState, job: Job): boolean {
+  return !checksEachResult(job) && fixedReplicas(job) === 1 && !canRunReference(state, job)
 }
 
 /** What the app's own script has to say, or has said, before results are compared. */
-function followResultChecker(job: Job, chunk: Chunk): Plan | undefined {
-  if (nextResultCheck(job, chunk) !== undefined) return { kind: 'check-results' }
+function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): Plan | undefined {
+  if (nextResultCheck(job, chunk) !== undefined) {
+    if (!believesUnchecked(state, job)) return { kind: 'check-results' }
+    const shown = revealedAttempts(chunk)
+    const kept = shown.find(({ trusted }) => trusted) ?? shown.at(-1)
+    return { kind: 'recall', attempts: shown.filter(attempt => attempt !== kept) }
+  }
   if (resultCheckerIsBroken(job, chunk)) {
     const script = resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'
     return {
