@@ -22,7 +22,8 @@ const WorkerStatementSchema = Type.Object(
     coordinators: Type.Array(
       Type.Object(
         {
-          coordinator: PeerId,
+          /** it is printed, and no signature vouches for the name of one that paid nothing */
+          coordinator: Type.String({ pattern: '^[A-Za-z0-9]{1,128}$' }),
           /** of its highest receipt */
           seq: Count,
           cumulative: Units,
