@@ -1,11 +1,11 @@
 import type { Server, Socket } from 'node:net'
-import { mostOpenFiles } from '../util/open-files.ts'
+import { mostOwnFiles } from '../util/open-files.ts'
 
 /**
  * Connections at a time: more would take the node's file descriptors, and it waits when its database gets none. It may
  * have three servers, and a file open for each connection.
  */
-const MOST = Math.min(512, Math.floor((mostOpenFiles() ?? Infinity) / 8))
+const MOST = Math.min(512, Math.floor(mostOwnFiles() / 8))
 /** Most connections of one user who has shown a token. */
 const MOST_OF_ONE = MOST / 2
 /** Most of all users together. Each connection begins without a token, and needs a place until it has shown one. */

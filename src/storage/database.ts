@@ -71,9 +71,9 @@ export class Database<V> {
 
   async #untilSpace(): Promise<void> {
     const { location } = this.#level
-    const { secondDir = location, log } = this.#options
-    const bytesLeft = async (): Promise<number> =>
-      Math.min(...(await Promise.all([location, secondDir].map(databaseBytesLeft))))
+    const { secondDir, log } = this.#options
+    const dirs = secondDir === undefined ? [location] : [location, secondDir]
+    const bytesLeft = async (): Promise<number> => Math.min(...(await Promise.all(dirs.map(databaseBytesLeft))))
     const left = await bytesLeft()
     if (left >= PLENTY_BYTES) this.#plentyAt = performance.now()
     if (left >= 0) return

@@ -13,16 +13,21 @@ export function mostOpenFiles(pid: number | 'self' = 'self'): number | undefined
 
 let ownMost: number | undefined
 
+/** That of this process, as it was when first asked; Infinity where the system does not tell. */
+export function mostOwnFiles(): number {
+  return (ownMost ??= mostOpenFiles() ?? Infinity)
+}
+
 /** Whether others may have this node make one more connection. They leave it the last third of its files. */
 export function hasSpareFiles(): boolean {
-  ownMost ??= mostOpenFiles() ?? Infinity
+  const most = mostOwnFiles()
   // the system gives the lowest free number, so all below it are in use
-  return ownMost === Infinity || lastOfNext(1) <= (ownMost * 2) / 3
+  return most === Infinity || lastOfNext(1) <= (most * 2) / 3
 }
 
 /** @throws an error that may go away, without `hasSpareFiles` */
 export function requireSpareFiles(): void {
-  if (!hasSpareFiles()) throw new Error(`this node has too many of the ${ownMost} files open that it may`)
+  if (!hasSpareFiles()) throw new Error(`this node has too many of the ${mostOwnFiles()} files open that it may`)
 }
 
 /** Whether the process or the system had no file to give. LevelDB tells that only in the words of the C library. */

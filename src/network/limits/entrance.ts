@@ -5,7 +5,7 @@ import type { Connection, DialTransportOptions, PrivateKey, Upgrader } from '@li
 import { peerIdFromPublicKey, peerIdFromString } from '@libp2p/peer-id'
 import { ed25519, x25519 } from '@noble/curves/ed25519.js'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import { mostOpenFiles } from '../../util/open-files.ts'
+import { mostOwnFiles } from '../../util/open-files.ts'
 import { TokenBucket } from '../../util/token-bucket.ts'
 import { hostNetwork, plainIp } from '../addresses.ts'
 import { brokeOff } from '../dial-trouble.ts'
@@ -21,7 +21,7 @@ const AT = { key: MARK.length, time: MARK.length + 32, code: MARK.length + 38, e
 const TICKETS = { perSecond: 1, atOnce: 4 } as const
 const REMEMBERED_PEERS = 1024
 /** Connections that wait for their first bytes. Those follow at once, so the oldest can go. */
-const WAITING = { most: Math.min(128, (mostOpenFiles() ?? Infinity) / 16), ms: 1000 } as const
+const WAITING = { most: Math.min(128, mostOwnFiles() / 16), ms: 1000 } as const
 
 interface Pair {
   readonly secret: Uint8Array
