@@ -39,7 +39,6 @@ import { readNetworkKey } from '../network/network-key.ts'
 import { openTransport, type ReachOptions } from '../network/transport.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import { openService, openServiceParts, type Service } from '../service/service.ts'
-import { openBlobStore } from '../storage/blob-store.ts'
 import { archiveFolders, openJournalArchive } from '../storage/journal-archive.ts'
 import { DiskReserve } from '../util/files/disk-reserve.ts'
 import type { Logger } from '../util/logger.ts'
@@ -47,7 +46,7 @@ import { lentFolder } from '../util/paths.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import { BorrowedContent } from './borrowed-content.ts'
-import { openNodeStore, tellingOfDamage, wrongLedger } from './data-folder.ts'
+import { openNodeBlobs, openNodeStore, tellingOfDamage, wrongLedger } from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop, type TurnHook } from './event-loop.ts'
 import { type Beside, type OwnCluster } from './own-cluster.ts'
@@ -142,10 +141,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
     const { signal } = closing
     const database = opened.add('store', await openNodeStore(dataDir, identity, log, { signal }))
     log.debug({}, STARTED.store)
-    const stored = opened.add(
-      'blobs',
-      await openBlobStore(join(dataDir, 'blobs'), { log: it => log.warn({}, it), signal })
-    )
+    const stored = opened.add('blobs', await openNodeBlobs(dataDir, log, signal))
     const logs = opened.add(
       'logs',
       new JobLogs(join(dataDir, 'logs'), err => log.error({ err }, 'a job log could not be written'))

@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
+import { openBlobStore } from '../storage/blob-store.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
 import { isFreeForAll, ownText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder, checkOwnFolder } from '../util/files/private-folder.ts'
@@ -90,6 +91,15 @@ export async function openNodeStore(
     }),
     log: message => log.warn({}, message)
   })
+}
+
+/** The content of a node. The signal ends writes that wait for disk space or files. */
+export async function openNodeBlobs(
+  dataDir: string,
+  log: Logger,
+  signal: AbortSignal
+): ReturnType<typeof openBlobStore> {
+  return await openBlobStore(join(dataDir, 'blobs'), { log: message => log.warn({}, message), signal })
 }
 
 /** The same store, which also tells when something is read from it that is not what was written. */

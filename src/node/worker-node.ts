@@ -19,7 +19,6 @@ import { BandwidthMeter } from '../network/traffic.ts'
 import { openTransport } from '../network/transport.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import type { PeerIntroduction, Transport, UnreachedPeer } from '../protocol/transport.ts'
-import { openBlobStore } from '../storage/blob-store.ts'
 import { ContentLocks } from '../storage/content-locks.ts'
 import { GivenContent } from '../storage/given-content.ts'
 import { deadline } from '../util/deadline.ts'
@@ -44,7 +43,7 @@ import {
 import { loadWorker, type Offered, type WorkerEvent, WorkerTurn } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../worker/worker.ts'
-import { openNodeStore } from './data-folder.ts'
+import { openNodeBlobs, openNodeStore } from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop } from './event-loop.ts'
 import { lendable, MachineWatch, ownNumericClass, readMeasured, ToolsWatch } from './machine-watch.ts'
@@ -119,10 +118,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       'store',
       await openNodeStore(dataDir, identity, log, { snapshotBytes: SNAPSHOT_BYTES, signal })
     )
-    const blobs = opened.add(
-      'blobs',
-      await openBlobStore(join(dataDir, 'blobs'), { log: it => log.warn({}, it), signal })
-    )
+    const blobs = opened.add('blobs', await openNodeBlobs(dataDir, log, signal))
     const hardware = await readHardware(dataDir)
     const slots =
       options.slots ?? Math.max(1, Math.floor(hardware.cores * (options.ownCluster === undefined ? 0.5 : 1)))
@@ -306,7 +302,8 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
           containersCpuMs: () => containers.cpuMs,
           log,
           post: news => {
-            loop[news.seen === undefined ? 'post' : 'remind']({ kind: 'owner', news })
+            if (news.seen === undefined) loop.post({ kind: 'owner', news })
+            else loop.remind({ kind: 'owner', news })
             // unused apps of a stranger could leave too little room for any task, and so stay
             runner.makeRoom()
           }

@@ -7,15 +7,20 @@ import { folder } from '../support/folder.ts'
 import { Api, ended, launch, type StartedNode, startNode } from '../support/nodes.ts'
 import { submitNoops } from '../support/wasm.ts'
 
+async function smallDisk(sizeMiB: number): Promise<string> {
+  const dir = await folder({})
+  execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${sizeMiB}m,mode=700`, 'tmpfs', dir])
+  onTestFinished(() => void execFileSync('umount', ['-l', dir]))
+  return dir
+}
+
 const waits = ({ log }: StartedNode): number =>
   log().match(/the disk is full, so writes to \S+state wait/g)?.length ?? 0
 
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
   'nodes whose disk another program fills wait and say so, go on by themselves, and can be stopped meanwhile',
   async () => {
-    const dir = await folder({})
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=600m,mode=700', 'tmpfs', dir])
-    onTestFinished(() => void execFileSync('umount', ['-l', dir]))
+    const dir = await smallDisk(600)
     const coordinator = await startNode('coordinator', `${dir}/coordinator`)
     onTestFinished(async () => await coordinator.stop('SIGKILL'))
     const worker = await startNode('worker', `${dir}/worker`, ['--peer', coordinator.addresses[0] ?? ''])
@@ -52,9 +57,7 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
   'a command that starts a node on a full disk says so, and does not wait for it',
   async () => {
-    const dir = await folder({})
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=8m,mode=700', 'tmpfs', dir])
-    onTestFinished(() => void execFileSync('umount', ['-l', dir]))
+    const dir = await smallDisk(8)
     await expect(startBackgroundNode('coordinator', dir)).rejects.toMatchObject({ code: 'NS_E_DISK' })
   },
   150_000
