@@ -1,5 +1,5 @@
 import type { ContentAccess } from '../coordinator/access/content.ts'
-import { isAmong } from '../coordinator/io/user-content.ts'
+import { isAmong } from '../coordinator/io/content/user-content.ts'
 import type { Block } from '../model/block.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { User } from './people.ts'

@@ -12,7 +12,7 @@ import {
   eraseRemovedJobs,
   removeJobContent,
   tidyContent
-} from '../../src/coordinator/io/job-content.ts'
+} from '../../src/coordinator/io/content/job-content.ts'
 import { partitionJob } from '../../src/coordinator/io/partition.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
 import type { Job } from '../../src/coordinator/job-state.ts'

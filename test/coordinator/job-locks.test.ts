@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import { JobContentLocks, LOCK_MS } from '../../src/coordinator/io/job-locks.ts'
+import { JobContentLocks, LOCK_MS } from '../../src/coordinator/io/content/job-locks.ts'
 
 it('looks for old locks only now and then, as each look passes all that were removed before', () => {
   let now = 0

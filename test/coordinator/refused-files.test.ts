@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { Attempt } from '../../src/coordinator/attempt.ts'
-import { tidyContent } from '../../src/coordinator/io/job-content.ts'
+import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
 import { newChunk } from '../../src/coordinator/job-state.ts'
 import { CHUNKS, LONG_LISTS, REJECTED } from '../../src/coordinator/tables.ts'
 import { Bench } from './support.ts'

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import type { RevealedAttempt } from '../../src/coordinator/attempt.ts'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
-import { removeJobContent, tidyContent } from '../../src/coordinator/io/job-content.ts'
+import { removeJobContent, tidyContent } from '../../src/coordinator/io/content/job-content.ts'
 import { type Job, newChunk } from '../../src/coordinator/job-state.ts'
 import { endUnneeded } from '../../src/coordinator/scheduling/attempts.ts'
 import { LONG_LISTS, REJECTED } from '../../src/coordinator/tables.ts'

@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
-import { eraseRemovedJobs } from '../../src/coordinator/io/job-content.ts'
+import { eraseRemovedJobs } from '../../src/coordinator/io/content/job-content.ts'
 import { JOB_SPECS } from '../../src/coordinator/tables.ts'
 import type { Turn } from '../../src/coordinator/turn.ts'
 import { simulatedJob } from '../simulation/jobs.ts'

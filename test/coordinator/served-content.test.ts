@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import { InFlight } from '../../src/coordinator/in-flight.ts'
-import { contentOfLeases } from '../../src/coordinator/io/served-content.ts'
+import { contentOfLeases } from '../../src/coordinator/io/content/served-content.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
 
 it('a worker may fetch what its leases are about, and a request for anything else looks at none of them', () => {

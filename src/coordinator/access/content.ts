@@ -1,6 +1,6 @@
 import type { BlobRef } from '../../model/services.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
-import { isContentOf, noteUpload } from '../io/user-content.ts'
+import { isContentOf, noteUpload } from '../io/content/user-content.ts'
 
 /** Content by hash: files of jobs and blocks. */
 export class ContentAccess {

@@ -5,7 +5,7 @@ import { jobEnded } from '../../model/states.ts'
 import { rest } from '../../util/breaks.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import type { LogLine } from '../io/job-logs.ts'
-import { noteShown } from '../io/user-content.ts'
+import { noteShown } from '../io/content/user-content.ts'
 import type { Job } from '../job-state.ts'
 import { RESULTS } from '../tables.ts'
 

@@ -10,7 +10,7 @@ import { chunkTaskId } from '../../model/task.ts'
 import { deadline } from '../../util/deadline.ts'
 import { openAttempts } from '../attempt.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
-import { bytesOf } from '../io/job-content.ts'
+import { bytesOf } from '../io/content/job-content.ts'
 import type { LogLine } from '../io/job-logs.ts'
 import { countChunks } from '../io/partition.ts'
 import {
@@ -20,8 +20,8 @@ import {
   type RequireRight,
   type Submitter
 } from '../io/submit.ts'
-import { readOutputs } from '../io/output-list.ts'
-import { noteShown, noteUploadsUsed } from '../io/user-content.ts'
+import { readOutputs } from '../io/content/output-list.ts'
+import { noteShown, noteUploadsUsed } from '../io/content/user-content.ts'
 import { newJob } from '../jobs.ts'
 import { keptUntil } from '../removal.ts'
 import { JobCostCounter, type JobCosts } from '../reports/costs.ts'

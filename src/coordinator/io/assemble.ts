@@ -11,7 +11,7 @@ import { gather } from '../../util/byte-queue.ts'
 import type { Job } from '../job-state.ts'
 import { CUTS, RESULTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import type { StepContent } from './job-locks.ts'
+import type { StepContent } from './content/job-locks.ts'
 import { processLimits, runEngine } from './run-engine.ts'
 import { takeTurn } from './user-turns.ts'
 

@@ -23,7 +23,7 @@ import { specOfApp, taskOf } from '../scheduling/task.ts'
 import type { Chunk, JobRecord } from '../job-state.ts'
 import { BATCHES, CHUNKS, TASK_SPECS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { readOutputs } from './output-list.ts'
+import { readOutputs } from './content/output-list.ts'
 import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
 
 /** The job as it was accepted, with its input by number and hash only. Receipts are shown to others. */

@@ -16,7 +16,7 @@ import type { Job, JobRecord } from '../job-state.ts'
 import { CUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { requireRoom } from './job-room.ts'
-import type { StepContent } from './job-locks.ts'
+import type { StepContent } from './content/job-locks.ts'
 import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
 import { takeTurn } from './user-turns.ts'
 

@@ -7,7 +7,7 @@ import { readRemoteFile, untilDone } from '../../sources/remote-stores.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { partsIn, requireRoom } from './job-room.ts'
-import { readOutputs } from './output-list.ts'
+import { readOutputs } from './content/output-list.ts'
 import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
 
 /** Files copied at a time: many small ones wait for answers most of the time. */

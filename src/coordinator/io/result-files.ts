@@ -7,7 +7,7 @@ import type { PaidChunk } from '../events.ts'
 import { isNamed } from '../scheduling/trust.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import type { StepContent } from './job-locks.ts'
+import type { StepContent } from './content/job-locks.ts'
 
 interface ResultFiles {
   readonly files: readonly FileRef[]

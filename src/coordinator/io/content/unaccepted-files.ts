@@ -1,4 +1,4 @@
-import type { BlobRef } from '../../model/services.ts'
+import type { BlobRef } from '../../../model/services.ts'
 
 /** What a file takes of a disk at least, bytes. */
 const BLOCK_BYTES = 4096

@@ -1,8 +1,8 @@
-import type { ByteRange } from '../../model/block.ts'
-import type { BlobRef, BlobStore, BorrowingStore, Clock, PutOptions } from '../../model/services.ts'
-import { ContentLocks } from '../../storage/content-locks.ts'
-import { GivenContent } from '../../storage/given-content.ts'
-import type { HashSet } from '../../util/hash-set.ts'
+import type { ByteRange } from '../../../model/block.ts'
+import type { BlobRef, BlobStore, BorrowingStore, Clock, PutOptions } from '../../../model/services.ts'
+import { ContentLocks } from '../../../storage/content-locks.ts'
+import { GivenContent } from '../../../storage/given-content.ts'
+import type { HashSet } from '../../../util/hash-set.ts'
 import { UnacceptedFiles } from './unaccepted-files.ts'
 
 /**

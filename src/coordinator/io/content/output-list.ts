@@ -1,8 +1,8 @@
-import type { FileRef } from '../../model/files.ts'
-import type { Store } from '../../model/services.ts'
-import type { JobRecord } from '../job-state.ts'
-import { OUTPUTS } from '../tables.ts'
-import type { CoordinatorIo } from './coordinator-io.ts'
+import type { FileRef } from '../../../model/files.ts'
+import type { Store } from '../../../model/services.ts'
+import type { JobRecord } from '../../job-state.ts'
+import { OUTPUTS } from '../../tables.ts'
+import type { CoordinatorIo } from '../coordinator-io.ts'
 
 /**
  * Files in one record. A whole list can have hundreds of megabytes, and the database has a record in memory several

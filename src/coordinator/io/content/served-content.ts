@@ -1,10 +1,10 @@
-import { secretsOf } from '../../model/block.ts'
-import { NightshiftError } from '../../model/errors.ts'
-import type { JobSpec } from '../../model/job.ts'
-import type { Variables } from '../../model/task.ts'
-import { isTrusted } from '../scheduling/trust.ts'
-import type { CoordinatorState } from '../state.ts'
-import type { CoordinatorIo } from './coordinator-io.ts'
+import { secretsOf } from '../../../model/block.ts'
+import { NightshiftError } from '../../../model/errors.ts'
+import type { JobSpec } from '../../../model/job.ts'
+import type { Variables } from '../../../model/task.ts'
+import { isTrusted } from '../../scheduling/trust.ts'
+import type { CoordinatorState } from '../../state.ts'
+import type { CoordinatorIo } from '../coordinator-io.ts'
 
 /**
  * What workers may fetch from this coordinator: the input of the chunks they are leased, with the app and the image

@@ -1,9 +1,9 @@
-import type { FileRef } from '../../model/files.ts'
-import type { Write } from '../../model/services.ts'
-import { jobFinal } from '../../model/states.ts'
-import type { AttemptId } from '../../model/task.ts'
-import { LONG_LISTS, REJECTED } from '../tables.ts'
-import type { CoordinatorIo } from './coordinator-io.ts'
+import type { FileRef } from '../../../model/files.ts'
+import type { Write } from '../../../model/services.ts'
+import { jobFinal } from '../../../model/states.ts'
+import type { AttemptId } from '../../../model/task.ts'
+import { LONG_LISTS, REJECTED } from '../../tables.ts'
+import type { CoordinatorIo } from '../coordinator-io.ts'
 
 // The list of a result that came to nothing only says what is to be deleted. Strangers can make each one of tens of
 // megabytes: kept whole until their job ends, they would fill the disk, and then no job gets to its end.

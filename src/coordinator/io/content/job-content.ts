@@ -1,9 +1,9 @@
-import type { Collection } from '../../kernel/collection.ts'
-import type { BlobRef, DurableBlobStore, Write } from '../../model/services.ts'
-import { jobFinal } from '../../model/states.ts'
-import { HashSet } from '../../util/hash-set.ts'
-import type { Job, JobRecord } from '../job-state.ts'
-import type { CoordinatorState } from '../state.ts'
+import type { Collection } from '../../../kernel/collection.ts'
+import type { BlobRef, DurableBlobStore, Write } from '../../../model/services.ts'
+import { jobFinal } from '../../../model/states.ts'
+import { HashSet } from '../../../util/hash-set.ts'
+import type { Job, JobRecord } from '../../job-state.ts'
+import type { CoordinatorState } from '../../state.ts'
 import {
   BATCHES,
   BLOCKS,
@@ -19,9 +19,9 @@ import {
   TAGS,
   TASK_SPECS,
   UNCLEANED
-} from '../tables.ts'
-import type { CoordinatorIo } from './coordinator-io.ts'
-import { blocksOf } from './job-images.ts'
+} from '../../tables.ts'
+import type { CoordinatorIo } from '../coordinator-io.ts'
+import { blocksOf } from '../job-images.ts'
 import { listedOutputs } from './output-list.ts'
 import { shortenLists } from './refused-lists.ts'
 import { forgetOldUploads, forgetShown, isAwaitedUpload, LOOSE_MS, noteUploadsUsed } from './user-content.ts'

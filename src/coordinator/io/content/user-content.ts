@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto'
-import type { BlobRef, Write } from '../../model/services.ts'
-import { jobFinal } from '../../model/states.ts'
-import type { JobRecord } from '../job-state.ts'
-import { LOOSE, SHOWN, SHOWN_LISTS, UPLOADS } from '../tables.ts'
-import type { CoordinatorIo } from './coordinator-io.ts'
-import { blocksOf } from './job-images.ts'
+import type { BlobRef, Write } from '../../../model/services.ts'
+import { jobFinal } from '../../../model/states.ts'
+import type { JobRecord } from '../../job-state.ts'
+import { LOOSE, SHOWN, SHOWN_LISTS, UPLOADS } from '../../tables.ts'
+import type { CoordinatorIo } from '../coordinator-io.ts'
+import { blocksOf } from '../job-images.ts'
 import { LOCK_MS } from './job-locks.ts'
 
 // Which content a user has: what they sent, and what their jobs name. That depends on nothing that others do, and the
