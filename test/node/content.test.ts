@@ -54,6 +54,9 @@ describe('content goes to those it concerns', () => {
     expect(await ben.call('GET', '/v1/computing/incidents')).toEqual({ incidents: [] })
     const { incidents, evidence } = await ben.call('GET', `/v1/computing/machines/${ours[0].worker}`)
     expect([incidents, evidence]).toEqual([[], []])
+    const honest = `/v1/computing/machines/${network.workers[0]?.peerId}`
+    expect(JSON.stringify(await api.call('GET', honest))).toContain('test-app')
+    expect(JSON.stringify(await ben.call('GET', honest))).not.toContain('test-app')
   }, 90_000)
 
   it('refuses a stranger the input and the app of a job, at the coordinator and at its worker', async () => {

@@ -37,9 +37,11 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes }: Servic
   server.get('/machines', about('Workers'), async () => ({ machines: coordinator.workers() }))
   server.get('/machines/:id', aboutOne('One worker, with all that is held against it'), async ({ params, user }) => {
     const found = coordinator.worker(params.id)
-    if (found === undefined) return found
+    if (found === undefined || user.role === 'admin') return found
+    const { machine, incidents, evidence } = found
     const isShown = mayBeSeenBy(user)
-    return { ...found, incidents: found.incidents.filter(isShown), evidence: found.evidence.filter(isShown) }
+    // its figures by app name the apps of all users
+    return { machine, passes: {}, incidents: incidents.filter(isShown), evidence: evidence.filter(isShown) }
   })
   for (const [method, isOwn] of [
     ['PUT', true],
