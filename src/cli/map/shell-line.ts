@@ -18,7 +18,9 @@ const INVOLVED = /['"`$\\#(]|<</
 /** Bash expands the name of a file behind `>&` a second time, also where it comes from a variable. */
 const TO_BOTH = />&(?![\d-]+\b)[ \t]*("[^"]*("|$)|'[^']*('|$)|[^\s'"<>|&;()])*$/
 /** It calculates in these as in `$((`, and then runs a value such as `a[$(…)]`, from a variable too. */
-const INDEX = /(\$\[|\$\{[#!]?\w+(\[|:(?![-=?+])))[^\]}]*$|(^|[\s;&|(])\w+\["?$/
+const INDEX = /(\$\[|\$\{[#!]?\w+(\[|:(?![-=?+])))[^\]}]*$|(^|[\s;&|(])\w+\[[^\]\s]*$/
+/** Brackets that were closed, with no others in them. */
+const CLOSED = /\[[^[\]{}]*\]|\{[^[\]{}]*\}/g
 /** There a name stands for what its variable holds, which may be another value of the line. */
 const NAME = /\b[a-z_]/i
 
@@ -80,10 +82,15 @@ function placed(value: string, start: string, { open, text }: Place, variable: (
 /** For each value of a line in which one has signs of the shell. */
 function checkCalculated(value: string, start: string, { open }: Place): void {
   if (HARMLESS.test(value) && !NAME.test(value)) return
-  if (open.findLast(sign => sign !== '"') === SUM || (open.at(-1) !== "'" && INDEX.test(start)))
+  if (open.findLast(sign => sign !== '"') === SUM || (open.at(-1) !== "'" && INDEX.test(withoutClosed(start))))
     throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(value)} as it calculates`, {
       remedy: 'give only numbers for that place of the line'
     })
+}
+
+function withoutClosed(start: string): string {
+  const shorter = start.replaceAll(CLOSED, '_')
+  return shorter === start ? start : withoutClosed(shorter)
 }
 
 /** @param plain the same line without its values */

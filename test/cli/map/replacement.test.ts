@@ -214,6 +214,14 @@ it.each(['echo $(( (1) + {} ))', 'echo "$(("{}"))"', '(( {} ))', 'echo $[{}]', '
   }
 )
 
+it.each(['echo $[X[0]+{}]', 'echo ${X:${Y}+{}}', 'echo ${X[${Y[0]}+{}]}', 'X[1+{}]=1', 'X[Y[0]+{}]=1'])(
+  'nor behind other brackets there: %s',
+  words => {
+    expect(() => filled([words], args('a[$(id)]'))).toThrow('could run the value')
+    expect(filled([words], args('2'))[2]).toContain('+2')
+  }
+)
+
 it.each(['echo "{1}" $(( {2} * 2 ))', 'echo {1}; (( {2} ))', 'echo "{1}" ${X:{2}}', 'echo {1}; X[{2}]=1'])(
   'nor the name of a variable there, which may hold another value: %s',
   words => {
