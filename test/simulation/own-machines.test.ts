@@ -124,6 +124,22 @@ describe('machines of the owner', () => {
     expect(keys.filter(peer => net.earned(peer) > 0n)).not.toEqual(keys)
   })
 
+  it('are the only ones whose price for an extra run counts in a private job', () => {
+    const net = network(['laptop'])
+    net.addWorker('stranger', FAST)
+    const handle = net.onCoordinator.bind(net)
+    const refusal = { reason: reason('CREDIT_LIMIT', 'it waits for its pay'), extraPrice: 1n }
+    net.onCoordinator = event => {
+      if (event.kind !== 'message' || event.message.bid === undefined) return handle(event)
+      const { jobId, round } = event.message.bid
+      for (const peer of ['stranger', 'laptop'])
+        handle({ ...event, peer, message: { noBid: { jobId, round, ...refusal } } })
+    }
+    net.submit(simulatedJob(ID, { ...ADAPTIVE, trust: 'private' }), 5)
+    net.quiet(100)
+    expect([...(net.coordinator.jobs.get(ID)?.extraAwards.keys() ?? [])]).toEqual(['laptop'])
+  })
+
   it('lose the price that they asked for an extra run when they are taken out, as it had no limit', () => {
     const net = network(['laptop'])
     const handle = net.onCoordinator.bind(net)

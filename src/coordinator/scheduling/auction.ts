@@ -149,7 +149,7 @@ function explainRefusal({ state }: Turn, job: Job, worker: string): void {
 
 export function onNoBid(turn: Turn, worker: string, refusal: NoBid): void {
   const job = turn.state.jobs.get(refusal.jobId)
-  if (job?.round?.number !== refusal.round) return
+  if (job?.round?.number !== refusal.round || !job.round.waiting.has(worker)) return
   job.round = withRefusal(job.round, worker, keptReason(turn.state, worker, reasonFromWire(refusal.reason)))
   explainRefusal(turn, job, worker)
   const price = refusal.extraPrice
