@@ -142,6 +142,11 @@ function isHidden(error: unknown): boolean {
 }
 
 const READ_BYTES = 256 * 1024
+const FILE_ITSELF = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
+
+function unlessClosed(error: unknown): undefined {
+  if (!isHidden(error)) throw error
+}
 
 /**
  * Checks the files in a results folder and passes them to the collector, in path order. Only plain files inside the
@@ -160,7 +165,9 @@ export async function collectResults(
   let bytes = 0
   for (const path of listed.paths) {
     signal.throwIfAborted()
-    const handle = await open(join(root, path), constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
+    const handle = await open(join(root, path), FILE_ITSELF).catch(unlessClosed)
+    if (handle === undefined)
+      return { failure: outputInvalidFailure(`the rights of the result ${JSON.stringify(path)} forbid reading it`) }
     try {
       const stat = await handle.stat()
       if (!stat.isFile()) return { failure: outputInvalidFailure(`the result ${JSON.stringify(path)} is not a file`) }

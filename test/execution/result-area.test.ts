@@ -9,6 +9,7 @@ import { AppFolders, taskFolders } from '../../src/execution/task-folders.ts'
 import { hostTask, MIB, scratch } from './support/tasks.ts'
 
 const SIZE = { bytes: MIB, files: 10 }
+const LIMITS = { wallMs: 1, memoryMiB: 1, outputBytes: 1, outputFiles: 100_000, logBytes: 1 }
 const OWNER = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
 
 describe.runIf(process.platform === 'linux')('a folder for results', () => {
@@ -98,6 +99,16 @@ for folder in range(15):
       expect(readdirSync(dir)).toEqual([])
     })
 
+    test('that is not root blames the app for a result that it has closed', async () => {
+      const dir = scratch()
+      chownSync(dir, 65534, 65534)
+      writeFileSync(join(dir, 'closed'), '', { mode: 0 })
+      process.seteuid?.(65534)
+      onTestFinished(() => process.seteuid?.(0))
+      const collected = await collectResults(dir, LIMITS, async () => undefined, new AbortController().signal)
+      expect(collected).toMatchObject({ failure: { code: 'OUTPUT_INVALID', failureClass: 'app' } })
+    })
+
     test('is full when its disk can take hardly any more files, however small', async () => {
       const dir = scratch()
       execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=1g,nr_inodes=1000', 'tmpfs', dir])
@@ -115,9 +126,8 @@ test('names of results that no coordinator takes do not fill the memory of a nod
   const deep = Array.from({ length: 3 }, () => 'x'.repeat(250)).join('/')
   mkdirSync(join(dir, deep), { recursive: true })
   for (let i = 0; i < 9000; i++) writeFileSync(join(dir, deep, String(i).padStart(250, 'x')), '')
-  const limits = { wallMs: 1, memoryMiB: 1, outputBytes: 1, outputFiles: 100_000, logBytes: 1 }
   const collect = (): Promise<void> => Promise.reject(new Error('it was collected'))
-  const collected = await collectResults(dir, limits, collect, new AbortController().signal)
+  const collected = await collectResults(dir, LIMITS, collect, new AbortController().signal)
   expect(collected).toMatchObject({ failure: { code: 'OUTPUT_INVALID' } })
 })
 
