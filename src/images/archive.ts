@@ -81,16 +81,8 @@ interface Named {
 /** The image in `docker save` output. */
 function savedImage(contents: Contents): Named {
   const list: unknown = parse(contents.document('manifest.json'))
-  const entry = Array.isArray(list)
-    ? (list[0] as { Config?: unknown; Layers?: unknown; RepoTags?: unknown })
-    : undefined
-  if (
-    !Array.isArray(list) ||
-    list.length !== 1 ||
-    entry === undefined ||
-    typeof entry.Config !== 'string' ||
-    !isTexts(entry.Layers)
-  ) {
+  const entry = Array.isArray(list) && list.length === 1 ? (list[0] as Record<string, unknown> | null) : undefined
+  if (typeof entry?.Config !== 'string' || !isTexts(entry.Layers)) {
     throw new NightshiftError('NS_E_IMAGE', 'the archive must hold exactly one image', {
       remedy: 'save one image at a time: docker save NAME > FILE'
     })

@@ -202,9 +202,16 @@ export class RegistryClient {
       const location = response.headers.get('location')
       if (response.status < 300 || response.status >= 400 || location === null) return response
       await response.body?.cancel()
-      url = new URL(location, url)
+      url = this.#target(location, url)
     }
     throw new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} redirects without end`)
+  }
+
+  /** An address such as `blob:https://host/` has the origin of that host, and is not there. */
+  #target(location: string, from: URL): URL {
+    const url = URL.canParse(location, from) ? new URL(location, from) : undefined
+    if (url?.protocol === 'https:' || url?.protocol === 'http:') return url
+    throw new NightshiftError('NS_E_IMAGE', `the registry ${this.#host} redirects to what is no web address`)
   }
 
   /**

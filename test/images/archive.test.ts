@@ -155,6 +155,7 @@ describe('archives of images', () => {
         }),
       /exactly one image/
     ],
+    ['a list of images with nothing in their place', () => saved({ manifest: [null] }), /exactly one image/],
     [
       'a layer that is not in it',
       () => saved({ layers: ['layer0/layer.tar', 'missing.tar'] }),

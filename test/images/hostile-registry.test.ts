@@ -32,7 +32,10 @@ describe('a hostile registry', () => {
     'https://169.254.169.254/',
     'https://127.0.0.1:8443/',
     'https://[::1]/',
-    'http://1.1.1.1/'
+    'http://1.1.1.1/',
+    'blob:https://203.0.113.1/x',
+    'data:,{}',
+    'https://['
   ])('cannot make this machine ask %s', async location => {
     const asked: string[] = []
     vi.stubGlobal('fetch', (url: URL | string) => {
