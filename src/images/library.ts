@@ -155,7 +155,10 @@ export class ImageLibrary {
   }
 
   async #all(): Promise<Map<string, StoredImage>> {
-    return await (this.#records ??= recordsIn(this.#options.store))
+    return await (this.#records ??= recordsIn(this.#options.store).catch((error: unknown) => {
+      this.#records = undefined
+      throw error
+    }))
   }
 
   part(part: ImagePart): AsyncIterable<Uint8Array> {

@@ -90,7 +90,10 @@ export class Templates {
 
   /** Those of all users. */
   async all(): Promise<readonly StoredTemplate[]> {
-    return await (this.#stored ??= allOf(TEMPLATES.values(this.#store)))
+    return await (this.#stored ??= allOf(TEMPLATES.values(this.#store)).catch((error: unknown) => {
+      this.#stored = undefined
+      throw error
+    }))
   }
 
   /**

@@ -130,6 +130,17 @@ it('small images are not kept without end, and all who ask at a time have the sa
   expect(await libraryOf(bench, () => ++now).list()).toEqual(one)
 })
 
+it('the images are read again after a read that failed', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const library = libraryOf(bench, () => 0)
+  vi.spyOn(bench.io.store, 'range').mockImplementationOnce(() => {
+    throw new Error('too many open files')
+  })
+  await expect(library.list()).rejects.toThrow('too many open files')
+  expect(await library.list()).toEqual([])
+})
+
 it('an image that was imported does not go to make room for those that users name', async () => {
   const bench = await Bench.open()
   const registry = await registryFor(bench)

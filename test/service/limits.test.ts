@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { systemClock as clock, systemRandom as random } from '../../src/node/system-services.ts'
 import type { JobAccess } from '../../src/coordinator/access/jobs.ts'
 import { JobList } from '../../src/service/job-list.ts'
@@ -85,6 +85,16 @@ it('lists the template that each id means, those of members last: they can push 
     for (const id of own) await templates.set(user, { id, app: 'words', isPublic: true })
   const listed = await templates.list('zoe')
   expect(listed.map(({ id, owner }) => `${id} of ${owner}`)).toEqual(['a of zoe', 'b of local', 'c of ida'])
+})
+
+it('reads the templates again after a read that failed', async () => {
+  const store = await openStore()
+  const templates = new Templates(store, clock, { sealedIn: (_, template) => template })
+  vi.spyOn(store, 'range').mockImplementationOnce(() => {
+    throw new Error('too many open files')
+  })
+  await expect(templates.all()).rejects.toThrow('too many open files')
+  expect(await templates.all()).toEqual([])
 })
 
 it('a public template does not decide what the job of another member costs', async () => {
