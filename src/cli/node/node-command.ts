@@ -112,10 +112,11 @@ export async function withOwnCluster<T extends NodeCommand>(
   command: T,
   dataDir: string
 ): Promise<T & { readonly ownCluster?: OwnCluster }> {
-  // with a peer or a profile of its own a node was not started for its owner's cluster
-  if (command.peer !== undefined || command.profile === 'local') return command
   const ownCluster = await readOwnCluster(dataDir)
   if (ownCluster === undefined) return command
+  // With a peer or a profile of its own a node was not started for its owner's cluster. But a coordinator that was
+  // closed stays so: nothing of its jobs and apps was held back from strangers.
+  if (ownCluster.ownOnly !== true && (command.peer !== undefined || command.profile === 'local')) return command
   const key = networkKeyFile(dataDir)
   return {
     ...command,
