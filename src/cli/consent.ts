@@ -6,6 +6,7 @@ import { ReadStream } from 'node:tty'
 import { isDeepStrictEqual } from 'node:util'
 import type { ApiClient } from '../api/client/api-client.ts'
 import type { Nightshift } from '../api/client/nightshift.ts'
+import { goesToOthers } from '../api/client/sent-files.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
 import { readBlockTemplate } from '../blocks/template.ts'
 import { choosePlatform } from '../execution/platform-choice.ts'
@@ -208,12 +209,13 @@ export async function requireTrustToShare(
   { dir, block: { manifest } }: Pick<BlockFolder, 'dir' | 'block'>,
   isOwnImage: (name: string) => Promise<boolean>
 ): Promise<void> {
-  const platform = choosePlatform(manifest, true, () => undefined)
+  // a job need not allow python-wasm, and an image of the user may have a name like those of Python
+  const platform = choosePlatform(manifest, false, () => undefined)
   const image = platform === 'docker' ? manifest.platform_config.container : undefined
   // what other blocks make of the machine's files comes to their user only
   const cutsOnHost = platform === 'host' && manifest.type === 'partitioner'
   if ((!cutsOnHost && image === undefined) || (await trustIn(dir)).isTrusted) return
-  if ((await client.get<{ readonly isPrivate: boolean }>('/v1/computing/status')).isPrivate) return
+  if (!(await goesToOthers(client, undefined))) return
   if (image === undefined)
     await askForTrust(dir, "sees the folders of the machine's programs: it could send their files to any worker")
   else if (await isOwnImage(image))

@@ -86,6 +86,8 @@ export async function pullImage(
 
 /** Whether jobs get an image by this name that no registry gives to all. Only a pull tells which one they get. */
 export async function isOwnImage(client: ApiClient, name: string, signal?: AbortSignal): Promise<boolean> {
+  // also where it is not there yet: a recipe of the user may bring it for this very job
+  if (name.startsWith(OWN)) return true
   try {
     return !(await pullImage(client, name, signal, { onlyOwn: true })).isPublic
   } catch (error) {

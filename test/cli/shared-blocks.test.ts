@@ -25,8 +25,8 @@ let said = ''
 beforeAll(async () => {
   network = await localNetwork(0)
   client = await findCoordinator(join(network.dir, 'coordinator'))
-  await client.putStream('/v1/dev/images', Readable.from([await archiveOf(IMAGE, 'localhost/backend:1')]))
-  await client.putStream('/v1/dev/images', Readable.from([await archiveOf(IMAGE, 'team/backend:1')]))
+  for (const name of ['localhost/backend:1', 'team/backend:1', 'python:ours'])
+    await client.putStream('/v1/dev/images', Readable.from([await archiveOf(IMAGE, name)]))
 }, 60_000)
 afterAll(async () => await network.close())
 beforeEach(async () => {
@@ -73,13 +73,22 @@ it("a stranger's partitioner cuts no files of this machine's programs into chunk
 it.each([
   { container: 'team/backend:1' },
   { container: 'localhost/backend:1', private_image: true },
-  { container: 'localhost/backend:1', allow_wasm: true }
+  { container: 'localhost/backend:1', allow_wasm: true },
+  // an engine of the user, or the app around it, can have it made a moment later
+  { container: 'localhost/later:1', private_image: true }
 ])("a stranger's app hands workers no image of the user: %j", async config => {
   const dir = await folder(app({ platform: 'docker', platform_config: config }))
   await expect(send({ app: dir }, 'n\n')).rejects.toMatchObject(REFUSED)
   expect(said).toContain(`${config.container}, which is not public`)
   expect(await push(dir)).toBe(1)
   await send({ app: dir }, 'y\n')
+})
+
+it('nor one that is named like those of Python', async () => {
+  const manifest = { platform: 'docker', entrypoint: 'main.py', platform_config: { container: 'python:ours' } }
+  await expect(send({ app: await folder({ ...app(manifest), 'app/main.py': '' }) }, 'n\n')).rejects.toMatchObject(
+    REFUSED
+  )
 })
 
 /** A registry on this machine that asks for no login, and the manifests that it was asked for. */
@@ -121,4 +130,10 @@ it('nothing is asked or fetched twice for a public image, nor for one that is no
 it('nor where the coordinator has no workers of strangers', async () => {
   vi.spyOn(client, 'get').mockResolvedValue({ isPrivate: true })
   await send({ app: await folder(CUT_ON_HOST) }, 'n\n')
+})
+
+it('but a coordinator elsewhere is not believed in that', async () => {
+  vi.spyOn(client, 'get').mockResolvedValue({ isPrivate: true })
+  vi.spyOn(client, 'isElsewhere', 'get').mockReturnValue(true)
+  await expect(send({ app: await folder(CUT_ON_HOST) }, 'n\n')).rejects.toMatchObject(REFUSED)
 })

@@ -79,7 +79,8 @@ export async function isHiddenInBlock({ dir }: BlockFolder, { path }: FileRef): 
   return isHiddenInApp(relative(app, place))
 }
 
-async function goesToOthers(client: ApiClient, trust: string | undefined): Promise<boolean> {
+/** Whether machines of others may get what a job of this trust is sent. */
+export async function goesToOthers(client: ApiClient, trust: string | undefined): Promise<boolean> {
   if (client.isElsewhere) return true
   if (trust === 'private' || trust === 'local') return false
   return !(await client.get<{ readonly isPrivate: boolean }>('/v1/computing/status')).isPrivate
