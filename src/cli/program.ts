@@ -5,7 +5,7 @@ import { errorView, NightshiftError } from '../model/errors.ts'
 import { claimOwnFolders, enterCurrentFolder } from '../util/files/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { Run } from './options.ts'
-import { EXIT, printError, printJson } from './output.ts'
+import { escapeControls, EXIT, printError, printJson } from './output.ts'
 
 /** A file that defines one noun of the command line, and does what its commands say. */
 interface CommandFile {
@@ -129,6 +129,8 @@ export async function programFor(argv: readonly string[], run: Run): Promise<Com
     .description('Puts spare machines on the night shift: batch work among peers, checked and paid.')
     .version(VERSION, '--version', 'print the version')
     .exitOverride()
+    // its errors quote words that a * may have brought from the folder of a stranger
+    .configureOutput({ outputError: (text, write) => write(escapeControls(text)) })
     .showHelpAfterError('(add --help for what is possible)')
     .enablePositionalOptions()
   const word = argv[2] === 'help' ? argv[3] : argv[2]

@@ -2,6 +2,7 @@ import fs from 'node:fs'
 import { PassThrough } from 'node:stream'
 import type { WriteStream } from 'node:tty'
 import { describe, expect, it, vi } from 'vitest'
+import { runCommand } from '../../src/cli/program.ts'
 import { LiveText } from '../../src/cli/progress.ts'
 import { escapeControls, formatDuration, formatTime, print, printJson, roundedAmount } from '../../src/cli/output.ts'
 import { shortPeer } from '../../src/model/words.ts'
@@ -24,6 +25,13 @@ describe("what a stranger's app printed", () => {
 })
 
 describe('what is printed', () => {
+  it('has no commands of a file that a * has handed over as an option', async () => {
+    const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+    await runCommand(['node', 'nightshift', 'job', 'run', '--\u001b]0;owned\u0007'])
+    expect(write.mock.calls.join()).toContain('--\\x1b]0;owned\\x07')
+    write.mockRestore()
+  })
+
   it('has its own colours, and no commands of a stranger whose name or reason is in it', () => {
     const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
     print('\u001b[31mred\u001b[39m \u001b]0;owned\u0007\u001b[8mhidden')
