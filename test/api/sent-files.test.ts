@@ -2,7 +2,8 @@ import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
-import { sentFiles } from '../../src/api/client/sent-files.ts'
+import { sentBlock, sentFiles } from '../../src/api/client/sent-files.ts'
+import { readBlock } from '../../src/blocks/block-folder.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
 
@@ -32,6 +33,16 @@ it('nor what the name of the input leads to by such a link', async () => {
     await expect(send(target, `data-${i}`)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect((await send('monday', 'latest')).sent).toHaveLength(1)
   expect((await send('../letters', 'mine', false)).sent).toHaveLength(1)
+})
+
+it('nor an app of the user to which such a link leads', async () => {
+  const manifest = { name: 'mine', version: '1.0', platform: 'python-wasm' }
+  const app = join(await folder(), 'demo')
+  await symlink(await folder({ 'manifest.json': manifest, 'app/main.py': '' }), app)
+  const send = async (isElsewhere: boolean) =>
+    await sentBlock({ isElsewhere } as ApiClient, await readBlock(app), { trust: 'private', withHidden: false })
+  await expect(send(true)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await send(false)
 })
 
 it("a home that is a link is no stranger's", async () => {

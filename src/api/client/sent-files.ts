@@ -33,16 +33,21 @@ export async function sentFiles(
   files: readonly SourceFile[],
   { input, trust, withHidden }: SendOptions
 ): Promise<SentFiles> {
-  const place = input === '-' ? undefined : await placeBehindLink(input)
-  if (place !== undefined && (await goesToOthers(client, trust)))
-    throw new NightshiftError('NS_E_USAGE', `${input} leads to ${place} by a link, and machines of others may get it`, {
-      remedy: 'name that place itself, if you mean it'
-    })
+  if (input !== '-') await checkNoLink(client, input, trust)
   const sent: SourceFile[] = []
   const leftOut: SourceFile[] = []
   for (const file of files) (!withHidden && (await isHiddenFile(file)) ? leftOut : sent).push(file)
   const isWhole = sent.length === 0 || leftOut.length === 0 || !(await goesToOthers(client, trust))
   return isWhole ? { sent: files, leftOut: [] } : { sent, leftOut }
+}
+
+/** A link in the name may have come with the folder of a stranger. */
+async function checkNoLink(client: ApiClient, named: string, trust: string | undefined): Promise<void> {
+  const place = await placeBehindLink(named)
+  if (place === undefined || !(await goesToOthers(client, trust))) return
+  throw new NightshiftError('NS_E_USAGE', `${named} leads to ${place} by a link, and machines of others may get it`, {
+    remedy: 'name that place itself, if you mean it'
+  })
 }
 
 /** Also by a link: that may have come with the folder, before its user put keys there. */
@@ -59,6 +64,8 @@ export async function sentBlock(
   folder: BlockFolder,
   { trust, withHidden }: Omit<SendOptions, 'input'>
 ): Promise<{ readonly sent: BlockFolder; readonly leftOut: readonly FileRef[] }> {
+  // workers get no engine
+  if (folder.block.manifest.type === 'app') await checkNoLink(client, folder.dir, trust)
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
   for (const file of folder.block.files)
