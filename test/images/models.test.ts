@@ -138,13 +138,28 @@ describe('a model of a folder', () => {
   })
 
   it("gets no file of this user by a link in a team's folder, but those beside it", async () => {
-    const dir = await folder({ 'team/blobs/1': 'weights', 'team/tuned/config.json': '{}', key: 'secret' })
+    const dir = await folder({ 'team/blobs/1': 'weights', 'team/snapshots/a/config.json': '{}', key: 'secret' })
     await chmod(join(dir, 'team'), 0o777)
-    const place = async () => await placeModel({ name: 'me/tuned', folder: 'team/tuned' }, dir, await folder(), options)
-    await symlink('../blobs/1', join(dir, 'team/tuned/weights'))
+    const place = async () =>
+      await placeModel({ name: 'me/tuned', folder: 'team/snapshots/a' }, dir, await folder(), options)
+    await symlink('../../blobs/1', join(dir, 'team/snapshots/a/weights'))
     await place()
-    await symlink(join(dir, 'key'), join(dir, 'team/tuned/notes'))
+    await symlink(join(dir, 'key'), join(dir, 'team/snapshots/a/notes'))
     await expect(place()).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  })
+
+  it.each([
+    ['theirs/model/notes', '../../keys/id'],
+    ['theirs/model/tokenizer', '../../keys'],
+    ['theirs/model/notes', '.git/config'],
+    ['theirs/latest', '../keys']
+  ])('nor by one that came with it: %s to %s', async (link, target) => {
+    const dir = await folder({ 'theirs/model/weights': '', 'theirs/model/.git/config': 'token', 'keys/id': 'secret' })
+    await symlink(target, join(dir, link))
+    const model = { name: 'me/tuned', folder: link.split('/', 2).join('/') }
+    await expect(placeModel(model, dir, await folder(), options)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+    // or a layer that was made earlier would be used
+    await expect(folderState(model, dir)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 
   it('must have a name that is a name', async () => {

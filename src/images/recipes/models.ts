@@ -1,8 +1,10 @@
-import { chmod, mkdir, readdir, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, readdir, realpath, stat, symlink, writeFile } from 'node:fs/promises'
 import { dirname, join, relative, resolve } from 'node:path'
 import picomatch from 'picomatch'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { fileBytes } from '../../util/files/other-users.ts'
+import { isHidden } from '../../model/paths.ts'
+import { ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
+import { fileBytes, folderContains } from '../../util/files/other-users.ts'
 import type { Tell } from './debian.ts'
 import { ModelHub } from './model-hub.ts'
 import type { ModelPart } from './recipe.ts'
@@ -66,8 +68,29 @@ async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Pr
   })
   const found: string[] = []
   for (const path of paths.sort()) if (wanted(path) && (await stat(join(dir, path))).isFile()) found.push(path)
+  await checkLinks(dir, found)
   if (found.length > 0) return found
   throw new NightshiftError('NS_E_IMAGE', `${dir} has none of the files of its model`, {
     remedy: 'correct "folder" or "files" in image.json'
   })
+}
+
+/**
+ * A link may have come with the model of a stranger, and workers get the image.
+ * @throws NS_E_PATH_UNSAFE where one leads away, or to something hidden
+ */
+async function checkLinks(dir: string, paths: readonly string[]): Promise<void> {
+  const away = await placeBehindLink(dir)
+  if (away !== undefined) throw ledByLink(dir, away)
+  const root = await realpath(dir)
+  // Hugging Face's libraries keep the content of their snapshots beside them
+  const folders = [root, root.replace(/(.*)\/snapshots\/.+/s, '$1/blobs')]
+  for (const path of paths) {
+    const place = await realpath(join(root, path))
+    const isInside = folders.some(folder => folderContains(folder, place) && !isHidden(relative(folder, place)))
+    if (isInside || place === join(root, path)) continue
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${join(dir, path)} of a model leads to ${place} by a link`, {
+      remedy: 'remove the link; or, if all who get the image may have that file, put a copy in its place'
+    })
+  }
 }
