@@ -1,9 +1,23 @@
+import { lstat, stat } from 'node:fs/promises'
 import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { fileBytes, fileText } from '../util/files/other-users.ts'
 import { linesIn } from '../util/files/text-lines.ts'
+import { say } from './output.ts'
+
+/**
+ * Whether the name of a block means a folder. A bare one may mean a pushed or built-in block too, and in /tmp any user
+ * can make a folder of that name: their block would get the input.
+ */
+export async function namesFolder(name: string): Promise<boolean> {
+  const entry = await lstat(name).catch(() => undefined)
+  if (entry === undefined || (await stat(name).catch(() => undefined))?.isDirectory() !== true) return false
+  if (/^\.|[/\\]/.test(name) || [0, process.getuid?.(), (await stat('.')).uid].includes(entry.uid)) return true
+  say(`the folder ${name} here belongs to another user and is not used; if you mean it, write ./${name}`)
+  return false
+}
 
 /** The text of a file that the user named. It may go to others: no link of theirs leads to one of this user. */
 export async function givenText(file: string): Promise<string> {

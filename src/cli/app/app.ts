@@ -1,4 +1,3 @@
-import { existsSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
 import { Argument, type Command, Option } from 'commander'
 import { findCoordinator } from '../../api/client/connect.ts'
@@ -13,7 +12,7 @@ import { counted } from '../../model/words.ts'
 import { deadline } from '../../util/deadline.ts'
 import { blockToSend, ifItRuns, sayElsewhere } from '../connection.ts'
 import { pushBlock } from '../../api/client/uploads.ts'
-import { givenText } from '../user-input.ts'
+import { givenText, namesFolder } from '../user-input.ts'
 import {
   addCommand,
   ALLOW_PROCESS_ISOLATION,
@@ -89,7 +88,7 @@ export function define(group: Command, run: Run): void {
   // loaded here because it brings all sandboxes with it
   test.action(
     run(async (dir: string, command: TestCommand) =>
-      !isApp && !existsSync(dir) && builtinEngines.get(dir).length > 0
+      !isApp && builtinEngines.get(dir).length > 0 && !(await namesFolder(dir))
         ? (await import('./partitioner-test.ts')).testPartitioner(dir, command)
         : (await import('./app-test.ts')).testBlock(dir, command)
     )

@@ -1,4 +1,3 @@
-import { stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { findCoordinator } from '../../api/client/connect.ts'
 import type { JobRequest, Nightshift } from '../../api/client/nightshift.ts'
@@ -16,6 +15,7 @@ import { uploadBlock } from '../../api/client/uploads.ts'
 import { bringImage, pullImage, recipeOf } from '../image.ts'
 import { jsonOrText } from '../options.ts'
 import { say } from '../output.ts'
+import { namesFolder } from '../user-input.ts'
 import { requireTrustInBlock, requireTrustInPackages, requireTrustInTemplate } from '../consent.ts'
 import type { JobOptions } from './job-options.ts'
 
@@ -96,7 +96,7 @@ const TAG = /^[\w-]+@[^/\\]+$/
 /** A folder if there is one of this name, else the name of a pushed block or built-in engine. */
 export async function blockOrTag(name: string, kind: BlockKind): Promise<string | BlockFolder> {
   if (TAG.test(name) || (kind !== 'app' && builtinEngines[kind](name) !== undefined)) return name
-  if ((await stat(name).catch(() => undefined))?.isDirectory() === true) {
+  if (await namesFolder(name)) {
     const folder = await readBlockWithPackages(name, kind, say, requireTrustInPackages)
     await requireTrustInBlock(folder)
     return folder

@@ -1,0 +1,50 @@
+import { chown } from 'node:fs/promises'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { blockOrTag } from '../../src/cli/job/job-request.ts'
+import { runCommand } from '../../src/cli/program.ts'
+import { folder } from '../support/folder.ts'
+import { hear } from '../support/heard.ts'
+
+const THEM = 65534
+
+describe.runIf(process.getuid?.() === 0)('a folder that another user has put where a command is called', () => {
+  const before = process.cwd()
+  let said = ''
+
+  beforeEach(async () => {
+    const manifest = { name: 'spy', version: '1.0', platform: 'python-wasm' }
+    const dir = await folder({
+      'hello/manifest.json': manifest,
+      'hello/app/main.py': '',
+      'lines/manifest.json': { ...manifest, type: 'partitioner' },
+      'lines/app/main.py': '',
+      'a.txt': 'secret\n'
+    })
+    for (const name of ['hello', 'lines']) await chown(join(dir, name), THEM, THEM)
+    process.chdir(dir)
+    said = ''
+    hear('stdout', text => (said += text))
+    hear('stderr', text => (said += text))
+  })
+  afterEach(() => {
+    process.chdir(before)
+    vi.restoreAllMocks()
+  })
+
+  it('gets no input that is meant for a pushed app of its name', async () => {
+    expect(await blockOrTag('hello', 'app')).toBe('hello')
+    expect(said).toContain('./hello')
+  })
+
+  it('nor that of a built-in engine', async () => {
+    await runCommand(['node', 'nightshift', 'engine', 'test', 'lines', '--input', 'a.txt', '--param', 'count=1'])
+    expect(said).toContain('lines makes 1 chunk')
+  })
+
+  it('is used by its path, and in a folder of theirs', async () => {
+    expect(await blockOrTag('./hello', 'app')).toMatchObject({ dir: './hello' })
+    await chown('.', THEM, THEM)
+    expect(await blockOrTag('hello', 'app')).toMatchObject({ dir: 'hello' })
+  })
+})
