@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import { findCoordinator } from '../api/client/connect.ts'
 import { newJoinCode, placeHere, startFirstMachine, startWorkerHere, workerHere } from '../cluster/own-machine.ts'
+import { readOwnCluster } from '../node/own-cluster.ts'
 import { dataFolder } from '../util/paths.ts'
 import { pageLink, tunnelLines } from './open.ts'
 import { type Run, withOutput } from './options.ts'
@@ -36,6 +37,8 @@ async function up(command: CommandOptions & { readonly name?: string }): Promise
     command.output,
     { worker: status, join, page },
     workerLine(status),
+    (await readOwnCluster(data))?.ownOnly !== true &&
+      '  its coordinator has run before and stays open to strangers: "--trust private" keeps a job from them',
     '',
     ...nextMachineLines(join),
     '',

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { loadIdentity } from '../../src/network/identity.ts'
 import { until } from '../support/command.ts'
 import { Internet, whyNoNetworks } from '../support/netns.ts'
 
@@ -109,4 +110,16 @@ it.skipIf(process.platform !== 'linux')(
     expect((await Promise.all(machines.map(async ({ pids }) => await pids()))).flat()).toEqual([])
   },
   300_000
+)
+
+it.skipIf(process.platform !== 'linux')(
+  '"up" says so where its coordinator has run before, and stays open to strangers',
+  async () => {
+    const used = await machine('used', 3)
+    await mkdir(join(used.data, 'coordinator'), { recursive: true, mode: 0o700 })
+    await loadIdentity(join(used.data, 'coordinator'))
+    expect(await used.run('up')).toContain('open to strangers')
+    await used.run('down')
+  },
+  120_000
 )
