@@ -25,8 +25,8 @@ export async function askScript({ command, timeoutMs, job }: PriceQuestion, sign
   return await new Promise(resolve => {
     let child: ChildProcessWithoutNullStreams
     try {
-      // a group of its own, so that what it starts ends with it
-      child = spawn(program, args, { stdio: ['pipe', 'pipe', 'pipe'], detached: true })
+      // a group of its own, so that what it starts ends with it. Python would load modules from the current folder
+      child = spawn(program, args, { cwd: '/', stdio: ['pipe', 'pipe', 'pipe'], detached: true })
     } catch (error) {
       resolve({ kind: 'failed', why: `it could not be started: ${errorMessage(error)}` })
       return

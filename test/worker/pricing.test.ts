@@ -184,3 +184,9 @@ describe('a price script', () => {
     expect(network.earned('w1')).toBe(UNITS_PER_BYC / 100_000n)
   })
 })
+
+it('a price script does not run where its worker was started, as others may have put modules there', async () => {
+  const command = ['sh', '-c', 'echo "{\\"no\\": \\"in $(pwd).\\"}"']
+  const answer = await askScript({ key: '', command, timeoutMs: 5000, job: '{}' }, new AbortController().signal)
+  expect(JSON.stringify(answer)).toContain('in /.')
+})
