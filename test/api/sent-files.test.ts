@@ -2,8 +2,10 @@ import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
+import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { sentBlock, sentFiles } from '../../src/api/client/sent-files.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
+import { provideImage } from '../../src/cli/map/manifest.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
 
@@ -43,6 +45,13 @@ it('nor an app of the user to which such a link leads', async () => {
     await sentBlock({ isElsewhere } as ApiClient, await readBlock(app), { trust: 'private', withHidden: false })
   await expect(send(true)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   await send(false)
+})
+
+it('nor an image that map makes of such a folder', async () => {
+  const image = join(await folder(), 'tools')
+  await symlink(await folder(), image)
+  const provided = provideImage({ isElsewhere: true } as Nightshift, image, new AbortController().signal, 'open')
+  await expect(provided).rejects.toThrow('by a link')
 })
 
 it("a home that is a link is no stranger's", async () => {

@@ -42,7 +42,7 @@ export async function sentFiles(
 }
 
 /** A link in the name may have come with the folder of a stranger. */
-async function checkNoLink(client: ApiClient, named: string, trust: string | undefined): Promise<void> {
+export async function checkNoLink(client: ApiClient, named: string, trust: string | undefined): Promise<void> {
   const place = await placeBehindLink(named)
   if (place === undefined || !(await goesToOthers(client, trust))) return
   throw new NightshiftError('NS_E_USAGE', `${named} leads to ${place} by a link, and machines of others may get it`, {

@@ -1,6 +1,8 @@
 import { createHash } from 'node:crypto'
+import { existsSync } from 'node:fs'
 import { basename, posix, resolve } from 'node:path'
 import type { Nightshift } from '../../api/client/nightshift.ts'
+import { checkNoLink } from '../../api/client/sent-files.ts'
 import { ownImage, readRecipe } from '../../images/recipes/recipe.ts'
 import type { Manifest } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -90,13 +92,19 @@ function imageName(image: string): string {
 
 /**
  * Sees to it that the coordinator has the image.
- * @throws NS_E_IMAGE
+ * @throws NS_E_IMAGE, or NS_E_USAGE where others would get it of a folder that a link leads away to
  */
-export async function provideImage(client: Nightshift, image: string, signal: AbortSignal): Promise<void> {
+export async function provideImage(
+  client: Nightshift,
+  image: string,
+  signal: AbortSignal,
+  trust = 'private'
+): Promise<void> {
   if (!isFolder(image)) {
     await pullImage(client, image, signal)
     return
   }
+  if (existsSync(image)) await checkNoLink(client, image, trust)
   const recipe = await readRecipe(image)
   if (recipe === undefined)
     throw new NightshiftError('NS_E_IMAGE', `${image} has neither an image.json nor a requirements.txt`, {

@@ -209,7 +209,8 @@ async function runCommands(call: Call): Promise<number> {
     following
   )
   try {
-    if (options.image !== undefined) await provideImage(await destination.connect(), options.image, stop.signal)
+    if (options.image !== undefined)
+      await provideImage(await destination.connect(), options.image, stop.signal, options.trust)
     await jobs.run()
   } catch (error) {
     if (!stop.signal.aborted) throw error
