@@ -7,7 +7,7 @@ import {
   type PushedBlock,
   type RegisteredBlock
 } from '../coordinator/io/block-registry.ts'
-import { withEngineNames } from '../coordinator/io/submit.ts'
+import { type RequireRight, withEngineNames } from '../coordinator/io/submit.ts'
 import { builtinEngines } from '../engines/engines.ts'
 import { type Block, type BlockKind, secretsOf } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -52,12 +52,16 @@ export class Catalog {
    * @throws NS_E_FORBIDDEN when the name belongs to another user: a higher version would run in place of theirs
    * @throws NS_E_TOO_LARGE when it is more than a user may have
    */
-  async push(user: User, wanted: PushedBlock): Promise<{ readonly hash: string; readonly tag: string }> {
+  async push(
+    user: User,
+    wanted: PushedBlock,
+    requireRight?: RequireRight
+  ): Promise<{ readonly hash: string; readonly tag: string }> {
     const lacking = await this.#rights.firstLacking(user, wanted.files)
     if (lacking !== undefined) throw blockFileNotUploaded(lacking.path)
     const pushed = { ...wanted, by: user.id === OWNER ? undefined : user.id }
     // this may take long: the name is looked at after it
-    const result = await this.#blocks.push({ ...pushed, register: false })
+    const result = await this.#blocks.push({ ...pushed, register: false }, requireRight)
     if (pushed.register) await this.#oneByOne(async () => await this.#register(user, pushed, result))
     if (rightsOf(pushed, OWNER).length > 0) await this.#store.batch([BLOCK_PUSHERS.put([result.hash, user.id], true)])
     return result

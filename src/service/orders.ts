@@ -99,7 +99,7 @@ export class Orders {
       const there = this.#list.get(user, id)
       requireOwn(user, there.order)
       if (there.job !== undefined) return there
-      const changed = await this.change(user, id, wanted)
+      const changed = await this.change(user, id, wanted, requireRight)
       return startsNow ? await this.run(user, id, {}, requireRight) : changed
     }
     if (!startsNow && this.#list.drafts().filter(order => order.user === user.id).length >= MAX_DRAFTS)
@@ -169,14 +169,14 @@ export class Orders {
    * Changes an order that does not run yet. Parameters replace those of the same block.
    * @throws NS_E_FORBIDDEN when it is of another user, whose secrets an administrator could send elsewhere
    */
-  async change(user: User, id: string, change: OrderChange): Promise<OrderedJob> {
+  async change(user: User, id: string, change: OrderChange, requireRight?: RequireRight): Promise<OrderedJob> {
     requireSource(change)
     const whole = this.#draft(user, id).id
     const endTurn = await this.#changes.take(`${user.id} ${whole}`, new AbortController().signal)
-    return await this.#change(user, whole, change).finally(endTurn)
+    return await this.#change(user, whole, change, requireRight).finally(endTurn)
   }
 
-  async #change(user: User, id: string, change: OrderChange): Promise<OrderedJob> {
+  async #change(user: User, id: string, change: OrderChange, requireRight?: RequireRight): Promise<OrderedJob> {
     const order = this.#draft(user, id)
     requireOwn(user, order)
     const params = merged(order.params, change.params)
@@ -188,6 +188,7 @@ export class Orders {
           remedy: 'ask again'
         })
     }
+    requireRight?.()
     const changed = { ...order, ...change, params, config: { ...order.config, ...change.config } }
     return await this.#withId(changed, async () => await this.#save(changed))
   }

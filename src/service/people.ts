@@ -266,6 +266,14 @@ export class People {
     return user?.role === role && user.disabled !== true && (keyId === undefined || this.#valid(keyId) !== undefined)
   }
 
+  /** The same as a check, for a request that has waited: its sender can choose for how long. */
+  rightOf({ user, keyId }: { readonly user: User; readonly keyId: string | undefined }): () => void {
+    return () => {
+      if (!this.isStill(user, keyId))
+        throw new NightshiftError('NS_E_UNAUTHORIZED', 'the key or the right of this request ended while it waited')
+    }
+  }
+
   #keyOf(clearText: string): ApiKey | undefined {
     return this.#valid(this.#keyIds.get(hashOf(clearText)))
   }

@@ -121,7 +121,7 @@ export async function withFilesStored(
 
 /** Apps, engines and templates. */
 export function blockRoutes(server: Routes, service: Service): void {
-  const { catalog } = service
+  const { catalog, people } = service
   takeLongBodies(server)
   server.post(
     '/blocks',
@@ -132,7 +132,7 @@ export function blockRoutes(server: Routes, service: Service): void {
         response: Type.Object({ hash: Type.String(), tag: Type.String() })
       }
     },
-    async ({ user, body }) => await catalog.push(user, body)
+    async request => await catalog.push(request.user, request.body, people.rightOf(request))
   )
   server.get(
     '/blocks/:tag',
@@ -144,7 +144,11 @@ export function blockRoutes(server: Routes, service: Service): void {
   templateRoutes(server, service)
 }
 
-function kindRoutes(server: Routes, { coordinator, catalog, templates }: Service, kind: 'apps' | 'engines'): void {
+function kindRoutes(
+  server: Routes,
+  { coordinator, catalog, templates, people }: Service,
+  kind: 'apps' | 'engines'
+): void {
   const { content } = coordinator
   const downloads = new ReadQueues(1)
   const one = kind === 'apps' ? 'an app' : 'an engine'
@@ -162,10 +166,11 @@ function kindRoutes(server: Routes, { coordinator, catalog, templates }: Service
       bodyLimit: ARCHIVE_BYTES,
       schema: { summary: `Push ${one}, in place of an earlier push of its version`, body: Archive }
     },
-    async ({ user, body }) => {
+    async ({ user, keyId, body }) => {
       const tag = await withBlockArchive(Buffer.from(body.data, 'base64'), async dir => {
         const folder = await readBlock(dir)
-        const pushed = await catalog.push(user, { ...(await withFilesStored(content, user, folder)), register: true })
+        const block = await withFilesStored(content, user, folder)
+        const pushed = await catalog.push(user, { ...block, register: true }, people.rightOf({ user, keyId }))
         if (folder.template !== undefined)
           await templates.setOfBlock(user.id, folder.template, folder.block.manifest.name)
         return pushed.tag

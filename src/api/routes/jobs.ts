@@ -6,7 +6,6 @@ import { JobFeed } from '../job-feed.ts'
 import { readerGone, SHORT_BODY_BYTES, takeLongBodies } from '../server.ts'
 import { listText } from '../list-text.ts'
 import { ReadQueues } from '../user-queues.ts'
-import { NightshiftError } from '../../model/errors.ts'
 import type { OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import type { User } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
@@ -87,10 +86,6 @@ export function jobRoutes(server: Routes, service: Service): void {
   }
   const reply = (request: FastifyRequest, ordered: OrderedJob): Static<typeof JobReply> =>
     jobReply(ordered, { uploadUrl: links.upload(request, ordered.order.id), ignored: request.ignored })
-  const rightOf = (user: User, keyId: string | undefined) => (): void => {
-    if (!people.isStill(user, keyId))
-      throw new NightshiftError('NS_E_UNAUTHORIZED', 'the key or the right of this request ended while it waited')
-  }
   takeLongBodies(server)
 
   server.post(
@@ -114,11 +109,7 @@ export function jobRoutes(server: Routes, service: Service): void {
       const { jobId = '', run = false, ...rest } = request.body
       const key = request.headers['idempotency-key']
       const id = jobId !== '' || key === undefined ? jobId : orders.idFor(request.user, String(key))
-      const options = {
-        startsNow: run,
-        requireRight: rightOf(request.user, request.keyId),
-        ...(id === '' ? {} : { id })
-      }
+      const options = { startsNow: run, requireRight: people.rightOf(request), ...(id === '' ? {} : { id }) }
       return reply(request, await orders.create(request.user, changeOf(rest), options))
     }
   )
@@ -192,9 +183,10 @@ export function jobRoutes(server: Routes, service: Service): void {
     body: Body,
     changeIn: (body: Static<Body>) => OrderChange
   ): void =>
-    verb<Static<Body>>(name, { summary, body, response: JobReply }, async request =>
-      reply(request, await orders.change(request.user, request.params.id, changeIn(request.body)))
-    )
+    verb<Static<Body>>(name, { summary, body, response: JobReply }, async request => {
+      const { user, params } = request
+      return reply(request, await orders.change(user, params.id, changeIn(request.body), people.rightOf(request)))
+    })
   change('datasource', 'Change where the data is', JobChange, changeOf)
   change('jobname', 'Change the name', NewName, ({ name, jobName = '' }) => ({ name: name ?? jobName }))
   change('params', 'Change parameters', Free, params => ({ params }))
@@ -203,7 +195,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     'run',
     { summary: 'Run a job, or a failed one again', body: ConfigInput, response: GenericResponse },
     async ({ user, keyId, params, body, ignored }) => {
-      await orders.run(user, params.id, configOf(body), rightOf(user, keyId))
+      await orders.run(user, params.id, configOf(body), people.rightOf({ user, keyId }))
       return { ...DONE, message: ignored }
     }
   )
@@ -220,7 +212,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     { schema: { summary: 'Run what failed or is missing', params: ById, body: Retry, response: JobReply } },
     async request => {
       const { user, keyId, params, body } = request
-      return reply(request, await orders.retry(user, params.id, body.app, rightOf(user, keyId)))
+      return reply(request, await orders.retry(user, params.id, body.app, people.rightOf({ user, keyId })))
     }
   )
   server.delete(

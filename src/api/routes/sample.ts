@@ -12,7 +12,7 @@ const TILES = 5
 const BLOCKS = ['mandelbrot-tile', 'png-mosaic']
 
 /** A job to begin with: it needs no input, runs on any machine, and ends with a picture. */
-export function sampleRoutes(server: Routes, { coordinator, orders }: Service): void {
+export function sampleRoutes(server: Routes, { coordinator, orders, people }: Service): void {
   const push = async (user: User, name: string): Promise<string> => {
     const block = await withFilesStored(
       coordinator.content,
@@ -24,7 +24,7 @@ export function sampleRoutes(server: Routes, { coordinator, orders }: Service): 
   server.post(
     '/sample',
     { schema: { summary: 'Run a sample job that paints a picture', response: JobReply } },
-    async ({ user }) => {
+    async ({ user, keyId }) => {
       const [app = '', assembler = ''] = await Promise.all(BLOCKS.map(async name => await push(user, name)))
       const side = Array.from({ length: TILES }, (_, i) => i)
       const { order } = await orders.create(user, {
@@ -35,7 +35,7 @@ export function sampleRoutes(server: Routes, { coordinator, orders }: Service): 
         params: { partitioner: { grid: { x: side, y: side } }, app: { tiles: TILES, size: 640, iterations: 100 } },
         config: { allowWasm: true }
       })
-      return jobReply(await orders.run(user, order.id))
+      return jobReply(await orders.run(user, order.id, {}, people.rightOf({ user, keyId })))
     }
   )
 }

@@ -53,10 +53,11 @@ export class BlockRegistry {
 
   /**
    * Checks and stores a block.
+   * @param requireRight is asked once the schema is checked, which waits for all that were sent before
    * @throws NS_E_BLOB_MISSING naming the first file that was not uploaded, NS_E_MANIFEST_INVALID, NS_E_TOO_LARGE, and
    * NS_E_BLOCK_EXISTS when its tag means another block
    */
-  async push(pushed: PushedBlock): Promise<{ readonly hash: string; readonly tag: string }> {
+  async push(pushed: PushedBlock, requireRight?: () => void): Promise<{ readonly hash: string; readonly tag: string }> {
     const { files, paramsSchema, register } = pushed
     const { manifest, credentials = pushed.credentials } = withoutCredentials(pushed.manifest)
     for (const file of files) checkRelativePath(file.path)
@@ -68,6 +69,7 @@ export class BlockRegistry {
     }
     checkResultChecker(manifest, files)
     if (paramsSchema !== undefined) await checkSchema(paramsSchema, 'paramsSchema', pushed.by)
+    requireRight?.()
     for (const file of files)
       if ((await this.#blobs.size(file.sha256)) !== file.size) throw blockFileNotUploaded(file.path)
     const parts = { manifest, files, ...(paramsSchema === undefined ? {} : { paramsSchema }) }

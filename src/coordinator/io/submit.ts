@@ -25,7 +25,7 @@ export interface Submitter {
   readonly requireRight?: RequireRight
 }
 
-/** Throws when who asked has lost the right since: a registry of theirs can hold a start back for half an hour. */
+/** Throws when who asked has lost the right since: a registry or schemas of theirs can hold a request back for long. */
 export type RequireRight = () => void
 
 /**
