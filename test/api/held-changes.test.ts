@@ -1,7 +1,9 @@
+import { once } from 'node:events'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import type * as Params from '../../src/blocks/params.ts'
+import { ImageLibrary } from '../../src/images/library.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import type { Api } from '../support/nodes.ts'
 
@@ -63,3 +65,18 @@ it.each([
   },
   60_000
 )
+
+it('the import of an image ends with its key, also when all has come: a small archive can take minutes', async () => {
+  const { api } = network
+  const key = (await api.call('POST', '/v1/auth/api_key', { name: 'a' })) as { apiKey: string; id: string }
+  const stopped = vi.fn<() => void>()
+  vi.spyOn(ImageLibrary.prototype, 'import').mockImplementationOnce(async (tar, _, signal) => {
+    const ended = once(signal, 'abort')
+    await buffer(tar)
+    await api.call('POST', `/v1/auth/api_keys/${key.id}/revoke`, {})
+    await ended.then(stopped)
+    throw signal.reason
+  })
+  await expect(api.as(key.apiKey).call('PUT', '/v1/dev/images', Buffer.from('tar'))).rejects.toThrow('fetch failed')
+  await vi.waitFor(() => expect(stopped).toHaveBeenCalled(), 20_000)
+}, 60_000)

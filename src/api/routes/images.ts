@@ -5,7 +5,7 @@ import { errorView } from '../../model/errors.ts'
 import { type Image, imageBytes } from '../../model/machine.ts'
 import type { Service } from '../../service/service.ts'
 import { sendLasting } from '../lasting-answer.ts'
-import { cutOff, keepBodies, readerGone, SHORT_BODY_BYTES } from '../server.ts'
+import { keepBodies, readerGone, SHORT_BODY_BYTES } from '../server.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { streams, type Routes } from './common-schemas.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -58,7 +58,8 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
           response: ImageSchema
         }
       },
-      async request => viewOf(await images.import(request.raw, request.query.name, cutOff(request)))
+      // its layers are checked when all has come, and it must end with its key then too
+      async ({ raw, query }, reply) => viewOf(await images.import(raw, query.name, readerGone(reply)))
     )
   })
   server.get(
