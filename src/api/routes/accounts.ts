@@ -301,8 +301,8 @@ function userRoutes(server: Routes, service: Service): void {
   server.post(
     '/users',
     { config: { isForAdmins: true }, schema: { summary: 'Add a user', body: NewUser, response: One } },
-    async ({ body: { role = 'member', monthlyLimit, ...rest } }) => {
-      const user = await people.addUser({ role, ...rest })
+    async ({ body: { id, name, email, role = 'member', monthlyLimit } }) => {
+      const user = await people.addUser({ id, role, ...without({ name, email }) })
       await ledger.limitUser(user.id, monthlyLimit ?? undefined)
       return { user: publishedUser(user, service) }
     }
@@ -318,9 +318,9 @@ function userRoutes(server: Routes, service: Service): void {
         response: One
       }
     },
-    async ({ user: by, params, body: { monthlyLimit, disabled, ...rest } }) => {
+    async ({ user: by, params, body: { name, email, role, monthlyLimit, disabled } }) => {
       const change = {
-        ...rest,
+        ...without({ name, email, role }),
         ...(disabled === undefined ? {} : { disabled: disabled ? (true as const) : undefined })
       }
       const user = await people.changeUser(params.id, change, by)

@@ -1,0 +1,12 @@
+import { expect, it, onTestFinished } from 'vitest'
+import { localNetwork } from '../support/network.ts'
+
+it('unknown fields of a user are ignored: by them an administrator could shut the owner out of the page', async () => {
+  const { api, close } = await localNetwork(0)
+  onTestFinished(close)
+  await api.call('POST', '/v1/auth/users', { id: 'ada', name: 'Ada', lastLogin: 'x' })
+  await api.call('PATCH', '/v1/auth/users/local', { email: 'a@example.org', createdAt: 'x' })
+  expect(await api.call('GET', '/v1/auth/users')).toMatchObject({
+    users: [{ email: 'a@example.org' }, { displayName: 'Ada', lastLogin: null }]
+  })
+}, 60_000)
