@@ -144,22 +144,24 @@ function viewOf(offer: Offer, now: number): OfferView {
   }
 }
 
-/** Machines remembered at most: strangers come with new identities all the time. */
+/** Machines remembered at most, beside the owner's: strangers come with new identities all the time. */
 const MOST_MACHINES = 5000
 /** After a crash of the coordinator, `seenAt` is too old by this much at most, milliseconds. */
 const STEP_MS = 600_000
 
 /** A machine says what it is called, and is there. */
 function noteMachine(turn: Turn, peer: string, said: string): void {
-  const { machines } = turn.state
+  const { machines, ownMachines } = turn.state
   const known = machines.get(peer)
   const name = machineName(said)
   if (known?.name === name && turn.now - known.seenAt < STEP_MS) return
   remember(turn, peer, { name, seenAt: turn.now })
-  const [oldest] = machines.keys()
-  if (oldest === undefined || machines.size <= MOST_MACHINES) return
-  machines.delete(oldest)
-  turn.write(MACHINES.delete(oldest))
+  for (const oldest of machines.keys()) {
+    if (machines.size <= MOST_MACHINES + ownMachines.size) return
+    if (ownMachines.has(oldest)) continue
+    machines.delete(oldest)
+    turn.write(MACHINES.delete(oldest))
+  }
 }
 
 function noteMachineLeft(turn: Turn, peer: string): void {

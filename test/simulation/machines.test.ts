@@ -5,6 +5,7 @@ import { awayMachines } from '../../src/coordinator/reports/views.ts'
 import { figuresOf } from '../../src/coordinator/reports/figures.ts'
 import { viewMachines } from '../../src/coordinator/reports/views.ts'
 import { workerStatus } from '../../src/worker/reports.ts'
+import { SAMPLES } from '../network/support/samples.ts'
 import { leaseAhead, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -29,6 +30,24 @@ describe('the machines of a coordinator', () => {
     expect(
       network.written().filter(({ key, value }) => key.includes('machine') && value?.includes('nas31m b'))
     ).not.toEqual([])
+  })
+
+  it('stay in sight where they are its own, however many strangers come', () => {
+    const network = new SimulatedNetwork(41)
+    network.onCoordinator({ kind: 'own-machine', peer: 'joined', isOwn: true, name: 'attic' })
+    network.onCoordinator({ kind: 'own-machine', peer: 'nameless', isOwn: true })
+    const offer = SAMPLES.find(message => message.offer !== undefined) ?? {}
+    for (let key = 0; key < 5100; key++) {
+      const peer = `stranger-${key}`
+      network.onCoordinator({ kind: 'peer-up', peer, role: 'worker' })
+      network.onCoordinator({ kind: 'message', peer, message: offer })
+      network.onCoordinator({ kind: 'peer-down', peer })
+    }
+    network.quiet(1000)
+    const listed = viewMachines(network.coordinator, network.now)
+    expect(listed.filter(({ own }) => own)).toMatchObject([{ peer: 'joined', name: 'attic' }, { peer: 'nameless' }])
+    expect(listed.length).toBeLessThan(5100)
+    expect(awayMachines(network.coordinator, network.now)[0]).toMatchObject({ name: 'attic', own: true })
   })
 
   it('run no more tasks by their own account than they may', () => {

@@ -152,7 +152,9 @@ export interface MachineView {
 /** Every worker that is connected or that the coordinator remembers anything about. */
 export function viewMachines(state: CoordinatorState, now: number): readonly MachineView[] {
   const remembered = [...state.reputations.keys()].filter(name => !isHostName(name))
-  const peers = new Set([...state.workers.keys(), ...remembered, ...state.machines.keys()])
+  // what the owner has said of a machine can be taken back only while it is in this list
+  const marked = [...state.ownMachines, ...state.dismissed]
+  const peers = new Set([...state.workers.keys(), ...remembered, ...state.machines.keys(), ...marked])
   const evidence = new Map<string, number>()
   for (const incident of state.incidents)
     if (incident.evidence !== undefined) evidence.set(incident.worker, (evidence.get(incident.worker) ?? 0) + 1)
