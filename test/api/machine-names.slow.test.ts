@@ -15,3 +15,23 @@ it('a worker is sent away by its id, also when another has taken that as its nam
     machine: { peer: peerId, dismissed: true }
   })
 }, 60_000)
+
+it('no stranger becomes a machine of the owner by its name, or stands in for one that is taken out', async () => {
+  const network = await localNetwork(0)
+  onTestFinished(async () => await network.close())
+  const { peerId: stranger } = await network.addWorker({ name: 'attic' })
+  const client = await findCoordinator(`${network.dir}/coordinator`)
+  const own = (name: string): string => `/v1/computing/machines/${name}/own`
+  const waitForWorkers = async (workers: number): Promise<void> =>
+    await vi.waitFor(async () => expect(await client.get('/v1/computing/status')).toMatchObject({ workers }), 20_000)
+  await waitForWorkers(1)
+  for (const name of ['attic', stranger.slice(-5)]) {
+    await expect(client.put(own(name))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    await expect(client.delete(own(name))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  }
+  const { peerId: peer } = await network.addWorker({ name: 'attic' })
+  await waitForWorkers(2)
+  expect(await client.put(own(peer.slice(-8)))).toMatchObject({ machine: { peer, own: true } })
+  await client.delete(own('attic'))
+  expect(await client.get(`/v1/computing/machines/${peer}`)).toMatchObject({ machine: { own: false } })
+}, 60_000)

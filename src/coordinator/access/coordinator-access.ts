@@ -1,6 +1,7 @@
 import type { ImageLibrary } from '../../images/library.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Reachability } from '../../model/machine.ts'
+import { shortPeer } from '../../model/words.ts'
 import type { PeerIntroduction } from '../../protocol/transport.ts'
 import { VERSION } from '../../util/program-files.ts'
 import type { BlockRegistry } from '../io/block-registry.ts'
@@ -98,11 +99,12 @@ export class CoordinatorAccess {
   }
 
   /**
-   * Adds a worker to the machines of the coordinator's owner, or takes it out.
-   * @param end its name, its peer id, or any unique end of that
+   * Adds a worker to the machines of the coordinator's owner, or takes it out. A stranger can take any name, and try
+   * keys until its id ends in a short one.
+   * @param end its peer id, or the end of that which lists show; of one that is the owner's, as for `worker`
    */
   async setOwnMachine(end: string, isOwn: boolean): Promise<MachineRecord | undefined> {
-    const peer = this.#find(end)
+    const peer = this.#find(end, ({ own, peer }) => own || end.endsWith(shortPeer(peer)))
     await this.#io.request({ kind: 'own-machine', peer, isOwn })
     return this.worker(peer)
   }
@@ -123,12 +125,17 @@ export class CoordinatorAccess {
     await this.#io.request({ kind: 'own-machine', peer, isOwn: true, name })
   }
 
-  #find(end: string): string {
+  #find(end: string, mayBeMeant: (machine: MachineView) => boolean = () => true): string {
     const all = this.workers()
     // a stranger can take the id of one of its keys as the name of another, so that the first cannot be sent away
     if (all.some(({ peer }) => peer === end)) return end
-    const found = all.filter(({ peer, name }) => peer.endsWith(end) || name === end)
+    const called = all.filter(({ peer, name }) => peer.endsWith(end) || name === end)
+    const found = called.filter(mayBeMeant)
     const [worker] = found
+    if (worker === undefined && called.length > 0)
+      throw new NightshiftError('NS_E_USAGE', `${end} is not a machine of yours, and any stranger can be called so`, {
+        remedy: 'name it by its id: "nightshift status" on that machine shows it'
+      })
     if (worker === undefined || found.length > 1) {
       throw new NightshiftError(
         'NS_E_USAGE',
