@@ -13,7 +13,7 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { hasResultChecker } from '../verification/checker-verdicts.ts'
 import { comparesByClass, isComparable, workerClass } from './comparability.ts'
-import { p90Ms, paceOf } from './estimates.ts'
+import { longestVouchedMs, p90Ms, paceOf } from './estimates.ts'
 import { noLeaseLeft } from './leases-in-vain.ts'
 import { accuserIn, canRunReference, isProven, passesFor, reputationLevelOf, reputationOf } from './trust.ts'
 
@@ -145,11 +145,17 @@ function lacksResultChecker(state: CoordinatorState, job: Job): boolean {
   return state.config.platforms.includes(job.needs.platform) && !canRunReference(state, job)
 }
 
+/**
+ * A machine needs no more free time than so many chunks take. A stranger can sleep on one, and the app of a member make
+ * machines look slow: those that are left out for it get no chunk with which to put that right.
+ */
+const MOST_CHUNK_TIMES = 10
+
 /** A machine whose owner takes it back before nine of ten chunks would be done there. */
 function freeTimeObstacle(state: CoordinatorState, job: Job, worker: WorkerView, now: number): readonly Reason[] {
   const until = worker.offer?.freeUntil
   if (until === undefined) return []
-  const needed = p90Ms(job) * paceOf(state, job, worker)
+  const needed = Math.min(p90Ms(job) * paceOf(state, job, worker), MOST_CHUNK_TIMES * longestVouchedMs(state, job, now))
   if (until - now >= needed) return []
   const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`
   return [

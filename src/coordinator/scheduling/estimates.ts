@@ -19,6 +19,7 @@ import {
   COALITION,
   fixedReplicas,
   independentAmong,
+  isNamed,
   passesFor,
   plannedReplicas,
   reputationLevelOf,
@@ -62,6 +63,24 @@ export function usualMsOf(job: Job, workers: readonly WorkerView[]): number | un
   const shown = timesShown(job, workers)
   // the quickest may all be of a coalition; the next one took no less than an honest host
   return shown[Math.floor(Math.max(shown.length / 2, COALITION * independentAmong(workers)))]
+}
+
+/** A job asks about each worker in a turn, and an answer takes a look at all of them. */
+const lastVouched = new WeakMap<Job, { readonly at: number; readonly ms: number }>()
+
+/**
+ * The longest time of a chunk that its submitter, a named worker, or more hosts than may cheat together vouch for,
+ * milliseconds. One stranger never does.
+ */
+export function longestVouchedMs(state: CoordinatorState, job: Job, now: number): number {
+  const last = lastVouched.get(job)
+  if (last?.at === now) return last.ms
+  const all = [...state.workers.values()]
+  const named = all.filter(({ peer }) => isNamed(state, peer))
+  const liars = Math.max(1, Math.floor(COALITION * independentAmong(all)))
+  const ms = Math.max(estimatedMs(job), ...timesShown(job, named), timesShown(job, all).at(-1 - liars) ?? 0)
+  lastVouched.set(job, { at: now, ms })
+  return ms
 }
 
 export function calibrationOf(state: CoordinatorState, job: Job, worker: string): Calibration {
