@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { tooLarge, verifiedLayer } from '../../images/layers.ts'
 import { MAX_DOCUMENT_BYTES, parseConfig } from '../../images/manifests.ts'
 import { type KeepName, withNameMemory } from '../../images/name-memory.ts'
-import { parseReference } from '../../images/references.ts'
+import { formatReference, type ImageReference, parseReference } from '../../images/references.ts'
 import { readAll, RegistryClient } from '../../images/registry.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { type Image, imageBytes, type ImagePart } from '../../model/machine.ts'
@@ -146,9 +146,9 @@ export class TaskImages {
     const named = nameRefusal(image.reference, names, `sha256:${key}`)
     if (named !== undefined) return refused(named)
     if (names.allow.length === 0 || names.allow.includes(`sha256:${key}`)) return undefined
-    const name = `${image.reference} ${key}`
+    const reference = asAllowed(parseReference(image.reference), names, `sha256:${key}`)
+    const name = `${formatReference(reference)} ${key}`
     if (this.#confirmed.has(name)) return undefined
-    const reference = parseReference(image.reference)
     const remedy = `its owner can allow it by its id, sha256:${key}, in the setting images.allow`
     if (!registries.includes(reference.registry))
       return refused(
@@ -339,6 +339,14 @@ export class TaskImages {
     this.#bytes = total
     this.#isOver = total > this.#rules.quotaBytes || count > MOST_KEPT
   }
+}
+
+/** What the registry is asked for: it would go by a digest alone, also where the owner allows only the tag. */
+function asAllowed({ tag, digest, ...name }: ImageReference, names: OwnerRules['images'], id: string): ImageReference {
+  if (digest === undefined) return { ...name, tag: tag ?? 'latest' }
+  const isPinned = names.allow.some(pattern => pattern.endsWith(`@${digest}`))
+  const hasAnyTag = nameRefusal(formatReference({ ...name, digest }), names, id) === undefined
+  return tag === undefined || isPinned || hasAnyTag ? { ...name, digest } : { ...name, tag }
 }
 
 function wholePart(part: ImagePart, bytes: Uint8Array): Uint8Array {
