@@ -48,6 +48,8 @@ interface Entry extends RunGate {
   isOpen: boolean
   /** it has run at some time */
   begun: boolean
+  /** and not only waited for a sandbox: it keeps its memory while it is suspended */
+  hadSlot: boolean
   /** its gate is shut for an older task, and not by the owner */
   isDisplaced: boolean
   /** total time of its earlier suspensions */
@@ -83,7 +85,7 @@ export interface Pass {
 
 /**
  * Decides which tasks run while the machine's owner allows fewer than there are slots. The oldest go on. The youngest
- * are suspended, and end when that takes too long.
+ * are suspended, and end when that takes too long, or an older one gets their memory.
  */
 export class Admission {
   readonly #slots: number
@@ -156,6 +158,7 @@ export class Admission {
       needs,
       isOpen: true,
       begun: false,
+      hadSlot: false,
       isDisplaced: false,
       suspendedMs: 0,
       suspendedSinceMs: undefined,
@@ -193,6 +196,7 @@ export class Admission {
     for (const entry of this.#inSlots) entry.slotMs += now - this.#countedAtMs
     this.#countedAtMs = now
     const open = [...this.#entries].filter(({ needs, isOpen }) => needs !== undefined && isOpen)
+    for (const entry of open.slice(0, this.#slots)) entry.hadSlot = true
     // the others may be waiting for its GPU
     const withGpu = open.find(({ needs }) => needs?.hasGpus === true)
     this.#inSlots = open.filter(entry => entry.needs?.hasGpus !== true || entry === withGpu).slice(0, this.#slots)
@@ -225,6 +229,16 @@ export class Admission {
       this.#setOpen(entry, fits)
       // else it would wait until the owner lends more, and keep its place from others
       if (!isLent && !entry.begun) this.#giveUp(entry)
+    }
+    this.#endDisplaced(memoryMiB - memory)
+  }
+
+  /** Else a coordinator could have one task after the other fill all memory that is lent, and be suspended with it. */
+  #endDisplaced(leftMiB: number): void {
+    for (const entry of this.#entries) {
+      if (!entry.isDisplaced || !entry.hadSlot) continue
+      leftMiB -= entry.needs?.memoryMiB ?? 0
+      if (leftMiB < 0) this.#giveUp(entry)
     }
   }
 
@@ -288,7 +302,7 @@ export class Admission {
   }
 
   #giveUp(entry: Entry): void {
-    if (entry.isDisplaced) entry.why ??= reason('BUSY', 'an older task has needed its place for too long')
+    if (entry.isDisplaced) entry.why ??= reason('BUSY', 'an older task needs its place')
     entry.why ??= this.#admitted.reason ?? reason('MACHINE_IN_USE', 'its owner lends less of the machine')
     entry.givesUp.abort(new NightshiftError('NS_E_ABORTED', `given back: ${entry.why.text}`))
   }

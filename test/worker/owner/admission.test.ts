@@ -32,6 +32,19 @@ describe('what an owner admits', () => {
     expect(passes.map(({ gate }) => gate.isOpen)).toEqual([true, false, true])
   })
 
+  it('ends a task at once whose memory an older one gets, but none that has only waited for a sandbox', () => {
+    const admission = new Admission(4, ALL)
+    const [small, large, running] = [512, 4096, 3584].map(memory => admission.enter(wasm(memory)))
+    small?.leave()
+    expect([large?.gate.isOpen, running?.givesUp.aborted]).toEqual([true, true])
+    expect(running?.why()).toMatchObject({ code: 'BUSY' })
+
+    const full = new Admission(4, ALL)
+    const passes = [...Array<number>(8).fill(1024), 4096].map(memory => full.enter(wasm(memory)))
+    expect(passes.filter(({ givesUp }) => givesUp.aborted)).toEqual([])
+    for (const { leave } of passes) leave()
+  })
+
   it('gives back at once what needs more memory than is lent: it would keep its place from others without end', () => {
     const admission = new Admission(4, { ...ALL, memoryMiB: 1500 })
     const [tooLarge, other] = [admission.enter(wasm(1600)), admission.enter(wasm(1000))]
@@ -248,8 +261,9 @@ describe('a worker whose owner paused it', () => {
     const [small, large] = [stores.admission.enter(wasm(512)), stores.admission.enter(wasm(2048))]
     onTestFinished(large.leave)
     stores.app = async (_, { signal }) => {
+      const ended = once(signal, 'abort')
       small.leave()
-      await once(signal, 'abort')
+      await ended
       return {}
     }
     const usage = { wallMs: 3_600_000, cpuMs: 0, peakMemoryBytes: 0 }
