@@ -11,6 +11,9 @@ import type { FileContent, Random } from './services.ts'
 /** How an app is kept away from the machine, strongest first. */
 export type Isolation = 'container' | 'namespaces' | 'process'
 
+/** Memory of an app that asks for less, or for none. Its interpreter can take as much again. */
+export const LEAST_MEMORY_MIB = 512
+
 /** Bounds of one task. The executor enforces them while the task runs. */
 export interface Limits {
   readonly wallMs: number

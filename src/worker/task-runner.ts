@@ -10,6 +10,7 @@ import {
   type Executor,
   type HostTask,
   type InputFile,
+  LEAST_MEMORY_MIB,
   type LogStream,
   type TaskIo,
   taskId,
@@ -203,7 +204,8 @@ export class TaskRunner {
     const { cores } = container ?? host ?? {}
     const { gpus = 0 } = container ?? {}
     const hasGpus = (typeof gpus === 'number' ? gpus : gpus.length) > 0
-    const pass = admission.enter({ platform, memoryMiB: limits.memoryMiB, cores, hasGpus })
+    const memoryMiB = Math.max(LEAST_MEMORY_MIB, limits.memoryMiB)
+    const pass = admission.enter({ platform, memoryMiB, cores, hasGpus })
     const either = AbortSignal.any([signal, pass.givesUp])
     try {
       await opened(pass.gate, either)

@@ -2,7 +2,14 @@ import { type Block, type Manifest, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { type ContainerTask, type HostTask, type Limits, ranOf, type TaskSpec } from '../../model/task.ts'
+import {
+  type ContainerTask,
+  type HostTask,
+  LEAST_MEMORY_MIB,
+  type Limits,
+  ranOf,
+  type TaskSpec
+} from '../../model/task.ts'
 import type { Attestation } from '../../verification/commitment.ts'
 import { type Found, idOf } from '../job-state.ts'
 
@@ -93,11 +100,8 @@ export function attestationOf(
   }
 }
 
-/** Memory of an app that asks for less, or for none. */
-const DEFAULT_MEMORY_MIB = 512
-
 export function appMemoryMiB({ manifest }: Block): number {
-  return Math.max(DEFAULT_MEMORY_MIB, Math.ceil((manifest.device_requirements.min_memory ?? 0) * 1024))
+  return Math.max(LEAST_MEMORY_MIB, Math.ceil((manifest.device_requirements.min_memory ?? 0) * 1024))
 }
 
 /** The limits of one run of the job's app, wherever it runs. */

@@ -229,6 +229,14 @@ describe('what an owner admits', () => {
   })
 })
 
+it('counts a task with next to no memory as a usual one, as its interpreter can take that much', async () => {
+  const stores = await TwoStores.open()
+  onTestFinished(async () => await stores.close())
+  const enter = vi.spyOn(stores.admission, 'enter')
+  await stores.run(await stores.attempt(0, await stores.spec({}, { memoryMiB: 1 })))
+  expect(enter).toHaveBeenCalledWith(expect.objectContaining({ memoryMiB: 512 }))
+})
+
 describe('a worker whose owner paused it', () => {
   let stores: TwoStores
   beforeEach(async () => {
