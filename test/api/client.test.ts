@@ -57,6 +57,13 @@ describe('what answers in the place of a coordinator', () => {
     })
   })
 
+  it('cannot end a command without a word by changing the protocol', async () => {
+    const client = await clientOf((_request, response) => {
+      response.writeHead(101, { connection: 'upgrade', upgrade: 'other' }).end()
+    })
+    await expect(client.get('/v1/computing/status')).rejects.toMatchObject({ code: 'NS_E_PROTOCOL' })
+  })
+
   it('cannot have a program save a result outside of its folder', async () => {
     const { url } = await clientOf((_request, response) => {
       response.end('{"results":[{"name":"../.bashrc","size":"1","sha256":""}]}')

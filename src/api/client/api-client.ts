@@ -228,6 +228,11 @@ async function sent(
       ...(signal === undefined ? {} : { signal })
     })
     request.once('response', resolve)
+    // without a listener there would be neither an answer nor an error
+    request.once('upgrade', (_, socket) => {
+      socket.destroy()
+      reject(strange(`101 to ${method} ${path}`))
+    })
     // an error after the answer has begun is met by the reader of its body
     request.on('error', reject)
     if (silenceMs !== undefined)
