@@ -48,6 +48,8 @@ const REMEMBERED_ATTEMPTS = 200
 const DECAY_MS = 30 * 24 * 3600 * 1000
 /** Apps remembered per worker, the latest ones. */
 const REMEMBERED_APPS = 32
+/** And of the older ones, those with most passes: else tiny jobs of a member would undo all that it has proven. */
+const REMEMBERED_BEST_APPS = 16
 /** Members whose accusations are remembered per worker, the latest ones. */
 const REMEMBERED_MEMBERS = 16
 /** Verified results that count as one pass on a host that was caught. */
@@ -79,10 +81,12 @@ export function withPass(reputation: WorkerReputation, app: string, at: number):
 }
 
 function withPasses(reputation: WorkerReputation, app: string, passes: number, at: number): WorkerReputation {
-  const apps = Object.entries({ ...reputation.apps, [app]: { passes, at } })
-    .sort(([, a], [, b]) => b.at - a.at)
-    .slice(0, REMEMBERED_APPS)
-  return { ...reputation, apps: Object.fromEntries(apps) }
+  const latest = Object.entries({ ...reputation.apps, [app]: { passes, at } }).sort(([, a], [, b]) => b.at - a.at)
+  const best = latest
+    .splice(REMEMBERED_APPS)
+    .sort(([a], [b]) => passesOf(reputation, b, at) - passesOf(reputation, a, at))
+    .slice(0, REMEMBERED_BEST_APPS)
+  return { ...reputation, apps: Object.fromEntries([...latest, ...best]) }
 }
 
 /** The worker has to prove itself for this app again. */

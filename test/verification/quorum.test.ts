@@ -9,6 +9,7 @@ import {
   circuitOf,
   isBanned,
   newWorkerReputation,
+  passesOf,
   STRIKE_WINDOW_MS,
   withNodeFailure,
   withPass,
@@ -75,6 +76,13 @@ describe('reputation', () => {
     expect(isBanned(once, 1000)).toBe(false)
     expect(isBanned(withStrike(once, 2000), 2000)).toBe(true)
     expect(isBanned(withStrike(once, 2000 + STRIKE_WINDOW_MS), 2000 + STRIKE_WINDOW_MS)).toBe(false)
+  })
+
+  it('keeps what a worker has proven, however many small apps it runs, and stays small', () => {
+    let reputation = withPass(withPass(newWorkerReputation('g'), 'proven', 1), 'proven', 2)
+    for (let app = 0; app < 200; app++) reputation = withPass(reputation, `app ${app}`, 3 + app)
+    expect([passesOf(reputation, 'proven', 300), passesOf(reputation, 'app 199', 300)]).toEqual([2, 1])
+    expect(Object.keys(reputation.apps).length).toBeLessThan(50)
   })
 
   it('bans for the jobs of others only when an app of the owner says so too', () => {
