@@ -4,7 +4,7 @@ import type { ByteRange } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { BlobRef, BorrowingStore, FileContent, Store } from '../model/services.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
-import { fileBytes } from '../util/files/other-users.ts'
+import { fileBytes, openToOthers } from '../util/files/other-users.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
 import { BORROWED, type Borrowed, type LentFile } from '../coordinator/tables.ts'
 
@@ -69,7 +69,19 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     if (borrowed === undefined || !('name' in borrowed) || (await this.#blobs.has(sha256))) {
       if (borrowed !== undefined) await this.copy(sha256)
       yield* this.#blobs.open(sha256, range)
-    } else yield* this.#read(borrowed, range)
+      return
+    }
+    let start = range?.start ?? 0
+    try {
+      for await (const bytes of this.#read(borrowed, range)) {
+        start += bytes.length
+        yield bytes
+      }
+    } catch (error) {
+      // the file goes as soon as it is copied, whoever still reads it
+      if (this.#borrowed.has(sha256) || !(await this.#blobs.has(sha256))) throw error
+      yield* this.#blobs.open(sha256, { ...range, start })
+    }
   }
 
   async content(sha256: string): Promise<FileContent> {
@@ -173,6 +185,8 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   async #changeOf({ name, size, path, changed }: LentFile): Promise<string | undefined> {
     const place = join(this.#options.dir, name)
     try {
+      // in /tmp they can make a file of the same name, size and time once its owner has removed it
+      if ((await openToOthers(place)) !== undefined) return `${path} can be changed by another user now`
       await access(place, constants.R_OK)
       const now = await stat(place, { bigint: true })
       if (now.isFile() && now.size === BigInt(size) && String(now.mtimeNs) === changed) return undefined

@@ -103,6 +103,16 @@ it('copies what somebody needs as a file at once, and once', async () => {
   expect(await readdir(join(dir, 'lent'))).toEqual([])
 })
 
+it('a file that is copied while it is read is read to its end', async () => {
+  const { sha256 } = await lend()
+  const read: Uint8Array[] = []
+  for await (const bytes of content.open(sha256)) {
+    read.push(bytes)
+    await content.copy(sha256)
+  }
+  expect(Buffer.concat(read).equals(BYTES)).toBe(true)
+})
+
 it.each([false, true])('never gives out a file that was changed in place, its time put back: %s', async isHidden => {
   // a time that can be put back exactly
   const then = 1_000_000_000
@@ -141,5 +151,19 @@ it.runIf(process.getuid?.() === 0)('reads no file of its user that another one h
   await lchown(join(dir, 'theirs'), 65534, 65534)
   await rm(join(dir, 'lent', name))
   await symlink(join(dir, 'theirs'), join(dir, 'lent', name))
+  await expect(bytesOf(content.open(ref.sha256))).rejects.toThrow(/another user/)
+})
+
+it.runIf(process.getuid?.() === 0)('nor a file that they made under its name, as they can in /tmp', async () => {
+  const then = 1_000_000_000
+  await utimes(path, then, then)
+  const [name, ref] = [randomUUID(), refOf(BYTES)]
+  await symlink(path, join(dir, 'lent', name))
+  await content.lend(name, { ...ref, path, changed: await changed() })
+  await rm(path)
+  await writeFile(path, randomBytes(BYTES.length))
+  await utimes(path, then, then)
+  await lchown(path, 65534, 65534)
+  expect(await content.has(ref.sha256)).toBe(false)
   await expect(bytesOf(content.open(ref.sha256))).rejects.toThrow(/another user/)
 })
