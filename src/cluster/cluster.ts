@@ -84,7 +84,9 @@ const OWN_NAMES = /^(coordinator|workers?-[\d-]+|logs|network\.key|cluster\.json
 
 /** The folder goes as a whole with the cluster, and when its first start fails. */
 async function checkFolder(dir: string): Promise<void> {
-  const other = (await readdir(dir).catch((): string[] => [])).find(name => !OWN_NAMES.test(name))
+  const names = await readdir(dir).catch((): string[] => [])
+  // the key is made first: without it a "coordinator" there is a real one, with its ledger
+  const other = names.find(name => !OWN_NAMES.test(name) || !names.includes('network.key'))
   if (other === undefined) return
   throw new NightshiftError('NS_E_USAGE', `${dir} has ${other}, which would be removed together with the cluster`, {
     remedy: 'name a folder that is empty or does not exist'

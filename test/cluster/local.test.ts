@@ -62,6 +62,12 @@ it('a folder with other files is no place for a cluster, which would be removed 
   expect(await readCluster(other)).toMatchObject({ dir: other })
 })
 
+it('nor is one with the folder of a coordinator that no cluster has made', async () => {
+  const dir = await folder({ 'coordinator/identity.key': 'damaged, so that no node starts' })
+  await expect(clusterUp({ dir, workers: 1, liars: 0, slow: 0 })).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect(existsSync(join(dir, 'coordinator/identity.key'))).toBe(true)
+})
+
 it.runIf(process.getuid?.() === 0)('another user does not say which processes are ended with a cluster', async () => {
   const dir = await folder({ 'cluster.json': { workers: [] } })
   await chown(join(dir, 'cluster.json'), 65_534, 65_534)
