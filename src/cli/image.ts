@@ -4,6 +4,7 @@ import type { Command } from 'commander'
 import type { ApiClient } from '../api/client/api-client.ts'
 import { findCoordinator } from '../api/client/connect.ts'
 import type { Nightshift } from '../api/client/nightshift.ts'
+import { checkNoLink } from '../api/client/sent-files.ts'
 import type { ImageView } from '../api/routes/images.ts'
 import { readBlock } from '../blocks/block-folder.ts'
 import { type BuiltImage, ImageBuilder } from '../images/recipes/image-builder.ts'
@@ -131,6 +132,8 @@ async function build(dir: string, command: BuildCommand): Promise<number> {
   const name = command.name ?? (await readBlock(dir)).block.manifest.platform_config.container
   if (name === undefined)
     throw new NightshiftError('NS_E_USAGE', 'the image has no name', { remedy: 'name it with --name' })
+  // workers get it only for a block that its user trusts
+  if (command.out === undefined) await checkNoLink(await findCoordinator(command.data), dir, 'local')
   const leaving = new Leaving()
   try {
     const { id, bytes, archive } = await makeImage(name, recipe, leaving.signal)

@@ -6,8 +6,10 @@ import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { sentBlock, sentFiles } from '../../src/api/client/sent-files.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { provideImage } from '../../src/cli/map/manifest.ts'
+import { runCommand } from '../../src/cli/program.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
+import { logInElsewhere } from '../support/login-elsewhere.ts'
 
 it('machines of others get no hidden file by a link that came with the folder', async () => {
   const dir = join(await folder({ '.a/b/data/a.txt': 'a', '.a/b/.env': 'KEY=1', '.a/b/.keys/id': 'key' }), '.a/b')
@@ -37,8 +39,8 @@ it('nor what the name of the input leads to by such a link', async () => {
   expect((await send('../letters', 'mine', false)).sent).toHaveLength(1)
 })
 
-it('nor an app of the user to which such a link leads', async () => {
-  const manifest = { name: 'mine', version: '1.0', platform: 'python-wasm' }
+it.each(['app', 'partitioner'])('nor any %s of the user to which such a link leads', async type => {
+  const manifest = { name: 'mine', version: '1.0', type, platform: 'python-wasm' }
   const app = join(await folder(), 'demo')
   await symlink(await folder({ 'manifest.json': manifest, 'app/main.py': '' }), app)
   const send = async (isElsewhere: boolean) =>
@@ -52,6 +54,16 @@ it('nor an image that map makes of such a folder', async () => {
   await symlink(await folder(), image)
   const provided = provideImage({ isElsewhere: true } as Nightshift, image, new AbortController().signal, 'open')
   await expect(provided).rejects.toThrow('by a link')
+})
+
+it('nor one that "image build" makes of it', async () => {
+  await logInElsewhere(() => '{}')
+  const image = join(await folder(), 'tools')
+  await symlink(await folder({ 'image.json': {} }), image)
+  const said = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  onTestFinished(() => said.mockRestore())
+  await runCommand(['', '', 'image', 'build', image, '--name', 'a'])
+  expect(said).toHaveBeenCalledWith(expect.stringContaining('by a link'))
 })
 
 it("a home that is a link is no stranger's", async () => {

@@ -64,8 +64,8 @@ export async function sentBlock(
   folder: BlockFolder,
   { trust, withHidden }: Omit<SendOptions, 'input'>
 ): Promise<{ readonly sent: BlockFolder; readonly leftOut: readonly FileRef[] }> {
-  // workers get no engine
-  if (folder.block.manifest.type === 'app') await checkNoLink(client, folder.dir, trust)
+  // workers get no engine, but a coordinator of others does
+  await checkNoLink(client, folder.dir, folder.block.manifest.type === 'app' ? trust : 'local')
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
   for (const file of folder.block.files)
