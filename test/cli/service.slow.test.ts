@@ -1,9 +1,9 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { chmod, mkdir, readFile, stat, writeFile } from 'node:fs/promises'
+import { chmod, copyFile, mkdir, readFile, stat, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { describe, expect, it, onTestFinished } from 'vitest'
@@ -203,8 +203,20 @@ exit 0
       journalctl: '#!/bin/sh\ncat "$(dirname "$0")/log"\n'
     })
     for (const program of ['systemctl', 'journalctl']) await chmod(join(dir, program), 0o755)
-    return { dir, env: { XDG_CONFIG_HOME: dir, NIGHTSHIFT_DATA: dir, PATH: `${dir}:${process.env['PATH'] ?? ''}` } }
+    const env = { XDG_CONFIG_HOME: dir, NIGHTSHIFT_DATA: dir, PATH: `${dir}:${process.env['PATH'] ?? ''}` }
+    // the checkout may be in /tmp
+    return { dir, env: { ...env, NIGHTSHIFT_TEAM_FOLDERS: '/' } }
   }
+
+  it('installs no program below a folder like /tmp, where another user can make it again after a reboot', async () => {
+    const { dir, env } = await systemdThatSays('failed failed 0 0')
+    const node = join(await folder(), 'node')
+    await chmod(dirname(node), 0o1777)
+    await copyFile(process.execPath, node)
+    const options = { env: { ...process.env, ...env, NIGHTSHIFT_TEAM_FOLDERS: '' } }
+    await expect(run(node, [MAIN, 'service', 'install', 'worker'], options)).rejects.toThrow('NS_E_PATH_UNSAFE')
+    expect(existsSync(join(dir, 'systemd'))).toBe(false)
+  }, 120_000)
 
   it('does not start a service whose data folder another node uses, and says which', async () => {
     const { dir, env } = await systemdThatSays('inactive dead 0 0')

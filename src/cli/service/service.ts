@@ -8,9 +8,9 @@ import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
-import { checkNoTeamFolder, TEAM_FOLDERS } from '../../util/files/private-folder.ts'
+import { checkLasting, checkNoTeamFolder, TEAM_FOLDERS } from '../../util/files/private-folder.ts'
 import { cacheFolder, dataFolder, foldersByVariable } from '../../util/paths.ts'
-import { builtProgram } from '../../util/program-files.ts'
+import { builtProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
 import { replaceFile } from '../../util/files/replace-file.ts'
 import { logLineText } from '../../util/terminal-text.ts'
 import { addCommand, type Run, wholeIn } from '../options.ts'
@@ -99,6 +99,7 @@ async function installRole(role: ServiceRole, given: readonly string[], command:
     return EXIT.done
   }
   await manager.check()
+  for (const program of [process.execPath, PROGRAM_FOLDER]) await checkLasting(program)
   const dataDir = dataFolderIn(spec.command, role)
   // a node that was started in the background goes on as the service
   if ((await readOwnCluster(dataDir)) !== undefined && (await otherHolder(role, dataDir, await manager.state(role))))

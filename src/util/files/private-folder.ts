@@ -3,7 +3,7 @@ import { homedir } from 'node:os'
 import { delimiter, dirname, isAbsolute, join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder, privateFolders } from '../paths.ts'
-import { checkOwner, folderContains, isFreeForAll, isShared } from './other-users.ts'
+import { ALL_WRITE, checkOwner, folderContains, isFreeForAll, isShared } from './other-users.ts'
 import { teamFoldersAlong } from './team-folders.ts'
 
 /**
@@ -46,15 +46,34 @@ export const TEAM_FOLDERS = 'NIGHTSHIFT_TEAM_FOLDERS'
 
 /** @throws NS_E_PATH_UNSAFE where others could swap it at any time: settings name programs, and a cache has some */
 export async function checkNoTeamFolder(path: string): Promise<void> {
-  const named = (process.env[TEAM_FOLDERS] ?? '').split(delimiter).filter(isAbsolute)
-  const allowed = await Promise.all(named.map(async folder => await realpath(folder).catch(() => folder)))
-  const open = (await teamFoldersAlong(path)).find(folder => !allowed.some(above => folderContains(above, folder)))
+  const open = await firstUntrusted(await teamFoldersAlong(path))
   if (open === undefined) return
   throw new NightshiftError(
     'NS_E_PATH_UNSAFE',
     `other users may write to ${open}, so they could change ${path} and run programs as you`,
     { remedy: `choose another folder, close it with "chmod go-w", or trust them with ${TEAM_FOLDERS}=${open}` }
   )
+}
+
+async function firstUntrusted(folders: readonly string[]): Promise<string | undefined> {
+  const named = (process.env[TEAM_FOLDERS] ?? '').split(delimiter).filter(isAbsolute)
+  const allowed = await Promise.all(named.map(async folder => await realpath(folder).catch(() => folder)))
+  return folders.find(folder => !allowed.some(above => folderContains(above, folder)))
+}
+
+/**
+ * For the real path of a program that starts by itself from now on.
+ * @throws NS_E_PATH_UNSAFE below a folder like /tmp: once that is emptied, any user can put theirs under this name
+ */
+export async function checkLasting(program: string): Promise<void> {
+  for (let at = dirname(program); at !== dirname(at); at = dirname(at)) {
+    const info = await stat(at)
+    // the store of Nix is shared with a group
+    if (!isShared(info) || (info.mode & ALL_WRITE) === 0 || (await firstUntrusted([at])) === undefined) continue
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `once ${at} is emptied, any user could make ${program} again`, {
+      remedy: `install it in another folder, or trust all users with ${TEAM_FOLDERS}=${at}`
+    })
+  }
 }
 
 /** Settings of another user would be followed, and a database in their folder be theirs to read. */
