@@ -43,10 +43,9 @@ import { archiveFolders, openJournalArchive } from '../storage/journal-archive.t
 import { DiskReserve } from '../util/files/disk-reserve.ts'
 import type { Logger } from '../util/logger.ts'
 import { lentFolder } from '../util/paths.ts'
-import { privateFolder } from '../util/files/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import { BorrowedContent } from './borrowed-content.ts'
-import { openNodeBlobs, openNodeStore, tellingOfDamage, wrongLedger } from './data-folder.ts'
+import { claimDataFolder, openNodeBlobs, openNodeStore, tellingOfDamage, wrongLedger } from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop, type TurnHook } from './event-loop.ts'
 import { type Beside, type OwnCluster } from './own-cluster.ts'
@@ -125,7 +124,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
   const containerOptions = options.containers ?? NO_CONTAINERS
   const opened = new ResourceStack(log)
   try {
-    await privateFolder(dataDir)
+    await claimDataFolder(dataDir)
     const identity = await loadIdentity(dataDir)
     holdPrograms()
     // tried while the ledger is read back; a failure is thrown where it is awaited

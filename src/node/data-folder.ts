@@ -1,4 +1,4 @@
-import { lstat, readdir, realpath } from 'node:fs/promises'
+import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { Store } from '../model/services.ts'
@@ -6,12 +6,24 @@ import type { Identity } from '../network/identity.ts'
 import { openBlobStore } from '../storage/blob-store.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
 import { isFreeForAll, ownText } from '../util/files/other-users.ts'
-import { checkNoTeamFolder, checkOwnFolder } from '../util/files/private-folder.ts'
+import { checkNoTeamFolder, checkOwnFolder, privateFolder } from '../util/files/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
 
 /** Where in its data folder a node keeps its database, and the second copy of it. */
 export function storeFolders(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
   return { dir: join(dataDir, 'state'), mirrorDir: join(dataDir, 'mirror') }
+}
+
+/**
+ * To be called before a node starts.
+ * @throws as `privateFolder`, and NS_E_PATH_UNSAFE where a folder in it is a link to one that others can change
+ */
+export async function claimDataFolder(dataDir: string): Promise<void> {
+  await privateFolder(dataDir)
+  for (const entry of await readdir(dataDir, { withFileTypes: true })) {
+    const path = join(dataDir, entry.name)
+    if (entry.isSymbolicLink() && (await stat(path).catch(() => undefined))?.isFile() !== true) await checkPlace(path)
+  }
 }
 
 /**
@@ -80,8 +92,6 @@ export async function openNodeStore(
   log: Logger,
   options: { readonly snapshotBytes?: number; readonly signal?: AbortSignal } = {}
 ): Promise<Store> {
-  // each may be a link, as to a second disk
-  for (const dir of Object.values(storeFolders(dataDir))) await checkPlace(dir)
   return await openDurableStore({
     ...storeFolders(dataDir),
     ...options,

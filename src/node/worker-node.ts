@@ -22,7 +22,6 @@ import type { PeerIntroduction, Transport, UnreachedPeer } from '../protocol/tra
 import { ContentLocks } from '../storage/content-locks.ts'
 import { GivenContent } from '../storage/given-content.ts'
 import { deadline } from '../util/deadline.ts'
-import { privateFolder } from '../util/files/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import { neededContent } from '../worker/attempts.ts'
 import { type AuctionView, viewAuctions } from '../worker/auction-history.ts'
@@ -43,7 +42,7 @@ import {
 import { loadWorker, type Offered, type WorkerEvent, WorkerTurn } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../worker/worker.ts'
-import { openNodeBlobs, openNodeStore } from './data-folder.ts'
+import { claimDataFolder, openNodeBlobs, openNodeStore } from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop } from './event-loop.ts'
 import { lendable, MachineWatch, ownNumericClass, readMeasured, ToolsWatch } from './machine-watch.ts'
@@ -110,7 +109,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
   const opened = new ResourceStack(log)
   try {
     const isolation = await isolationFor(options)
-    await privateFolder(dataDir)
+    await claimDataFolder(dataDir)
     const identity = await loadIdentity(dataDir)
     const closing = new AbortController()
     const { signal } = closing

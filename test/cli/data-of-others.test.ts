@@ -2,9 +2,8 @@ import { chmod, chown, copyFile, mkdir, readdir, readFile, rename, rm, stat, sym
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
-import { checkDataFolder, openNodeStore, storeFolders } from '../../src/node/data-folder.ts'
+import { checkDataFolder, claimDataFolder, storeFolders } from '../../src/node/data-folder.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
-import { createLogger } from '../../src/util/logger.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 
@@ -82,7 +81,13 @@ it.each(['state', 'mirror'])("no %s is opened that a link has in a team's folder
   const { data, disk } = await linkedData(name, 0o777)
   const refusal = `other users may write to ${disk},`
   await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
-  await expect(openNodeStore(data, await loadIdentity(data), createLogger('silent', {}))).rejects.toThrow(refusal)
+  await expect(claimDataFolder(data)).rejects.toThrow(refusal)
+})
+
+it('nor does a node start whose content, or any other folder, is linked to there', async () => {
+  const [disk, data] = [await folder({ 'blobs/notes': '' }), await dataFolder()]
+  await Promise.all([chmod(disk, 0o777), symlink(join(disk, 'blobs'), join(data, 'blobs'))])
+  await expect(claimDataFolder(data)).rejects.toThrow(`other users may write to ${disk},`)
 })
 
 it.runIf(process.getuid?.() === 0)(
@@ -93,6 +98,6 @@ it.runIf(process.getuid?.() === 0)(
     await chown(join(disk, 'mirror'), 54321, 54321)
     const refusal = `${join(disk, 'mirror')} belongs to another user`
     await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
-    await expect(openNodeStore(data, await loadIdentity(data), createLogger('silent', {}))).rejects.toThrow(refusal)
+    await expect(claimDataFolder(data)).rejects.toThrow(refusal)
   }
 )
