@@ -1,11 +1,11 @@
 import { lstat, readdir } from 'node:fs/promises'
-import { delimiter, isAbsolute } from 'node:path'
 import { Command, CommanderError } from 'commander'
 import { errorView, NightshiftError } from '../model/errors.ts'
 import { claimOwnFolders, enterCurrentFolder } from '../util/files/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson } from './output.ts'
+import { searchNoCurrentFolder } from './search-path.ts'
 
 /** A file that defines one noun of the command line, and does what its commands say. */
 interface CommandFile {
@@ -89,17 +89,6 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
       printJson({ error: errorView(new NightshiftError('NS_E_USAGE', error.message.replace(/^error: /, ''))) })
     return EXIT.usage
   }
-}
-
-/**
- * A PATH that ends with a colon names the current folder, which may be a stranger's. Its user may never notice that,
- * but commands and their nodes look for programs that most machines lack, such as nvidia-smi.
- */
-function searchNoCurrentFolder(): void {
-  const folders = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute)
-  // an empty one names it too
-  if (folders.length === 0) delete process.env['PATH']
-  else process.env['PATH'] = folders.join(delimiter)
 }
 
 /**

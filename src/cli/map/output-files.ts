@@ -9,6 +9,7 @@ import { withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew } from '../../util/files/replace-file.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { folderBelow, freeName, obeyedIn, unfinishedName } from '../job/result-folder.ts'
+import { shellSearchesHere } from '../search-path.ts'
 import type { PlacedFiles } from './record.ts'
 
 /** Has the files of others that no command names. Python cannot import from a folder of this name. */
@@ -105,7 +106,9 @@ export class OutputFiles {
     }
     checkStaysInside(path)
     if (isUnnamed) this.unnamed.push(path)
-    await this.#write(client, file, placed, { ...from, byOthers }, signal)
+    // each word of the command names a file, so theirs could run in the place of "cat"
+    const isProgram = from.isProgram && !(byOthers && shellSearchesHere())
+    await this.#write(client, file, placed, { ...from, byOthers, isProgram }, signal)
   }
 
   /** Removes the files of a result that has proved wrong. Those that were changed since stay. */

@@ -11,6 +11,7 @@ import { ApiClient } from '../../../src/api/client/api-client.ts'
 import { namedPaths } from '../../../src/cli/map/named-paths.ts'
 import { OutputFiles } from '../../../src/cli/map/output-files.ts'
 import { PlacedFiles } from '../../../src/cli/map/record.ts'
+import { searchNoCurrentFolder } from '../../../src/cli/search-path.ts'
 
 let data: string
 let dir: string
@@ -166,6 +167,20 @@ it('of two commands none takes the place of what the other left, however it spel
   expect((await readdir(dir)).sort()).toEqual(['out.txt', 'out_2.txt'])
   expect(await readFile(join(dir, 'out.txt'), 'utf8')).toBe('first')
 })
+
+it.each([
+  [':/usr/bin', true, false],
+  [':/usr/bin', false, true],
+  ['/usr/bin', true, true]
+])(
+  'with the PATH %s, and by others: %s, a file named like a word of the command runs: %s',
+  async (path, byOthers, runs) => {
+    vi.stubEnv('PATH', path)
+    searchNoCurrentFolder()
+    await leave(['cat'], 'theirs', byOthers)
+    expect(((await stat(join(dir, 'cat'))).mode & 0o111) !== 0).toBe(runs)
+  }
+)
 
 it('follows no path that is longer than any can be', async () => {
   await expect(leave([`${'a/'.repeat(2100)}x`], 'theirs', true)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
