@@ -1,6 +1,7 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { openScratch } from '../../src/execution/containers/workspace.ts'
 import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
 import { HOST_TAG } from '../../src/util/files/work-folder.ts'
 import { scratch } from './support/tasks.ts'
@@ -21,3 +22,9 @@ test.runIf(process.platform === 'linux')(
     expect(log).toHaveBeenCalledWith(expect.stringContaining('could not be removed'))
   }
 )
+
+test('no other user passes the folder of containers, which may be a link to an open disk', async () => {
+  const dir = scratch()
+  await openScratch(dir, statSync(dir))
+  expect(statSync(dir).mode & 0o077).toBe(0)
+})

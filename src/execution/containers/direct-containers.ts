@@ -85,10 +85,10 @@ export class DirectContainers {
       throw new NightshiftError('NS_E_PLATFORM', 'this machine has neither bubblewrap nor a container engine', {
         remedy: 'install the package "bubblewrap", Docker or Podman'
       })
-    await mkdir(scratchDir, { recursive: true, mode: 0o711 })
+    await mkdir(scratchDir, { recursive: true, mode: 0o700 })
     const shared = await openSharedFolder(scratchDir)
     try {
-      const areas = await openScratch(shared.path, OWNER)
+      const areas = await openScratch(shared.path, OWNER, isRoot ? OWNER.gid : undefined)
       const store = await FolderImageStore.open(join(shared.path, IMAGES_FOLDER))
       return new DirectContainers(options, {
         shared,
@@ -221,7 +221,6 @@ const SHARED_PATHS = '/run/nightshift-containers'
  * folder gets a second path, which only their group may follow.
  */
 async function openSharedFolder(scratchDir: string): Promise<SharedFolder> {
-  await chmod(scratchDir, 0o711)
   if (!isRoot) return { path: scratchDir, close: () => Promise.resolve() }
   await mkdir(SHARED_PATHS, { recursive: true, mode: 0o710 })
   // the list of processes names these folders to every user of the machine

@@ -1,4 +1,4 @@
-import { chmod, readdir, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
@@ -19,9 +19,15 @@ import { removeLeftSelfTests } from './self-test.ts'
 /** Where containers write, in their folder. */
 export const RESULTS_FOLDER = 'results'
 
-/** Removes what an earlier process left in the folder of containers, except images. Makes one for results in it. */
-export async function openScratch(dir: string, owner: Owner): Promise<ResultAreas> {
-  await passableFolder(dir)
+/**
+ * Removes what an earlier process left in the folder of containers, except images. Makes one for results in it.
+ * @param group the only one that may pass it
+ */
+export async function openScratch(dir: string, owner: Owner, group?: number): Promise<ResultAreas> {
+  await mkdir(dir, { recursive: true })
+  // it may be a link to an open disk, and the list of processes names the folders of tasks
+  if (group !== undefined) await chown(dir, -1, group)
+  await chmod(dir, group === undefined ? 0o700 : 0o710)
   for (const name of await readdir(dir)) if (name !== IMAGES_FOLDER) await removeTree(join(dir, name))
   const results = join(dir, RESULTS_FOLDER)
   await passableFolder(results)
