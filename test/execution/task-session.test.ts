@@ -2,9 +2,11 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { FILE_HEADER, FRAME, FRAME_MAX } from '../../src/execution/runner/messages.ts'
 import { ResultStream } from '../../src/execution/sandbox/result-stream.ts'
+import { FrameDecoder } from '../../src/execution/sandbox/runner-frames.ts'
 import { RunnerProcess } from '../../src/execution/sandbox/runner-process.ts'
 import { TaskSession } from '../../src/execution/sandbox/task-session.ts'
 import type { TaskIo } from '../../src/model/task.ts'
+import { heapBytes } from '../support/memory.ts'
 import { pythonTask } from './support/tasks.ts'
 
 function startShell(script: string): RunnerProcess {
@@ -111,6 +113,18 @@ time.sleep(60)`
     session.onFrame(FRAME.file, file('a', 1, 'x'))
     await session.finish()
     expect(kept).toEqual([1])
+  })
+
+  it('takes little memory of its node with a frame that comes byte by byte', () => {
+    const [decoder, onFrame] = [new FrameDecoder(), vi.fn()]
+    const head = Buffer.from([0, 0, 0, 0, FRAME.data])
+    head.writeUInt32LE(FRAME_MAX)
+    decoder.push(head, onFrame)
+    const before = heapBytes()
+    for (let i = 1; i < FRAME_MAX; i++) decoder.push(Buffer.from('x'), onFrame)
+    expect(heapBytes() - before).toBeLessThan(16 * FRAME_MAX)
+    decoder.push(Buffer.from('x'), onFrame)
+    expect(onFrame.mock.calls.map(([, payload]) => String(payload))).toEqual(['x'.repeat(FRAME_MAX)])
   })
 
   it('stays stopped for its next task when the one before is finished', async () => {

@@ -1,6 +1,7 @@
 import { NightshiftError } from '../../model/errors.ts'
 import { pathProblem } from '../../model/paths.ts'
 import type { InputFile, Task } from '../../model/task.ts'
+import { ByteQueue } from '../../util/byte-queue.ts'
 import {
   type DoneReport,
   FILE_HEADER,
@@ -20,38 +21,34 @@ export class FrameError extends Error {}
 
 /** Cuts a runner's output into frames. Keeps one frame at most, and nothing of a frame whose head is out of bounds. */
 export class FrameDecoder {
-  #pending: Buffer[] = []
-  #pendingBytes = 0
-  #needed = FRAME_HEADER
+  readonly #queue = new ByteQueue()
+  /** of the frame whose payload is still coming */
+  #head: FrameHead | undefined
 
   /** @throws FrameError */
   push(chunk: Buffer, onFrame: (kind: number, payload: Buffer) => void): void {
-    let rest = chunk
-    if (this.#pendingBytes > 0) {
-      this.#pending.push(rest)
-      this.#pendingBytes += rest.byteLength
-      if (this.#pendingBytes < this.#needed) return
-      rest = Buffer.concat(this.#pending)
-      this.#pending = []
-      this.#pendingBytes = 0
-    }
-    let at = 0
-    while (rest.byteLength - at >= FRAME_HEADER) {
-      const length = rest.readUInt32LE(at)
-      const kind = rest[at + 4] ?? 0
-      if (length > FRAME_MAX) throw new FrameError(`a frame of ${length} bytes, at most ${FRAME_MAX} are allowed`)
-      if (!KINDS.has(kind)) throw new FrameError(`a frame of unknown kind ${kind}`)
-      if (rest.byteLength - at < FRAME_HEADER + length) break
-      onFrame(kind, rest.subarray(at + FRAME_HEADER, at + FRAME_HEADER + length))
-      at += FRAME_HEADER + length
-    }
-    const left = rest.subarray(at)
-    this.#needed = left.byteLength >= FRAME_HEADER ? FRAME_HEADER + left.readUInt32LE(0) : FRAME_HEADER
-    if (left.byteLength > 0) {
-      this.#pending = [left]
-      this.#pendingBytes = left.byteLength
+    this.#queue.append(chunk)
+    while (this.#queue.length >= (this.#head?.length ?? FRAME_HEADER)) {
+      const head = this.#head
+      const { buffer, byteOffset, length } = this.#queue.take(head?.length ?? FRAME_HEADER)
+      const bytes = Buffer.from(buffer, byteOffset, length)
+      this.#head = head === undefined ? parseHead(bytes) : undefined
+      if (head !== undefined) onFrame(head.kind, bytes)
     }
   }
+}
+
+interface FrameHead {
+  readonly kind: number
+  /** of the payload, bytes */
+  readonly length: number
+}
+
+function parseHead(bytes: Buffer): FrameHead {
+  const [length, kind] = [bytes.readUInt32LE(0), bytes.readUInt8(4)]
+  if (length > FRAME_MAX) throw new FrameError(`a frame of ${length} bytes, at most ${FRAME_MAX} are allowed`)
+  if (!KINDS.has(kind)) throw new FrameError(`a frame of unknown kind ${kind}`)
+  return { kind, length }
 }
 
 /** The announcement of a result file. `inline` has its bytes when they are few. */
