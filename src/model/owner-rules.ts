@@ -49,7 +49,9 @@ function matches(pattern: string, reference: string): boolean {
   // else "*.example.com/*" would fit "docker.io/stranger/a.example.com/b"
   const [registry = ''] = full.split('/')
   if (registry.includes('.') && !patternMatches(registry, reference.split('/')[0] ?? '')) return false
-  return new RegExp(`^${patternSource(full)}(?:[:@].*)?$`, 's').test(reference)
+  // else "*:1*" would fit whatever has a digest that begins with 1
+  const name = pattern.includes('@') ? reference : reference.replace(/@.*/s, '')
+  return new RegExp(`^${patternSource(full)}(?:[:@].*)?$`, 's').test(name)
 }
 
 export const WEEKDAYS = ['monday', 'tuesday', 'wednesday', 'thursday', 'friday', 'saturday', 'sunday'] as const

@@ -26,6 +26,7 @@ it.each([
   ['app:stable', stable, true],
   ['app:stable', other, false],
   ['app:st*', other, false],
+  [`*:${other.digest.charAt('sha256:'.length)}*`, other, false],
   ['app', other, true],
   [`app:stable@${other.digest}`, other, true]
 ])('with %s allowed, a digest behind the tag gets no other image in (%#)', async (pattern, sent, isTaken) => {
@@ -48,5 +49,5 @@ it.each([
   })
   const image = { ...sent.image, reference: `${registry}/app:stable@${sent.digest}` }
   const ready = images.acquire(image, sent.imagePart, deadline(20_000))
-  await (isTaken ? ready : expect(ready).rejects.toThrow('has another image under the name'))
+  await (isTaken ? ready : expect(ready).rejects.toThrow(/has another image under the name|is not on/))
 })
