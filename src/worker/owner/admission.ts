@@ -85,7 +85,7 @@ export interface Pass {
 
 /**
  * Decides which tasks run while the machine's owner allows fewer than there are slots. The oldest go on. The youngest
- * are suspended, and end when that takes too long, or an older one gets their memory.
+ * are suspended, and end when that takes too long.
  */
 export class Admission {
   readonly #slots: number
@@ -203,43 +203,44 @@ export class Admission {
   }
 
   #setGates(isByOwner: boolean): void {
-    const { suspended, tasks, memoryMiB, gpus = true } = this.#admitted
-    if (suspended) {
-      for (const entry of this.#entries) this.#setOpen(entry, entry.needs === undefined && this.#takesContent)
+    const all = [...this.#entries]
+    if (this.#admitted.suspended) {
+      for (const entry of all) this.#setOpen(entry, entry.needs === undefined && this.#takesContent)
       return
     }
-    const isLimited = this.#isLimited()
-    let [taken, memory, cores] = [0, 0, 0]
-    for (const entry of this.#entries) {
-      const { needs } = entry
-      if (needs === undefined) {
-        this.#setOpen(entry, true)
-        continue
-      }
-      const isLent = needs.memoryMiB <= memoryMiB && (gpus || needs.hasGpus !== true)
-      const own = this.#coresOf(needs)
-      const isLeft = taken < tasks && memory + needs.memoryMiB <= memoryMiB && cores + own <= this.#lentCores + ROUNDING
-      const fits = isLent && (!isLimited || isLeft)
-      if (fits) {
-        taken++
-        memory += needs.memoryMiB
-        cores += own
-      }
+    // None loses its slot to one that has yet to begin: suspended, it would keep its memory, and a coordinator could
+    // have all that is lent filled once in each slot. Those that begin must fit by age too, so that a large one does.
+    const next = this.#fitting(all).filter(({ hadSlot }) => !hadSlot)
+    const running = new Set(this.#fitting([...all.filter(({ hadSlot }) => hadSlot), ...next]))
+    for (const entry of all) {
+      const fits = running.has(entry)
       if (entry.isOpen || fits) entry.isDisplaced = entry.begun && !fits && !isByOwner
       this.#setOpen(entry, fits)
       // else it would wait until the owner lends more, and keep its place from others
-      if (!isLent && !entry.begun) this.#giveUp(entry)
+      if (entry.needs !== undefined && !this.#isLent(entry.needs) && !entry.begun) this.#giveUp(entry)
     }
-    this.#endDisplaced(memoryMiB - memory)
   }
 
-  /** Else a coordinator could have one task after the other fill all memory that is lent, and be suspended with it. */
-  #endDisplaced(leftMiB: number): void {
-    for (const entry of this.#entries) {
-      if (!entry.isDisplaced || !entry.hadSlot) continue
-      leftMiB -= entry.needs?.memoryMiB ?? 0
-      if (leftMiB < 0) this.#giveUp(entry)
-    }
+  /** Those that have room, when they take it in this order. */
+  #fitting(entries: readonly Entry[]): Entry[] {
+    const { tasks, memoryMiB } = this.#admitted
+    const isLimited = this.#isLimited()
+    let [taken, memory, cores] = [0, 0, 0]
+    return entries.filter(({ needs }) => {
+      if (needs === undefined) return true
+      const own = this.#coresOf(needs)
+      const isLeft = taken < tasks && memory + needs.memoryMiB <= memoryMiB && cores + own <= this.#lentCores + ROUNDING
+      if (!this.#isLent(needs) || (isLimited && !isLeft)) return false
+      taken++
+      memory += needs.memoryMiB
+      cores += own
+      return true
+    })
+  }
+
+  #isLent(needs: Needs): boolean {
+    const { memoryMiB, gpus = true } = this.#admitted
+    return needs.memoryMiB <= memoryMiB && (gpus || needs.hasGpus !== true)
   }
 
   /** False while the sandboxes of one platform can run as many tasks as they have slots. */

@@ -32,12 +32,15 @@ describe('what an owner admits', () => {
     expect(passes.map(({ gate }) => gate.isOpen)).toEqual([true, false, true])
   })
 
-  it('ends a task at once whose memory an older one gets, but none that has only waited for a sandbox', () => {
+  it('lets an older task wait for the memory of one that runs, and no more overtake it then', () => {
     const admission = new Admission(4, ALL)
-    const [small, large, running] = [512, 4096, 3584].map(memory => admission.enter(wasm(memory)))
+    const [small, large, running] = [512, 4096, 3072].map(memory => admission.enter(wasm(memory)))
     small?.leave()
-    expect([large?.gate.isOpen, running?.givesUp.aborted]).toEqual([true, true])
-    expect(running?.why()).toMatchObject({ code: 'BUSY' })
+    const late = admission.enter(wasm(512))
+    const gates = () => [large, running, late].map(pass => pass?.gate.isOpen)
+    expect([gates(), running?.givesUp.aborted]).toEqual([[false, true, false], false])
+    running?.leave()
+    expect([large?.gate.isOpen, late.gate.isOpen]).toEqual([true, false])
 
     const full = new Admission(4, ALL)
     const passes = [...Array<number>(8).fill(1024), 4096].map(memory => full.enter(wasm(memory)))
@@ -266,8 +269,9 @@ describe('a worker whose owner paused it', () => {
   })
 
   it('is not said to have taken the place that an older task took, and the time that was used counts', async () => {
-    const [small, large] = [stores.admission.enter(wasm(512)), stores.admission.enter(wasm(2048))]
+    const [small, large] = [stores.admission.enter(wasm(512)), stores.admission.enter(wasm(1536))]
     onTestFinished(large.leave)
+    stores.admission.set({ tasks: 2, memoryMiB: 1536, suspended: false, release: false })
     stores.app = async (_, { signal }) => {
       const ended = once(signal, 'abort')
       small.leave()
