@@ -28,6 +28,7 @@ it.each([
   ['app:st*', other, false],
   [`*:${other.digest.charAt('sha256:'.length)}*`, other, false],
   ['app', other, true],
+  ['app:*', other, true],
   [`app:stable@${other.digest}`, other, true]
 ])('with %s allowed, a digest behind the tag gets no other image in (%#)', async (pattern, sent, isTaken) => {
   const server = createServer(({ url = '' }, answer) =>

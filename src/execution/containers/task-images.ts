@@ -345,7 +345,7 @@ export class TaskImages {
 function asAllowed({ tag, digest, ...name }: ImageReference, names: OwnerRules['images'], id: string): ImageReference {
   if (digest === undefined) return { ...name, tag: tag ?? 'latest' }
   const isPinned = names.allow.some(pattern => pattern.endsWith(`@${digest}`))
-  const hasAnyTag = nameRefusal(formatReference({ ...name, digest }), names, id) === undefined
+  const hasAnyTag = nameRefusal(formatReference({ ...name, tag: '*', digest }), names, id) === undefined
   return tag === undefined || isPinned || hasAnyTag ? { ...name, digest } : { ...name, tag }
 }
 
