@@ -136,3 +136,20 @@ it('a liar that takes its offer back while its bid stands gets no late chunk int
   net.run(600_000)
   expect([record.state, [...classes]]).toEqual(['COMPLETED', ['usual']])
 })
+
+it.each([[['wasm']], [[]]])(
+  'strangers that claim the class of a coordinator with %j leave no chunk stuck',
+  platforms => {
+    const net = new SimulatedNetwork(1, { platforms, numericClass: 'rare', unchecked: true })
+    for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+    net.addWorker('x0', { taskMs: 100, slots: 1, network: 'x0', numericClass: 'rare' })
+    net.addWorker('x1', { taskMs: 100, slots: 1, network: 'x1', numericClass: 'rare', hides: true })
+    const record = simulatedJob(ID, { estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
+    net.quiet(500)
+    net.submit(record, 12)
+    net.run(1000)
+    cut(net, LIARS)
+    net.run(200_000)
+    expect([record.state, record.reason?.code]).toEqual(['COMPLETED', undefined])
+  }
+)
