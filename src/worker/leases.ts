@@ -155,21 +155,28 @@ const LIST_BYTES = 64 * MIB
 /** The part of the memory for lists, or of the disk, from which on a coordinator is asked to pay. */
 const CROWDED = 1 / 8
 
+type Whose = Pick<LeasedTask, 'coordinator' | 'charged' | 'member'>
+
+/**
+ * What hosts have here, as far as it counts for the jobs of one user. A member can leave results undecided at no cost,
+ * so the one who has most does not count for the others, as in `creditFor`.
+ */
+function sharesFor({ tally }: WorkerTurn, whose: Whose, what: 'results' | 'listBytes'): Shares {
+  const [apart] = [...tally.partsOf(whose.coordinator)]
+    .filter(({ member }) => member !== undefined && member !== whose.member)
+    .sort((a, b) => b[what] - a[what])
+  const shares = new Shares()
+  for (const part of tally.parts) if (part !== apart) shares.add(part.charged, part[what])
+  return shares
+}
+
 /**
  * False where the list of files of a further result would take the memory that others need, too. The owner's own
  * coordinators decide on each result.
  * @param bytes of the list
  */
-export function hasRoomForList(
-  { state, tally }: WorkerTurn,
-  { coordinator, charged }: Pick<LeasedTask, 'coordinator' | 'charged'>,
-  bytes: number,
-  room = LIST_BYTES
-): boolean {
-  if (state.config.own?.has(coordinator) === true) return true
-  const lists = new Shares()
-  for (const part of tally.parts) lists.add(part.charged, part.listBytes)
-  return lists.hasRoom(charged, bytes, room)
+export function hasRoomForList(turn: WorkerTurn, whose: Whose, bytes: number, room = LIST_BYTES): boolean {
+  return isOwn(turn.state, whose.coordinator) || sharesFor(turn, whose, 'listBytes').hasRoom(whose.charged, bytes, room)
 }
 
 /** True where the results of a coordinator take so much that its leases may soon be declined until it has paid. */
@@ -198,16 +205,14 @@ function newLeaseProblem(
   const { state, now } = turn
   const charged = chargedFor(state, peer)
   const reserved = new Shares()
-  const results = new Shares()
   const member = state.coordinators.get(peer)?.bids.get(lease.attempt?.jobId ?? '')?.announce.member
-  let [queued, ofJob, kept, keptBytes, others, otherMembers] = [0, 0, 0, 0, 0, 0]
+  const whose = { coordinator: peer, charged, member }
+  let [queued, ofJob, keptBytes, others, otherMembers] = [0, 0, 0, 0, 0]
   for (const part of turn.tally.parts) {
     reserved.add(part.charged, part.inputBytes)
-    results.add(part.charged, part.results)
     if (part.coordinator === peer) ofJob += part.leases.get(lease.attempt?.jobId ?? '') ?? 0
     if (part.charged !== charged) continue
     queued += part.queued
-    kept += part.results
     keptBytes += part.resultBytes
     if (part.live + part.results === 0 || (part.coordinator === peer && part.member === member)) continue
     others++
@@ -221,13 +226,15 @@ function newLeaseProblem(
   const ownBytes = reserved.of(charged)
   if (ownBytes + inputBytes > roomFor(state, peer))
     return reason('BUSY', `its other leases reserve ${ownBytes} bytes of the disk, and half of it is for others`)
+  const results = sharesFor(turn, whose, 'results')
+  const kept = results.of(charged)
   if (kept >= MOST_KEPT || !results.hasRoom(charged, 1, MOST_KEPT_IN_ALL))
     return reason('BUSY', `${kept} results wait here until it has decided on them and paid: no more are kept`)
   const mostUsers = isNew(state, peer) ? MOST_USERS : MOST_USERS_IF_PAID
   if ((others >= mostUsers || otherMembers >= MOST_USERS) && !isOwn(state, peer))
     return reason('BUSY', `${others} other users or coordinators of its host have work here that is not paid yet`)
   // what runs already needs the other half
-  if (!hasRoomForList(turn, { coordinator: peer, charged }, 0, LIST_BYTES / 2))
+  if (!hasRoomForList(turn, whose, 0, LIST_BYTES / 2))
     return reason('BUSY', 'the lists of its result files take the memory here until it has decided on them and paid')
   // else results that it never decides on would keep the disk full, and all others out, for a day
   if (charged !== peer && keptBytes > room)

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
+import { isFinished } from '../../src/worker/attempts.ts'
 import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
@@ -61,4 +62,23 @@ it.each(['rejects', 'never decides on'])('a member who %s a result leaves others
   expect(hasDone(bench, 0, 'eve', 8n * UNITS_PER_BYC, end)).toBe(true)
   expect(bench.account).toMatchObject({ limit: '2' })
   expect(hasDone(bench, 1, undefined, 1n, end)).toBe(true)
+})
+
+it.each([
+  ['many results', 8192, 0],
+  ['long lists of files', 1, 64 * 1024 ** 2]
+])('a member who leaves %s undecided keeps no other user from a worker, but two do', (_, count, listBytes) => {
+  const bench = new Bench()
+  bench.meet(0, '', HOST)
+  hasDone(bench, 0, 'eve', 1n, 'never decides on')
+  const [result] = bench.state.attempts.values()
+  if (result === undefined || !isFinished(result)) expect.fail()
+  const leave = (member: string): void => {
+    for (let i = 0; i < count; i++) bench.state.attempts.set(`${member} ${i}`, { ...result, member, listBytes })
+  }
+  leave('eve')
+  const done = ['eve', 'bob', undefined].map((member, i) => hasDone(bench, 1 + i, member, 1n, 'never decides on'))
+  expect([done, bench.state.attempts.size - count]).toEqual([[false, true, true], 3])
+  leave('made up')
+  expect(['eve', 'bob', undefined].some((member, i) => hasDone(bench, 4 + i, member, 1n, 'rejects'))).toBe(false)
 })
