@@ -41,6 +41,28 @@ it.each([
   await vi.waitFor(() => expect(workers.map(lastOf)).toEqual(['reveal-lost', 'message']), { timeout: 30_000 })
 })
 
+it('what a host has undecided in the job of a member keeps none of its results from other users', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const jobs = [await bench.job('j-bbbbbbbbbbbbbbbb', 'RUNNING'), await bench.job(JOB, 'RUNNING')] as const
+  Object.assign(jobs[0].record, { user: 'eve' })
+  const result = { value: '', attestation: '', files: Array<FileRef>(1_100_000).fill(FILE) }
+  const shown: Attempt = { ...LEASE, worker: 'honest', epoch: 1, state: 'REVEALED', result }
+  const inbox = new RevealInbox(bench.io)
+  const files = Array.from({ length: 20 }, (_, i) => ({ path: `f${i}`, content: refToWire(FILE) }))
+  const bytes = new Uint8Array(32)
+  for (const job of jobs) {
+    job.chunks[0] = { ...newChunk(0, FILE, 2), attempts: [asked('honest', 0), ...(job === jobs[0] ? [shown] : [])] }
+    job.active.add(0)
+    const attempt = { jobId: job.record.id, chunk: 0, epoch: 0 }
+    const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files, attestation: bytes }
+    inbox.receive({ peer: 'honest', messages: [{ reveal }] })
+  }
+  const ends = () => bench.posted.map(({ kind }) => kind).filter(kind => kind !== 'reveal-coming')
+  await vi.waitFor(() => expect(ends()).toHaveLength(2), { timeout: 30_000 })
+  expect(ends()).toEqual(['reveal-lost', 'message'])
+})
+
 it('undecided files are counted again only when so many have come that a host may have too many', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())

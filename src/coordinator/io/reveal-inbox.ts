@@ -164,21 +164,25 @@ function unlessFull(error: unknown): void {
 }
 
 /**
- * A stranger's host has only as many files waiting for a decision as it leaves to all others.
+ * A host has only as many files waiting for a decision as it leaves to all others. Users count apart: a member can
+ * leave those of an honest host undecided for good.
  * @returns how many more files leave room for any host
  * @throws NS_E_UNREACHABLE when it has more
  */
 function requireRoomForList(state: CoordinatorState, peer: string, reveal: Reveal): number {
-  const host = hostOf(findAttempt(state, peer, reveal.attempt)?.attempt ?? { peer })
-  let [all, ofHost] = [0, 0]
+  const found = findAttempt(state, peer, reveal.attempt)
+  const host = hostOf(found?.attempt ?? { peer })
+  let [all, ofHost, forOthers] = [0, 0, 0]
   for (const job of state.openJobs)
     for (const { attempts } of chunksAt(job, job.active))
       for (const attempt of attempts) {
         const size = attempt.result?.files === undefined ? 0 : listSize(attempt.result.files)
         all += size
-        if (!attempt.trusted && hostOf(attempt) === host) ofHost += size
+        if (attempt.trusted || hostOf(attempt) !== host) continue
+        ofHost += size
+        if (found !== undefined && job.record.user !== found.job.record.user) forOthers += size
       }
-  if (ofHost <= MOST_UNDECIDED_FILES - all || (ofHost <= SURE_OF_HOST && !isListAbove(SHORT_LIST, reveal)))
+  if (ofHost - forOthers <= MOST_UNDECIDED_FILES - all || (ofHost <= SURE_OF_HOST && !isListAbove(SHORT_LIST, reveal)))
     return MOST_UNDECIDED_FILES / 2 - all
   throw new NightshiftError('NS_E_UNREACHABLE', 'its list has to wait: too many files wait for a decision', {
     remedy: 'it is asked for again; if that does not help, let tasks write fewer files'
