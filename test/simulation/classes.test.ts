@@ -153,3 +153,15 @@ it.each([[['wasm']], [[]]])(
     expect([record.state, record.reason?.code]).toEqual(['COMPLETED', undefined])
   }
 )
+
+it('a stranger that is alone in the class of the coordinator cannot sit on chunks there', () => {
+  const net = new SimulatedNetwork(1, { numericClass: 'rare', unchecked: true })
+  for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+  net.addWorker('x', { taskMs: 1e9, slots: 4, network: 'x', numericClass: 'rare', priceLevel: 0 })
+  const config = { replicas: undefined, estimate: 1, taskTimeout: 300 }
+  const record = simulatedJob(ID, config, 500_000_000_000n, { determinism: 'class' })
+  net.quiet(500)
+  net.submit(record, 30)
+  net.run(100_000)
+  expect(record.state).toBe('COMPLETED')
+})

@@ -11,7 +11,7 @@ import { overdueFiles } from '../verification/awaited-files.ts'
 import { startReferenceRun } from '../verification/reference-runs.ts'
 import { slotsOf } from '../workers.ts'
 import { drawChecker } from './check-draws.ts'
-import { chunkNumericClass, comparesBytes } from './comparability.ts'
+import { chunkNumericClass, comparesBytes, isComparable, workerClass } from './comparability.ts'
 import { hostsThere, runsOnCredit, workersThere } from './credit.ts'
 import { canBeTaken, mayRun, participants } from './eligibility.ts'
 import { usualMsOf, workMs } from './estimates.ts'
@@ -78,14 +78,16 @@ export function copyStragglers(turn: Turn, job: Job): void {
 
 /**
  * Has the coordinator run a very late chunk whose idle workers all count as the host that has it, as those do that come
- * through relays. Else one of them could sit on a few chunks, and keep all others from the job.
+ * through relays, or are of another numeric class. Else one could sit on a few chunks, and keep others from the job.
  */
 function copyHere(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): void {
   const { state } = turn
   if (!canRunReference(state, job) || chunk.attempts.some(({ worker }) => worker === state.self)) return
-  const isNeighbour = ({ worker }: Award): boolean =>
-    openAttempts(chunk).some(attempt => isOfHost(attempt, state.workers.get(worker)?.network))
-  if (idle.some(isNeighbour) && !canBeTaken(state, job, chunk)) startReferenceRun(turn, job, chunk)
+  const isKeptOut = (worker: WorkerView): boolean =>
+    !isComparable(chunk, workerClass(job, worker)) ||
+    openAttempts(chunk).some(attempt => isOfHost(attempt, worker.network))
+  const workers = idle.flatMap(({ worker }) => state.workers.get(worker) ?? [])
+  if (workers.some(isKeptOut) && !canBeTaken(state, job, chunk)) startReferenceRun(turn, job, chunk)
 }
 
 /**
