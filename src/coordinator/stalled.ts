@@ -7,7 +7,7 @@ import { noFundsReason } from './payment/funds.ts'
 import { endAttempt, requeue } from './scheduling/attempts.ts'
 import { pendingChunks } from './scheduling/auction.ts'
 import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } from './scheduling/comparability.ts'
-import { waitsForCredit, workersThere } from './scheduling/credit.ts'
+import { waitsForCredit } from './scheduling/credit.ts'
 import { awardedWorkers, canBeTaken, mayRun, obstacles, whyClosed } from './scheduling/eligibility.ts'
 import { decisiveClasses } from './scheduling/leases.ts'
 import { MANY_LEFT_OUT, restsOnFew } from './scheduling/left-out.ts'
@@ -183,7 +183,7 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   }
   if (restsOnFew(state, job, stuck)) return MANY_LEFT_OUT
   const begun = chunkNumericClass(stuck)
-  if (comparesByClass(job) && begun !== undefined && !mayGoOnIn(state, job, begun)) {
+  if (comparesByClass(job) && begun !== undefined && !mayGoOnIn(turn, job, begun)) {
     return reason(
       'NUMERIC_CLASS_DIFFERS',
       `chunk ${stuck.index} was begun on numeric class "${begun}", ` +
@@ -194,11 +194,10 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   return reason('TOO_FEW_WORKERS', `chunk ${stuck.index} needs another independent worker: those connected have had it`)
 }
 
-/** True for the coordinator's class while it stands in there, or workers have it: strangers can claim it and leave. */
-function mayGoOnIn(state: CoordinatorState, job: Job, numericClass: string): boolean {
-  if (numericClass !== coordinatorClass(state, job)) return false
-  if (isAdaptive(job) && canRunReference(state, job)) return true
-  return byNumericClass(job, workersThere(state, job)).has(numericClass)
+/** True for the coordinator's class while it stands in there, or enough workers have it: strangers can claim it. */
+function mayGoOnIn(turn: Turn, job: Job, numericClass: string): boolean {
+  if (numericClass !== coordinatorClass(turn.state, job)) return false
+  return (isAdaptive(job) && canRunReference(turn.state, job)) || decisiveClasses(turn, job).has(numericClass)
 }
 
 /** True when there are workers for the chunks that wait, and none may have one before others are paid. */

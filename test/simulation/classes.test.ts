@@ -154,6 +154,20 @@ it.each([[['wasm']], [[]]])(
   }
 )
 
+it('nor does one that claims it beside an honest worker, which stays', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], numericClass: 'rare', unchecked: true })
+  for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+  net.addWorker('rare', { taskMs: 1000, slots: 1, network: 'rare', numericClass: 'rare' })
+  net.addWorker('x', { taskMs: 1e8, slots: 8, network: 'x', numericClass: 'rare' })
+  const record = simulatedJob(ID, { estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
+  net.quiet(500)
+  net.submit(record, 12)
+  net.run(2000)
+  cut(net, ['x'])
+  net.run(200_000)
+  expect([record.state, record.reason?.code]).toEqual(['COMPLETED', undefined])
+})
+
 it('a stranger that is alone in the class of the coordinator cannot sit on chunks there', () => {
   const net = new SimulatedNetwork(1, { numericClass: 'rare', unchecked: true })
   for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
