@@ -2,7 +2,7 @@ import { mismatches } from '../market/pricing.ts'
 import { missingTools } from '../model/machine-tools.ts'
 import { isLendable, type RequirementsView } from '../model/machine.ts'
 import { reason, type Reason } from '../model/reasons.ts'
-import type { Isolation } from '../model/task.ts'
+import { type Isolation, LEAST_MEMORY_MIB } from '../model/task.ts'
 import type { Announce } from '../protocol/control.ts'
 import type { Announced } from './attempts.ts'
 import { isOwn } from './credit.ts'
@@ -99,7 +99,7 @@ export function partsOfMachine({ owner, machine }: WorkerState, needs: Announced
   const namesCores = needs.minCores > 0 && ['docker', 'host'].includes(needs.platform)
   return [
     partOf(1, tasks),
-    partOf(needs.minMemoryMiB, memoryMiB),
+    partOf(Math.max(LEAST_MEMORY_MIB, needs.minMemoryMiB), memoryMiB),
     namesCores ? partOf(needs.minCores, cores) : partOf(1, tasks),
     partOf(Math.max(needs.gpuCount, needs.gpus.length), machine.hardware.gpus.filter(isLendable).length)
   ]

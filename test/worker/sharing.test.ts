@@ -98,15 +98,17 @@ describe('machine time of a worker', () => {
   )
 
   describe.each([
-    ['memory', { minMemoryMiB: 2048 }],
-    ['cores', { platform: 'docker', minCores: 4 }],
-    ['GPUs', { gpuCount: 1 }]
-  ])('where each task of a stranger needs all %s,', (_, needs) => {
+    ['memory', { minMemoryMiB: 2048 }, 2048],
+    ['memory, though it asks for next to none', { minMemoryMiB: 1 }, 512],
+    ['cores', { platform: 'docker', minCores: 4 }, 2048],
+    ['GPUs', { gpuCount: 1 }, 2048]
+  ])('where each task of a stranger needs all %s,', (_, needs, memoryMiB) => {
     const HOUR_MS = 3600_000
 
     function greedyBench(leases: number): Bench {
       const bench = new Bench()
-      const { machine, offered } = bench.state
+      const { machine, offered, owner } = bench.state
+      owner.allowance = { ...owner.allowance, memoryMiB }
       const gpus = [{ model: 'Tesla T4', vramMiB: 16_000, driver: '550' }]
       bench.state.machine = { ...machine, hardware: { ...machine.hardware, gpus } }
       bench.state.offered = { ...offered, platforms: ['wasm', 'docker'] }
@@ -144,7 +146,9 @@ describe('machine time of a worker', () => {
       }
       end('c', HOUR_MS, 0)
       end('honest', 1000, HOUR_MS)
-      expect(charged.mock.calls.map(([, , ranMs, besideMs = 0]) => ranMs + besideMs)).toEqual([4 * HOUR_MS, 1000])
+      // its half a GiB is one slot of four, or all of them
+      const honestMs = (1000 * 2048) / memoryMiB
+      expect(charged.mock.calls.map(([, , ranMs, besideMs = 0]) => ranMs + besideMs)).toEqual([4 * HOUR_MS, honestMs])
     })
   })
 
