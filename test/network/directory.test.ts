@@ -1,8 +1,11 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { Key } from 'interface-datastore'
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
 import { BoundedDatastore } from '../../src/network/peer-records.ts'
+import { Directory } from '../../src/network/reach/directory.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { bareNode } from './support/bare-node.ts'
 import { startNode } from './support/nodes.ts'
 
 const FOUND = { timeout: 25_000, interval: 50 }
@@ -27,6 +30,23 @@ describe('the directory', () => {
       expect(worker.ups.slice(before).map(({ peer }) => peer)).toContain(moved.transport.self)
     }, FOUND)
   }, 70_000)
+
+  it('is searched however often a stranger comes and goes as a coordinator', async () => {
+    const node = await bareNode({ dht: true })
+    const seeks = { satisfied: () => true, ask: vi.fn() }
+    const rest = { random: { fraction: () => 0 }, log: createLogger('silent'), onFound: () => undefined }
+    const directory = new Directory({ node, dht: node.services.dht!, seeks, ...rest })
+    vi.useFakeTimers()
+    onTestFinished(async () => {
+      vi.useRealTimers()
+      await directory.stop()
+    })
+    for (let time = 0; time < 5; time++) {
+      directory.seekNow()
+      vi.advanceTimersByTime(500)
+    }
+    expect(seeks.ask).toHaveBeenCalledOnce()
+  })
 
   it('keeps the latest of what strangers ask it to keep', async () => {
     const store = new BoundedDatastore(3)

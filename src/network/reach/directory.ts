@@ -41,6 +41,8 @@ export class Directory {
   readonly #seekTimer: { timer?: NodeJS.Timeout } = {}
   #reachable = false
   #seekWaitMs: number = SEEK_MS.first
+  /** when the next search begins, by `performance.now()`; Infinity while none is planned */
+  #seekAtMs = Infinity
 
   constructor(init: DirectoryInit) {
     this.#init = init
@@ -71,7 +73,9 @@ export class Directory {
   /** Looks soon, as when a peer was lost. */
   seekNow(): void {
     this.#seekWaitMs = SEEK_MS.first
-    this.#seekIn(this.#seekWaitMs * this.#jitter())
+    const leftMs = this.#seekAtMs - performance.now()
+    // one that is near stays: a stranger that comes and goes would put it off for good
+    if (leftMs > SEEK_MS.first) this.#seekIn(this.#seekWaitMs * this.#jitter())
   }
 
   #provideIn(ms: number): void {
@@ -94,12 +98,14 @@ export class Directory {
 
   #seekIn(ms: number): void {
     if (this.#init.seeks === undefined) return
+    this.#seekAtMs = performance.now() + ms
     this.#later(this.#seekTimer, ms, async () => await this.#seek())
   }
 
   async #seek(): Promise<void> {
     const { seeks, node, onFound, log } = this.#init
     if (seeks === undefined) return
+    this.#seekAtMs = Infinity
     let found = 0
     seeks.ask()
     try {
