@@ -7,6 +7,10 @@ import { ImageLibrary } from '../../src/images/library.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import type { Api } from '../support/nodes.ts'
 
+// test files share the modules that they load, and these are for this one alone
+vi.hoisted(() => vi.resetModules())
+afterAll(() => void vi.resetModules())
+
 /** What happens while a check waits for those before it: each slow schema of a thief holds it back for 5 seconds. */
 const wait = vi.hoisted(() => ({ meanwhile: async (): Promise<unknown> => undefined }))
 vi.mock('../../src/blocks/params.ts', async original => {
