@@ -1,5 +1,4 @@
 import { join } from 'node:path'
-import { Readable } from 'node:stream'
 import helmet from '@fastify/helmet'
 import rateLimit from '@fastify/rate-limit'
 import swagger from '@fastify/swagger'
@@ -7,7 +6,7 @@ import files from '@fastify/static'
 import type { TSchema } from '@sinclair/typebox'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../model/errors.ts'
-import { OWNER, type User } from '../service/people.ts'
+import { OWNER, rightEnded, type User } from '../service/people.ts'
 import type { Service } from '../service/service.ts'
 import type { Session } from '../service/sessions.ts'
 import type { Logger } from '../util/logger.ts'
@@ -166,30 +165,34 @@ function pageAccess({ sessions, people, coordinator }: Service): PageAccess {
   }
 }
 
-/** Time between two looks at those who have a lasting answer, milliseconds. */
+/** Time between two looks at those whose requests go on, milliseconds. */
 const LOOK_MS = 2000
 
-/** Ends an answer or an upload that goes on after its user lost the right to it, also one by a link of theirs. */
+/**
+ * Ends a request that goes on after its user lost the right to it, also one by a link of theirs. Even one that only
+ * waits has a place in their queues: a thief could keep them all, long after the key has ended.
+ */
 function endLostRights(server: FastifyInstance, service: Service, page: PageAccess): void {
   const { people } = service
   const links = fileLinks(service)
-  const watch = (request: FastifyRequest, { raw }: FastifyReply): void => {
-    const { user, keyId }: Partial<Asking> = asksForSignature(request)
-      ? links.check(request, request.query as Signed)
-      : request
+  const watch = (request: FastifyRequest, reply: FastifyReply, { user, keyId }: Asking): void => {
+    const { raw } = reply
     // the reader may have gone before there was an answer
-    if (user === undefined || raw.destroyed) return
+    if (raw.destroyed) return
     const session = sessionOf(request, page)
     const looking = setInterval(() => {
-      if (!people.isStill(user, keyId) || sessionOf(request, page) !== session) raw.destroy()
+      if (people.isStill(user, keyId) && sessionOf(request, page) === session) return
+      // an upload would go on while its sender does not read the refusal
+      if (raw.headersSent || request.routeOptions.config.isStream === true) raw.destroy()
+      else void reply.header('connection', 'close').send(rightEnded())
     }, LOOK_MS)
     raw.once('close', () => clearInterval(looking))
   }
-  server.addHook('preHandler', async (request, reply) => {
-    if (request.routeOptions.config.isStream === true || asksForSignature(request)) watch(request, reply)
+  server.addHook('onRequest', async (request, reply) => {
+    if (!needsNoToken(request)) watch(request, reply, request)
   })
-  server.addHook('onSend', async (request, reply, payload) => {
-    if (payload instanceof Readable && !asksForSignature(request)) watch(request, reply)
+  server.addHook('preHandler', async (request, reply) => {
+    if (asksForSignature(request)) watch(request, reply, links.check(request, request.query as Signed))
   })
 }
 

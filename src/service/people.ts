@@ -269,8 +269,7 @@ export class People {
   /** The same as a check, for a request that has waited: its sender can choose for how long. */
   rightOf({ user, keyId }: { readonly user: User; readonly keyId: string | undefined }): () => void {
     return () => {
-      if (!this.isStill(user, keyId))
-        throw new NightshiftError('NS_E_UNAUTHORIZED', 'the key or the right of this request ended while it waited')
+      if (!this.isStill(user, keyId)) throw rightEnded()
     }
   }
 
@@ -296,6 +295,9 @@ export class People {
     return apiKey === undefined || this.#ended.has(id) ? undefined : { id, endsAt: exp * 1000, key: apiKey }
   }
 }
+
+export const rightEnded = (): NightshiftError =>
+  new NightshiftError('NS_E_UNAUTHORIZED', 'the key or the right of this request ended while it waited')
 
 const hashOf = (key: string): string => createHash('sha256').update(key).digest('hex')
 
