@@ -45,8 +45,9 @@ export interface Delivery {
 }
 
 const MAX_PER_USER = 20
-/** Messages that wait for one webhook. */
+/** Messages that wait for one webhook, and their characters: a user can make the error of a job long. */
 const MAX_WAITING = 1000
+const MAX_WAITING_CHARS = 2 * 1024 * 1024
 const ANSWER_MS = 15_000
 /** A message that did not arrive for so long is given up, milliseconds. */
 const PATIENCE_MS = 3 * 86_400_000
@@ -201,7 +202,7 @@ export class Webhooks {
       .filter(
         hook => hook.events.includes(event) && (told !== undefined || (job.endedAt ?? createdAt) >= hook.createdAt)
       )
-      .filter(hook => this.#waitingFor(hook.id).length < MAX_WAITING)
+      .filter(hook => hasRoom(this.#waitingFor(hook.id)))
       .map(hook => this.#deliveryOf(hook, body))
     await store.batch([
       TOLD_STATES.put(id, event),
@@ -321,6 +322,9 @@ export class Webhooks {
     return new Date(this.#context.clock.now()).toISOString()
   }
 }
+
+const hasRoom = (waiting: readonly Delivery[]): boolean =>
+  waiting.length < MAX_WAITING && waiting.reduce((chars, { body }) => chars + body.length, 0) < MAX_WAITING_CHARS
 
 function eventOf(state: JobState | undefined): WebhookEvent {
   switch (state) {

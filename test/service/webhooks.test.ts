@@ -42,3 +42,28 @@ it('messages go with their webhook, also while those of another one wait for a s
   for (const response of unanswered.splice(0)) response.end()
   await vi.waitFor(() => expect(unanswered).toHaveLength(2), 10_000)
 })
+
+it('few long messages wait for a webhook: they outlast their jobs, and each start reads all of them', async () => {
+  const { connections, endpoint: url } = await startService(() => undefined)
+  const store = await openPlainStore(await folder())
+  const key = new ServiceKey(randomBytes(32))
+  const hook = { id: 'a', userId: 'eve', url, createdAt: 0, sealed: key.seal('whsec_a', 'a') }
+  await store.batch([WEBHOOKS.put('a', { ...hook, events: ['job.failed'] })])
+  const job = { user: 'eve', createdAt: 1, state: 'FAILED', error: { message: 'a'.repeat(MIB) } }
+  const allNoted = vi.fn<() => never[]>(() => [])
+  const jobs = {
+    ids: () => ['1', '2', '3', '4', '5'],
+    has: () => true,
+    ...{ submitted: () => job, record: () => job, get: () => job },
+    changedJobs: allNoted
+  } as unknown as JobAccess
+  const webhooks = await Webhooks.open({ store, key, clock, random, jobs, connections, log: createLogger('silent') })
+  onTestFinished(async () => {
+    await webhooks.close()
+    await store.close()
+  })
+  await vi.waitFor(() => expect(allNoted).toHaveBeenCalled(), 20_000)
+  const waiting: number[] = []
+  for await (const { seq } of DELIVERIES.values(store)) waiting.push(seq)
+  expect(waiting).toEqual([1, 2])
+})
