@@ -9,6 +9,13 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const LIARS = ['x0', 'x1']
 const HONEST = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
 
+/** A coordinator with these options, and honest hosts of the usual numeric class. */
+function withUsualHosts(options: ConstructorParameters<typeof SimulatedNetwork>[1]): SimulatedNetwork {
+  const net = new SimulatedNetwork(1, { ...options, unchecked: true })
+  for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+  return net
+}
+
 /** Proven hosts of one numeric class, and a job whose results compare only within a class. */
 function pool(honest: readonly string[], liars: readonly string[]) {
   const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
@@ -100,8 +107,7 @@ it('audits in one numeric class let no results of another pass, which no worker 
 })
 
 it('a stranger that claims the class of a worker, and leaves, does not turn it against the coordinator', () => {
-  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
-  for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+  const net = withUsualHosts({ platforms: [] })
   net.addWorker('rare', { taskMs: 1000, slots: 4, network: 'rare', numericClass: 'rare' })
   net.addWorker('x', { taskMs: 1e8, slots: 8, network: 'x', numericClass: 'rare' })
   const record = simulatedJob(ID, { estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
@@ -140,8 +146,7 @@ it('a liar that takes its offer back while its bid stands gets no late chunk int
 it.each([[['wasm']], [[]]])(
   'strangers that claim the class of a coordinator with %j leave no chunk stuck',
   platforms => {
-    const net = new SimulatedNetwork(1, { platforms, numericClass: 'rare', unchecked: true })
-    for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+    const net = withUsualHosts({ platforms, numericClass: 'rare' })
     net.addWorker('x0', { taskMs: 100, slots: 1, network: 'x0', numericClass: 'rare' })
     net.addWorker('x1', { taskMs: 100, slots: 1, network: 'x1', numericClass: 'rare', hides: true })
     const record = simulatedJob(ID, { estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
@@ -155,8 +160,7 @@ it.each([[['wasm']], [[]]])(
 )
 
 it('nor does one that claims it beside an honest worker, which stays', () => {
-  const net = new SimulatedNetwork(1, { platforms: [], numericClass: 'rare', unchecked: true })
-  for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+  const net = withUsualHosts({ platforms: [], numericClass: 'rare' })
   net.addWorker('rare', { taskMs: 1000, slots: 1, network: 'rare', numericClass: 'rare' })
   net.addWorker('x', { taskMs: 1e8, slots: 8, network: 'x', numericClass: 'rare' })
   const record = simulatedJob(ID, { estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
@@ -169,8 +173,7 @@ it('nor does one that claims it beside an honest worker, which stays', () => {
 })
 
 it('a stranger that is alone in the class of the coordinator cannot sit on chunks there', () => {
-  const net = new SimulatedNetwork(1, { numericClass: 'rare', unchecked: true })
-  for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+  const net = withUsualHosts({ numericClass: 'rare' })
   net.addWorker('x', { taskMs: 1e9, slots: 4, network: 'x', numericClass: 'rare', priceLevel: 0 })
   const config = { replicas: undefined, estimate: 1, taskTimeout: 300 }
   const record = simulatedJob(ID, config, 500_000_000_000n, { determinism: 'class' })
