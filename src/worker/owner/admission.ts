@@ -303,7 +303,7 @@ export class Admission {
   }
 
   #giveUp(entry: Entry): void {
-    if (entry.isDisplaced) entry.why ??= reason('BUSY', 'an older task needs its place')
+    if (entry.isDisplaced) entry.why ??= reason('BUSY', 'an older task has needed its place for too long')
     entry.why ??= this.#admitted.reason ?? reason('MACHINE_IN_USE', 'its owner lends less of the machine')
     entry.givesUp.abort(new NightshiftError('NS_E_ABORTED', `given back: ${entry.why.text}`))
   }
