@@ -39,6 +39,29 @@ objects.defineProperty(objects.prototype, '${name}', trap)
 ${trigger}
 print('ESCAPED', held[0])`
 
+/**
+ * An app may write anywhere in its interpreter, so it can turn a proxy to one of the values that Pyodide keeps for
+ * good. This takes Pyodide's own object so, and prints the names of all that it leads to.
+ */
+const NAMES_BEHIND_PYODIDE = `${REACH}
+import ctypes, json
+objects = proxy().constructor.constructor.prototype.__proto__.constructor
+pyodide = objects.new()
+(ctypes.c_uint32 * 12).from_address(id(pyodide))[9] = 1 << 26 | 11
+left, seen, names = [pyodide], {}, set()
+while left:
+    value = left.pop()
+    if not hasattr(type(value), 'js_id') or value.js_id in seen: continue
+    seen[value.js_id] = value
+    if hasattr(value, 'BYTES_PER_ELEMENT') or hasattr(value, 'then'): continue
+    left.append(objects.getPrototypeOf(value))
+    for name in objects.getOwnPropertyNames(value):
+        names.add(name)
+        held = objects.getOwnPropertyDescriptor(value, name)
+        left += [getattr(held, part, None) for part in ('value', 'get', 'set')]
+print(json.dumps(sorted(names)), flush=True)
+`
+
 const ESCAPES: Readonly<Record<string, string>> = {
   'mounting a host folder': `${REACH}
 import os
@@ -57,7 +80,7 @@ print('ESCAPED', proxy().constructor.constructor('return process.version')())`,
   'the process object': `${REACH}
 p = proxy()
 print('ESCAPED', p.constructor.constructor('return globalThis.process.env')())`,
-  "Pyodide's own object": PLANT(
+  "Pyodide's own object by a getter": PLANT(
     'debug_ffi',
     `gone = proxy()
 gone.destroy()
@@ -89,7 +112,7 @@ const WITHOUT_NAMESPACES = [
   'mounting a host folder',
   'JavaScript from a string',
   'the process object',
-  "Pyodide's own object",
+  "Pyodide's own object by a getter",
   'a change of what all functions use',
   'exec of a program',
   'a shell through its C function'
@@ -197,6 +220,15 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
   it.runIf(isFirst)('reaches the Function constructor but cannot compile with it', async () => {
     const { outcome } = await run(executor, pythonTask(ESCAPES['JavaScript from a string'] ?? ''))
     expect(outcome.logs.stderr).toContain('EvalError: Code generation from strings disallowed')
+  })
+
+  it.runIf(isFirst)("finds no way to the machine in Pyodide's own object, which it can get", async () => {
+    const { outcome } = await run(executor, pythonTask(NAMES_BEHIND_PYODIDE, { limits: { wallMs: 60_000 } }))
+    const names = new Set(JSON.parse(outcome.logs.stdout) as string[])
+    expect(names).toContain('runPythonInternal')
+    const ofNode = ['binding', 'dlopen', 'kill', 'openSync', 'require', 'runInThisContext', 'spawnSync']
+    const ofPyodide = ['initializeNodeSockFS', 'loadBinaryFile', 'mountNodeFS', 'NODEFS']
+    expect([...ofNode, ...ofPyodide].filter(name => names.has(name))).toEqual([])
   })
 
   it.runIf(isFirst)('sends its node no frames by writing to a terminal', async () => {
