@@ -106,6 +106,8 @@ export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>):
   }
   if (process.platform === 'win32') return true
   const argv = await wordsOf(node.pid)
+  // nor may such a file name a shell by its first word
+  if (!argv.includes('--data')) return false
   return argv.includes(node.dataDir) || (argv.includes('--crew') && argv.includes(dirname(node.dataDir)))
 }
 

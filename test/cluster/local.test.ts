@@ -35,8 +35,9 @@ describe('a cluster whose coordinator was killed', () => {
 it.runIf(process.platform === 'linux')(
   'no process that got the number of a node is taken for it, nor on a Mac',
   async () => {
-    const other = spawn('sleep', ['60'])
-    await once(other, 'spawn')
+    const other = spawn('sh', ['-c', 'read line', '--data', '60'])
+    const shell = spawn('sh', ['-c', 'echo; read line'])
+    await once(shell.stdout, 'data')
     const seen = vi.spyOn(process, 'platform', 'get')
     try {
       // a process shows its arguments a moment after its start
@@ -45,11 +46,13 @@ it.runIf(process.platform === 'linux')(
         seen.mockReturnValue(platform)
         expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '/cluster/worker-1' })).toBe(false)
         expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '60' })).toBe(true)
+        expect(await nodeIsRunning({ pid: shell.pid ?? 0, dataDir: 'sh' })).toBe(false)
         for (const pid of [other.pid ?? 0, -1]) expect(await nodeIsRunning({ pid, dataDir: '' })).toBe(false)
       }
     } finally {
       seen.mockRestore()
       other.kill()
+      shell.kill()
     }
   }
 )
