@@ -18,7 +18,7 @@ const INVOLVED = /['"`$\\#(]|<</
 /** Bash expands the name of a file behind `>&` a second time, also where it comes from a variable. */
 const TO_BOTH = />&(?![\d-]+\b)[ \t]*("[^"]*("|$)|'[^']*('|$)|[^\s'"<>|&;()])*$/
 /** It calculates in these as in `$((`, and then runs a value such as `a[$(…)]`, from a variable too. */
-const INDEX = /(\$\[|\$\{[#!]?\w+(\[|:(?![-=?+])))[^\]}]*$|(^|[\s;&|(])\w+\[[^\]\s]*$/
+const INDEX = /(\$\[|\$\{[#!]?[\w@*]+(\[|:(?![-=?+])))[^\]}]*$|(^|[\s;&|(])\w+(\+?=\(([^)]*\s)?)?\[[^\]]*$/
 /** Brackets that were closed, with no others in them. */
 const CLOSED = /\[[^[\]{}]*\]|\{[^[\]{}]*\}/g
 /** There a name stands for what its variable holds, which may be another value of the line. */

@@ -222,6 +222,14 @@ it.each(['echo $[X[0]+{}]', 'echo ${X:${Y}+{}}', 'echo ${X[${Y[0]}+{}]}', 'X[1+{
   }
 )
 
+it.each(['echo ${@:{}}', 'X=([{}]=1)', 'X+=(a [{}]=1)', 'X[ {} ]=1'])(
+  'nor in the other forms of an index: %s',
+  words => {
+    expect(() => filled([words], args('a[$(id)]'))).toThrow('could run the value')
+    expect(filled(['X=(a b); Y=$([ -f {} ]) && [ -f {} ]'], args('a (1)'))[2]).toContain('MAP_2')
+  }
+)
+
 it.each(['echo "{1}" $(( {2} * 2 ))', 'echo {1}; (( {2} ))', 'echo "{1}" ${X:{2}}', 'echo {1}; X[{2}]=1'])(
   'nor the name of a variable there, which may hold another value: %s',
   words => {
