@@ -188,14 +188,16 @@ export class Admission {
   }
 
   /**
-   * Sandboxes take tasks in the order they came, so the oldest that may run have the slots. A sandbox tells only the
-   * time of the app: not that of its start and end, and none at all with some failures.
+   * Sandboxes take tasks in the order they came, so the oldest that may run get the slots that are free. A sandbox
+   * tells only the time of the app: not that of its start and end, and none at all with some failures.
    */
   #countSlotTime(): void {
     const now = performance.now()
     for (const entry of this.#inSlots) entry.slotMs += now - this.#countedAtMs
     this.#countedAtMs = now
-    const open = [...this.#entries].filter(({ needs, isOpen }) => needs !== undefined && isOpen)
+    const open = [...this.#entries]
+      .filter(({ needs, isOpen }) => needs !== undefined && isOpen)
+      .sort((a, b) => Number(b.hadSlot) - Number(a.hadSlot))
     for (const entry of open.slice(0, this.#slots)) entry.hadSlot = true
     // the others may be waiting for its GPU
     const withGpu = open.find(({ needs }) => needs?.hasGpus === true)
@@ -211,7 +213,9 @@ export class Admission {
     // None loses its slot to one that has yet to begin: suspended, it would keep its memory, and a coordinator could
     // have all that is lent filled once in each slot. Those that begin must fit by age too, so that a large one does.
     const next = this.#fitting(all).filter(({ hadSlot }) => !hadSlot)
-    const running = new Set(this.#fitting([...all.filter(({ hadSlot }) => hadSlot), ...next]))
+    const holders = all.filter(({ hadSlot }) => hadSlot)
+    const going = this.#fitting(holders)
+    const running = new Set(this.#fitting([...going, ...next], memoryOf(holders) - memoryOf(going)))
     for (const entry of all) {
       const fits = running.has(entry)
       if (entry.isOpen || fits) entry.isDisplaced = entry.begun && !fits && !isByOwner
@@ -221,15 +225,19 @@ export class Admission {
     }
   }
 
-  /** Those that have room, when they take it in this order. */
-  #fitting(entries: readonly Entry[]): Entry[] {
+  /**
+   * Those that have room, when they take it in this order.
+   * @param keptMiB memory that suspended tasks still have: none begins in it
+   */
+  #fitting(entries: readonly Entry[], keptMiB = 0): Entry[] {
     const { tasks, memoryMiB } = this.#admitted
     const isLimited = this.#isLimited()
     let [taken, memory, cores] = [0, 0, 0]
-    return entries.filter(({ needs }) => {
+    return entries.filter(({ needs, hadSlot }) => {
       if (needs === undefined) return true
       const own = this.#coresOf(needs)
-      const isLeft = taken < tasks && memory + needs.memoryMiB <= memoryMiB && cores + own <= this.#lentCores + ROUNDING
+      const freeMiB = memoryMiB - memory - (hadSlot ? 0 : keptMiB)
+      const isLeft = taken < tasks && needs.memoryMiB <= freeMiB && cores + own <= this.#lentCores + ROUNDING
       if (!this.#isLent(needs) || (isLimited && !isLeft)) return false
       taken++
       memory += needs.memoryMiB
@@ -307,6 +315,10 @@ export class Admission {
     entry.why ??= this.#admitted.reason ?? reason('MACHINE_IN_USE', 'its owner lends less of the machine')
     entry.givesUp.abort(new NightshiftError('NS_E_ABORTED', `given back: ${entry.why.text}`))
   }
+}
+
+function memoryOf(entries: readonly Entry[]): number {
+  return entries.reduce((sum, { needs }) => sum + (needs?.memoryMiB ?? 0), 0)
 }
 
 /** Resolves when the gate is open. Rejects with the signal's reason if that aborts first. */

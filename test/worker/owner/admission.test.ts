@@ -48,6 +48,25 @@ describe('what an owner admits', () => {
     for (const { leave } of passes) leave()
   })
 
+  it('begins no task in the memory that a suspended one still has', () => {
+    const admission = new Admission(4, ALL)
+    const [large, waiting] = [admission.enter(wasm(4096)), admission.enter(wasm(2048))]
+    admission.set({ ...ALL, memoryMiB: 2048 })
+    const late = admission.enter(wasm(512))
+    expect([large, waiting, late].map(({ gate }) => gate.isOpen)).toEqual([false, false, false])
+    large.leave()
+    expect([waiting.gate.isOpen, late.gate.isOpen]).toEqual([true, false])
+  })
+
+  it('suspends no task that runs for older ones that still wait for its sandbox', () => {
+    const admission = new Admission(2, { ...ALL, tasks: 2 })
+    const [first, older, waiting, running] = [3584, 2048, 2048, 512].map(memory => admission.enter(wasm(memory)))
+    first?.leave()
+    admission.enter(wasm(4096))
+    expect([older, waiting, running].map(pass => pass?.gate.isOpen)).toEqual([true, false, true])
+    waiting?.leave()
+  })
+
   it('gives back at once what needs more memory than is lent: it would keep its place from others without end', () => {
     const admission = new Admission(4, { ...ALL, memoryMiB: 1500 })
     const [tooLarge, other] = [admission.enter(wasm(1600)), admission.enter(wasm(1000))]
@@ -269,9 +288,9 @@ describe('a worker whose owner paused it', () => {
   })
 
   it('is not said to have taken the place that an older task took, and the time that was used counts', async () => {
-    const [small, large] = [stores.admission.enter(wasm(512)), stores.admission.enter(wasm(1536))]
+    const [small, large] = [stores.admission.enter(wasm(512)), stores.admission.enter({ ...wasm(512), cores: 2 })]
     onTestFinished(large.leave)
-    stores.admission.set({ tasks: 2, memoryMiB: 1536, suspended: false, release: false })
+    stores.admission.set({ tasks: 2, cores: 2, memoryMiB: 2048, suspended: false, release: false })
     stores.app = async (_, { signal }) => {
       const ended = once(signal, 'abort')
       small.leave()
