@@ -96,6 +96,22 @@ print("end")`
     expect(told.reduce((sum, ms) => sum + ms, 0)).toBeGreaterThan(outcome.usage.cpuMs / 2)
   })
 
+  it('tells the time that the start of its interpreter took, also when it is recalled before that is ready', async () => {
+    // without one that is ready
+    await executor.setResting?.(true)
+    onTestFinished(async () => await executor.setResting?.(false))
+    const abort = new AbortController()
+    const told: number[] = []
+    const ended = executor.run(pythonTask('pass'), {
+      signal: abort.signal,
+      onCpu: ms => void told.push(ms),
+      collect: async () => undefined
+    })
+    setImmediate(() => abort.abort())
+    expect(await ended).toMatchObject({ ok: false, code: 'CANCELLED' })
+    expect(told[0]).toBeGreaterThan(0)
+  })
+
   it('ends when it is cancelled while it is paused', async () => {
     const gate = new Gate()
     const abort = new AbortController()

@@ -110,6 +110,8 @@ class PythonExecutor implements Executor {
       if (mayRetry && !io.signal.aborted) return undefined
       throw error
     }
+    // its start takes far more than a short task, and its successor starts now, whatever becomes of this one
+    io.onCpu?.(runner.newCpuMs())
     if (io.signal.aborted) {
       runner.kill()
       await runner.exited

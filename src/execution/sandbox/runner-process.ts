@@ -39,7 +39,7 @@ export class RunnerProcess {
   readonly #diesWithParent: boolean
   readonly #niceness: number
   #pid: number | undefined
-  #toldCpuMs: number | undefined
+  #toldCpuMs = 0
   #stderr = ''
   #killed = false
   #frozen = false
@@ -195,9 +195,9 @@ export class RunnerProcess {
     return stat === undefined ? undefined : cpuMsOf(stat)
   }
 
-  /** Processor time since this was last asked, or since the runner was ready. */
+  /** Processor time since this was last asked, or since the runner's start. */
   newCpuMs(): number {
-    const before = this.#toldCpuMs ?? 0
+    const before = this.#toldCpuMs
     this.#toldCpuMs = this.cpuMs() ?? before
     return Math.max(0, this.#toldCpuMs - before)
   }
@@ -229,7 +229,6 @@ export class RunnerProcess {
       if (this.#killed) return
       try {
         decoder.push(chunk, (kind, payload) => {
-          this.#toldCpuMs ??= this.cpuMs() ?? 0
           if (!this.#killed) this.events.onFrame(kind, payload)
         })
       } catch (error) {
