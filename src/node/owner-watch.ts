@@ -7,6 +7,7 @@ import { CpuLoad, folderSize } from '../hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import type { Logger } from '../util/logger.ts'
+import { freeBytes } from '../util/files/disk-reserve.ts'
 import { checkOwner, obeyedText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
@@ -22,6 +23,11 @@ const LOOK_MS = 1000
 const REMOVE_IT = 'correct it, or remove it: then what the profile says is in force'
 /** What changes slowly, or costs more to read, is read at every second, tenth or sixtieth look. */
 const LOOKS = { input: 2, battery: 10, disk: 60 } as const
+/**
+ * A minute can fill the disk, so it is measured at once when its free space has changed by all that is left of what is
+ * lent, and by this part of that at least.
+ */
+const DISK_STEP = 1 / 8
 
 export interface OwnerOptions {
   /** settings; default `owner.json` in the data folder. It need not exist */
@@ -123,6 +129,9 @@ export class OwnerWatch {
   #measuring: Promise<void> | undefined
   #watching: Promise<void> = Promise.resolve()
   #days = 1
+  #lentBytes = Infinity
+  /** when the last measuring began */
+  #freeBytes = 0
 
   private constructor(watched: Watched, traffic: TrafficBook) {
     this.#watched = watched
@@ -179,29 +188,35 @@ export class OwnerWatch {
 
   #tellRules(rules: OwnerRules): void {
     this.#days = rules.traffic?.days ?? 1
+    this.#lentBytes = rules.diskGib * 1024 ** 3
     this.#watched.post({ rules })
   }
 
   async #look(look: number): Promise<void> {
+    const free = await freeBytes(this.#watched.dataDir).catch(() => this.#freeBytes)
     const now = Date.now()
-    const { inputIdleMs: before, ...rest } = this.#seen
+    const { inputIdleMs: before, onBattery } = this.#seen
     this.#traffic.count(this.#watched.traffic(), now)
     const inputIdleMs = look % LOOKS.input === 0 ? await this.#inputIdle(now) : before
-    if (look % LOOKS.disk === 0) this.#measure()
+    const step = Math.max(this.#lentBytes - this.#seen.diskBytes, this.#lentBytes * DISK_STEP)
+    if (look % LOOKS.disk === 0 || Math.abs(free - this.#freeBytes) > step) this.#measure(free)
     this.#seen = {
-      ...rest,
       ...(inputIdleMs === undefined ? {} : { inputIdleMs }),
       otherLoad: this.#cpu.otherLoad(),
-      onBattery: look % LOOKS.battery === 0 ? await isOnBattery() : rest.onBattery,
-      trafficBytes: this.#traffic.within(this.#days, now)
+      onBattery: look % LOOKS.battery === 0 ? await isOnBattery() : onBattery,
+      trafficBytes: this.#traffic.within(this.#days, now),
+      // read last: a measuring may have ended meanwhile
+      diskBytes: this.#seen.diskBytes
     }
     this.#watched.post({ seen: { ...this.#seen, ...(await this.#simulated()) } })
   }
 
   /** Walking through all files takes a while; the last figure counts meanwhile. */
-  #measure(): void {
+  #measure(free: number): void {
+    if (this.#measuring !== undefined) return
     const { dataDir } = this.#watched
-    this.#measuring ??= folderSize(dataDir, foldersOfStrangers(dataDir), this.#stop.signal)
+    this.#freeBytes = free
+    this.#measuring = folderSize(dataDir, foldersOfStrangers(dataDir), this.#stop.signal)
       .then(bytes => {
         this.#seen = { ...this.#seen, diskBytes: bytes + this.#watched.containersBytes() }
       })

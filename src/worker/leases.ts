@@ -74,14 +74,15 @@ const [MUCH_LONGER, LONG_MS] = [10, 60_000]
 const WHOLE_MACHINE = 1 + 1e-6
 
 /**
- * After a task: gives back the leases of its host that wait, where the credit does not last for them any more, or the
- * task was much longer than expected. They were taken as usual ones, and hundreds could each run for a day.
+ * After a task: gives back the leases of its host that wait, where the credit or the disk does not last for them any
+ * more, or the task was much longer than expected. They were taken as usual ones, and hundreds could each take a day.
  */
 export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: number): void {
   const { attempts } = turn.state
   const wasLong = ranMs > Math.max(LONG_MS, MUCH_LONGER * done.chargedMs) && !isOwn(turn.state, done.coordinator)
   const why =
     creditProblem(turn, done, 0n) ??
+    resultsProblem(turn, done) ??
     (wasLong ? reason('BUSY', 'a task before it took much longer than expected') : undefined)
   if (why === undefined) return
   // the sandbox has more than it runs, and runs the oldest that fit the machine together
@@ -207,13 +208,12 @@ function newLeaseProblem(
   const reserved = new Shares()
   const member = state.coordinators.get(peer)?.bids.get(lease.attempt?.jobId ?? '')?.announce.member
   const whose = { coordinator: peer, charged, member }
-  let [queued, ofJob, keptBytes, others, otherMembers] = [0, 0, 0, 0, 0]
+  let [queued, ofJob, others, otherMembers] = [0, 0, 0, 0]
   for (const part of turn.tally.parts) {
     reserved.add(part.charged, part.inputBytes)
     if (part.coordinator === peer) ofJob += part.leases.get(lease.attempt?.jobId ?? '') ?? 0
     if (part.charged !== charged) continue
     queued += part.queued
-    keptBytes += part.resultBytes
     if (part.live + part.results === 0 || (part.coordinator === peer && part.member === member)) continue
     others++
     if (part.coordinator === peer) otherMembers++
@@ -236,12 +236,17 @@ function newLeaseProblem(
   // what runs already needs the other half
   if (!hasRoomForList(turn, whose, 0, LIST_BYTES / 2))
     return reason('BUSY', 'the lists of its result files take the memory here until it has decided on them and paid')
-  // else results that it never decides on would keep the disk full, and all others out, for a day
-  if (charged !== peer && keptBytes > room)
-    return reason('BUSY', `its results take ${keptBytes} bytes here until it has decided on them, and others need room`)
-  return queued < state.config.slots * MAX_QUEUED_PER_SLOT
-    ? undefined
-    : reason('BUSY', `${queued} leases wait here already`)
+  if (queued >= state.config.slots * MAX_QUEUED_PER_SLOT) return reason('BUSY', `${queued} leases wait here already`)
+  return resultsProblem(turn, whose)
+}
+
+/** Results that a stranger never decides on would keep the disk full, and all others out, for a day. */
+function resultsProblem({ state, tally }: WorkerTurn, { coordinator, charged }: Whose): Reason | undefined {
+  if (charged === coordinator) return undefined
+  const bytes = tally.parts.reduce((sum, part) => sum + (part.charged === charged ? part.resultBytes : 0), 0)
+  return bytes > lentDiskMiB(state) * MIB
+    ? reason('BUSY', `its results take ${bytes} bytes here until it has decided on them, and others need room`)
+    : undefined
 }
 
 /**

@@ -1,7 +1,8 @@
-import { mkdir, readFile, rmdir } from 'node:fs/promises'
+import { randomBytes } from 'node:crypto'
+import { mkdir, readFile, rmdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, test, vi } from 'vitest'
-import { OwnerWatch, readOwnerSettings } from '../../src/node/owner-watch.ts'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { ownerFile, OwnerWatch, readOwnerSettings, writeOwnerSettings } from '../../src/node/owner-watch.ts'
 import { folder } from '../support/folder.ts'
 
 test('traffic is kept again after a write of it has failed, as on a full disk', async () => {
@@ -22,4 +23,23 @@ test('traffic is kept again after a write of it has failed, as on a full disk', 
   await rmdir(obstacle)
   await watch.close()
   expect(await readFile(join(dataDir, 'traffic.json'), 'utf8')).toContain(',1234]')
+})
+
+test('the disk is measured before its minute is over when more was written than was left', async () => {
+  const dataDir = await folder()
+  await writeOwnerSettings(ownerFile(dataDir), { diskGib: 0.1 })
+  let diskBytes = 0
+  const watch = await OwnerWatch.start({
+    dataDir,
+    settings: await readOwnerSettings(dataDir, {}),
+    traffic: () => 0,
+    containersBytes: () => 100_000_000,
+    containersCpuMs: () => 0,
+    log: { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() },
+    post: ({ seen }) => void (diskBytes = seen?.diskBytes ?? diskBytes)
+  })
+  onTestFinished(async () => await watch.close())
+  await vi.waitUntil(() => diskBytes > 0, 20_000)
+  await writeFile(join(dataDir, 'result'), randomBytes(40_000_000), { flush: true })
+  await vi.waitFor(() => expect(diskBytes).toBeGreaterThan(110_000_000), 20_000)
 })

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { boundsOf } from '../../src/worker/leases.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
 describe('the disk a worker lends', () => {
@@ -13,6 +14,20 @@ describe('the disk a worker lends', () => {
     })
     bench.finish(0)
     expect(bench.lease(3, 1n, inputBytes)?.decline).toBeUndefined()
+  })
+
+  it('is not filled many times over by the results of leases that came at once', () => {
+    const bench = new Bench()
+    bench.meet(0, '', '8.8.8.8')
+    for (let chunk = 0; chunk < 100; chunk++) expect(bench.lease(chunk, 1n)?.decline).toBeUndefined()
+    const { diskMiB, outputBytes } = boundsOf(bench.state)
+    let bytes = 0
+    const running = () => [...bench.state.attempts.values()].find(({ state }) => state === 'RUNNING')
+    for (let next = running(); next !== undefined; next = running()) {
+      bench.finish(next.id.chunk, 1, 1, outputBytes)
+      bytes += outputBytes
+    }
+    expect(bytes / 1024 ** 2).toBeLessThan(2 * diskMiB)
   })
 })
 
