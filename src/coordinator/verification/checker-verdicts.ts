@@ -40,8 +40,7 @@ export function equalValue(job: Job, chunk: Chunk, attempt: RevealedAttempt): st
   const reference = referenceOf(job, chunk)
   const isEqual =
     reference !== undefined &&
-    attempt.result.value !== reference.result.value &&
-    !attempt.trusted &&
+    needsCheck(job, attempt, reference) &&
     verdictOn(chunk, questionOn(job, attempt, reference)) === 'yes'
   return isEqual ? reference.result.value : undefined
 }
@@ -68,9 +67,19 @@ function questionsOf(job: Job, chunk: Chunk): readonly (readonly string[])[] {
   if (!hasResultChecker(job)) return []
   const all = revealedAttempts(chunk)
   const reference = checksEachResult(job) ? all.find(({ trusted }) => trusted) : referenceOf(job, chunk)
-  const others = all.filter(attempt => !attempt.trusted && attempt.result.value !== reference?.result.value)
+  const others = all.filter(attempt => needsCheck(job, attempt, reference))
   if (checksEachResult(job)) return others.map(({ result }) => [result.value])
   return reference === undefined ? [] : others.map(attempt => questionOn(job, attempt, reference))
+}
+
+/** A trusted worker is believed, but not against a reference run: else its right result would count as a wrong one. */
+function needsCheck(job: Job, { trusted, result }: RevealedAttempt, reference: RevealedAttempt | undefined): boolean {
+  return result.value !== reference?.result.value && (!trusted || (reference !== undefined && outranks(job, reference)))
+}
+
+/** True for a reference run of an app with a comparator: it decides also where a trusted worker has a result. */
+function outranks(job: Job, { trusted, commitment }: RevealedAttempt): boolean {
+  return trusted && commitment === undefined && !checksEachResult(job)
 }
 
 function questionOn(job: Job, { result }: RevealedAttempt, reference: RevealedAttempt): readonly string[] {
@@ -78,12 +87,13 @@ function questionOn(job: Job, { result }: RevealedAttempt, reference: RevealedAt
 }
 
 /**
- * The result others are compared with: a trusted one, else for a comparator the first, for a checker the first it found
- * right.
+ * The result others are compared with. It must be the one that decides, as only a verdict against that blames a worker:
+ * a trusted one, else for a comparator the first, for a checker the first it found right.
  */
 function referenceOf(job: Job, chunk: Chunk): RevealedAttempt | undefined {
   const all = revealedAttempts(chunk)
   return (
+    all.find(attempt => outranks(job, attempt)) ??
     all.find(({ trusted }) => trusted) ??
     (checksEachResult(job) ? all.find(({ result }) => verdictOn(chunk, [result.value]) === 'yes') : all[0])
   )
@@ -91,7 +101,8 @@ function referenceOf(job: Job, chunk: Chunk): RevealedAttempt | undefined {
 
 /** Shows whether the script works at all: the trusted result, by itself or compared with itself. */
 function probeOf(job: Job, chunk: Chunk): readonly string[] | undefined {
-  const value = revealedAttempts(chunk).find(({ trusted }) => trusted)?.result.value
-  if (value === undefined) return undefined
+  const reference = referenceOf(job, chunk)
+  if (reference?.trusted !== true) return undefined
+  const { value } = reference.result
   return checksEachResult(job) ? [value] : [value, value]
 }
