@@ -182,7 +182,8 @@ export class WorkerReceiptCheck {
     }
     if (before === undefined) return
     const added = receipt.cumulative - before
-    if (sum > added || (left.size === 0 && works.length > 0 && sum !== added))
+    // more is no fault of the worker: it cannot refuse a receipt that comes before the verdict on a result
+    if (sum > added)
       problems.add(where, `receipt ${receipt.seq} adds ${added} units, the results it pays for come to ${sum}`)
   }
 
