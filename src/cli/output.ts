@@ -3,6 +3,7 @@ import { isatty } from 'node:tty'
 import Table from 'cli-table3'
 import picocolors from 'picocolors'
 import { asNightshiftError, type ErrorCode } from '../model/errors.ts'
+import { shortened } from '../model/reasons.ts'
 import { saveNamed } from '../util/files/replace-file.ts'
 import { withoutControls } from '../util/terminal-text.ts'
 
@@ -67,8 +68,13 @@ export function printRows<T extends object>(
     chars: { ...NO_LINES, middle: '  ' },
     style: { head: [], border: [], 'padding-left': 0, 'padding-right': 0 }
   })
-  for (const row of rows) table.push(Object.values(columns).map(cell => cell(row)))
+  for (const row of rows) table.push(Object.values(columns).map(cell => cellText(cell(row))))
   print(table.toString())
+}
+
+/** Each line of a cell is made as wide as the widest: with what two strangers say that would take gigabytes. */
+function cellText(text: string): string {
+  return shortened(text).replaceAll('\n', ' ')
 }
 
 const NO_LINES = {

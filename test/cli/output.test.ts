@@ -4,7 +4,15 @@ import type { WriteStream } from 'node:tty'
 import { describe, expect, it, vi } from 'vitest'
 import { runCommand } from '../../src/cli/program.ts'
 import { LiveText } from '../../src/cli/progress.ts'
-import { escapeControls, formatDuration, formatTime, print, printJson, roundedAmount } from '../../src/cli/output.ts'
+import {
+  escapeControls,
+  formatDuration,
+  formatTime,
+  print,
+  printJson,
+  printRows,
+  roundedAmount
+} from '../../src/cli/output.ts'
 import { shortPeer } from '../../src/model/words.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
@@ -37,6 +45,15 @@ describe('what is printed', () => {
     print('\u001b[31mred\u001b[39m \u001b]0;owned\u0007\u001b[8mhidden')
     expect(write.mock.calls).toEqual([['\u001b[31mred\u001b[39m \\x1b]0;owned\\x07\\x1b[8mhidden\n']])
     write.mockRestore()
+  })
+
+  it('has one line of bounded length for each row of a table, whatever strangers say', () => {
+    const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
+    printRows('table', 'nodes', [{ said: 'x'.repeat(16_000) }, { said: '\n\nx' }], { platforms: ({ said }) => said })
+    const lines = write.mock.calls.join().trimEnd().split('\n')
+    write.mockRestore()
+    expect(lines).toHaveLength(3)
+    expect(lines[1]?.length).toBeLessThanOrEqual(2000)
   })
 
   it('has no commands for the terminal as JSON either, and means the same', () => {
