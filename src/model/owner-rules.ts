@@ -51,7 +51,7 @@ function matches(pattern: string, reference: string): boolean {
   if (registry.includes('.') && !patternMatches(registry, reference.split('/')[0] ?? '')) return false
   // else "*:1*" would fit whatever has a digest that begins with 1
   const name = pattern.includes('@') ? reference : reference.replace(/@.*/s, '')
-  return new RegExp(`^${patternSource(full)}(?:[:@].*)?$`, 's').test(name)
+  return ['', ':*', '@*'].some(version => patternMatches(full + version, name))
 }
 
 export const WEEKDAYS = ['monday', 'tuesday', 'wednesday', 'thursday', 'friday', 'saturday', 'sunday'] as const
@@ -264,15 +264,19 @@ export function priceContradiction(
   return undefined
 }
 
-/** True when `name` is what the pattern says, `*` standing for any characters. */
+/**
+ * True when `name` is what the pattern says, `*` standing for any characters. Strangers choose the names: a regular
+ * expression would take seconds for one where the pattern has four stars.
+ */
 export function patternMatches(pattern: string, name: string): boolean {
-  return new RegExp(`^${patternSource(pattern)}$`, 's').test(name)
-}
-
-/** The pattern as the source of a regular expression. */
-function patternSource(pattern: string): string {
-  return pattern
-    .split(/\*+/)
-    .map(part => part.replace(/[.+?^${}()|[\]\\]/g, '\\$&'))
-    .join('.*')
+  const [first = '', ...parts] = pattern.split('*')
+  const last = parts.pop()
+  if (last === undefined) return name === first
+  let at = first.length
+  for (const part of parts) {
+    const found = name.indexOf(part, at)
+    if (found < 0) return false
+    at = found + part.length
+  }
+  return name.startsWith(first) && name.slice(at).endsWith(last)
 }

@@ -67,6 +67,21 @@ it('a name with a line break does not get past a list that denies all', () => {
   expect(patternMatches('*', 'a\nb')).toBe(true)
 })
 
+it('the parts of a pattern do not overlap', () => {
+  expect(['aba', 'abba', 'ab-ba'].map(name => patternMatches('ab*ba', name))).toEqual([false, true, true])
+  expect(['ab', 'abb', 'abbc'].map(name => patternMatches('a*b*b', name))).toEqual([false, true, false])
+})
+
+it("a stranger's name takes no time, however many stars a pattern has", () => {
+  const [name, pattern] = ['-'.repeat(256), '*-*-*-*-test']
+  const start = performance.now()
+  for (let i = 0; i < 3; i++) {
+    expect(patternMatches(pattern, name)).toBe(false)
+    expect(nameRefusal(`docker.io/library/${name}`, { allow: [], deny: [pattern] })).toBeUndefined()
+  }
+  expect(performance.now() - start).toBeLessThan(1000)
+})
+
 it('an image cannot fill the memory of nodes with its variables, labels and volumes', () => {
   const configWith = (config: unknown): Buffer =>
     Buffer.from(JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [DIGEST] }, config }))
