@@ -23,12 +23,12 @@ import { readEndpoint } from '../../src/api/endpoint.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { readJsonObject } from '../../src/blocks/json-file.ts'
 import { runRepeatedly } from '../../src/cli/app/app-determinism.ts'
-import { type BlockSandbox, saveBelow } from '../../src/cli/app/block-sandbox.ts'
-import { checkResultFolder, moveResult } from '../../src/cli/job/result-folder.ts'
+import type { BlockSandbox } from '../../src/cli/app/block-sandbox.ts'
+import { checkResultFolder, copyResult, saveBelow } from '../../src/cli/job/result-folder.ts'
 import { mapApp, readChunk, type RunSettings } from '../../src/cli/map/chunks.ts'
 import { FileFinder } from '../../src/cli/map/files.ts'
 import type { Manifest } from '../../src/model/block.ts'
-import { readContent, type TaskOutcome } from '../../src/model/task.ts'
+import type { TaskOutcome } from '../../src/model/task.ts'
 import { readOwnCluster } from '../../src/node/own-cluster.ts'
 import { writtenSettings } from '../../src/node/owner-watch.ts'
 import { openSource } from '../../src/sources/input-files.ts'
@@ -157,7 +157,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
       await writeFile(file, '')
     })
     expect(await readdir(join(theirs, 'old'))).toContain('result')
-    const moved = moveResult(join(theirs, 'app'), [{ path: 'key', size: 4, sha256: '' }], await folder())
+    const moved = copyResult(join(theirs, 'app'), [{ path: 'key', size: 4, sha256: '' }], await folder())
     await expect(moved).rejects.toThrow(OF_THEM)
     expect((await readdir(home)).sort()).toEqual(['api.json', 'key'])
   })
@@ -181,7 +181,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     const files = [{ path: 'mine/thesis', modifiedMs: (await stat(join(shared, 'mine/thesis'))).mtimeMs }]
     await writeFile(join(shared, '.nightshift-result.json'), JSON.stringify({ files }))
     await chown(join(shared, '.nightshift-result.json'), 65534, 65534)
-    await moveResult(await folder(), [], shared)
+    await copyResult(await folder(), [], shared)
     expect(await readdir(join(shared, 'mine'))).toEqual(['thesis'])
   })
 
@@ -225,58 +225,19 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     expect(await isLedAway(join(home, 'data'), join(home, 'key'))).toBe(true)
   })
 
-  it('gives the checker of their app no file of this user in the place of a result', async () => {
-    const { home, theirs } = await folders()
-    const seen: string[] = []
-    const run: BlockSandbox['run'] = async ({ out = '', extraInputs }) => {
-      const [given] = extraInputs?.['RESULT_DIR'] ?? []
-      if (given === undefined) await saveBelow({ path: 'key', data: Readable.from(['good']) }, out)
-      else {
-        const [scratch = ''] = await readdir(join(theirs, 'out'))
-        await rm(join(theirs, 'out', scratch, '0'), { recursive: true })
-        await symlink(home, join(theirs, 'out', scratch, '0'))
-        const content = await readContent(given)
-        seen.push(String(content instanceof Uint8Array ? content : await readFile(content.hostPath)))
-      }
-      return { outcome: { ok: true } as TaskOutcome, files: [{ path: 'key', size: 4 }] }
+  it('has no folder of this user removed that they put in the place of what a tried app leaves', async () => {
+    const team = await folder({ 'private/notes': 'mine' })
+    await chown(team, 0, 65534)
+    await chmod(team, 0o2775)
+    const run: BlockSandbox['run'] = async ({ out = '' }) => {
+      for (const name of await readdir(team))
+        if (name !== 'private') await rename(join(team, 'private'), join(team, name))
+      await saveBelow({ path: 'result', data: Readable.from(['good']) }, out)
+      return { outcome: { ok: true } as TaskOutcome, files: [{ path: 'result', size: 4 }] }
     }
-    const manifest = { type: 'app', determinism: 'self-checked', checker: 'check.py' } as Manifest
-    const given = { params: {}, input: [], out: join(theirs, 'out') }
-    // not in /tmp, where it would be refused
-    await chown(theirs, 0, 65534)
-    await chmod(theirs, 0o2775)
-    await expect(runRepeatedly({ run } as BlockSandbox, manifest, given, 1)).rejects.toThrow(OF_THEM)
-    expect(seen).toEqual([])
-  })
-
-  it.runIf(canMount)('has no folder emptied that they mount in the place of what their app has left', async () => {
-    const { home, theirs } = await folders()
-    await chown(theirs, 0, 65534)
-    await chmod(theirs, 0o775)
-    const out = join(theirs, 'out')
-    const failed = { outcome: { ok: false } as TaskOutcome, files: [] }
-    const tried = async (run: BlockSandbox['run']): Promise<unknown> =>
-      await runRepeatedly({ run } as BlockSandbox, {} as Manifest, { params: {}, input: [], out }, 1)
-    await tried(async () => failed)
-    expect(await readdir(out)).toEqual([])
-    const swapping = async (): Promise<typeof failed> => {
-      const [scratch = ''] = await readdir(out)
-      await rename(out, `${out}2`)
-      const child = spawn('unshare', [
-        '-Urm',
-        'sh',
-        '-c',
-        'mount --bind "$0" "$1" && echo && exec cat',
-        home,
-        `${out}2/${scratch}`
-      ])
-      onTestFinished(() => void child.kill())
-      await once(child.stdout, 'data')
-      await symlink(`/proc/${child.pid}/root${out}2`, out)
-      return failed
-    }
-    await tried(swapping).catch(() => undefined)
-    expect(await readdir(home)).toContain('key')
+    await runRepeatedly({ run } as BlockSandbox, {} as Manifest, { params: {}, input: [], out: team }, 1)
+    expect(await readFile(join(team, 'private/notes'), 'utf8')).toBe('mine')
+    expect(await readFile(join(team, 'result'), 'utf8')).toBe('good')
   })
 
   it('may lead to files of others, and a link of this user may lead into it', async () => {

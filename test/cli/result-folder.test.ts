@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { Nightshift } from '../../src/api/client/nightshift.ts'
 import { getJob } from '../../src/cli/job/job-get.ts'
-import { folderBelow, moveResult, saveFiles, saveResult } from '../../src/cli/job/result-folder.ts'
+import { folderBelow, copyResult, saveFiles, saveResult } from '../../src/cli/job/result-folder.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
 
@@ -161,7 +161,7 @@ it('an app that is tried cannot have other files of its folder removed', async (
   await writeFile(join(dir, '.nightshift-result.json'), JSON.stringify(kept))
   const made = await folder({ '.nightshift-result.json': record, 'total.txt': 'theirs' })
   const files = ['.nightshift-result.json', 'total.txt'].map(path => ({ path, size: 1, sha256: '' }))
-  await moveResult(made, files, dir)
+  await copyResult(made, files, dir)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'notes.txt', 'total.txt'])
 })
 
@@ -199,7 +199,7 @@ it('git runs nothing that a result brings, when its user enters the folder', asy
   expect(told).toContain(`.git/HEAD is ${join(dir, '.git.off/HEAD.off')}`)
   const made = await folder({ HEAD: 'theirs', 'refs/a': 'theirs' })
   const files = ['HEAD', 'refs/a'].map(path => ({ path, size: 6, sha256: '' }))
-  await moveResult(made, files, join(dir, 'tried'))
+  await copyResult(made, files, join(dir, 'tried'))
   expect(await readdir(join(dir, 'tried'))).toContain('HEAD.off')
 })
 
@@ -244,7 +244,7 @@ it("a record that came with a stranger's folder makes no file there a result", a
   const record = { files: [{ path: '.git/config', modifiedMs: 1 }] }
   const clone = await folder({ '.git/config': 'mine', '.nightshift-result.json': record })
   const made = await folder({ '.git/config': 'theirs' })
-  const moved = moveResult(made, [{ path: '.git/config', size: 6, sha256: '' }], clone)
+  const moved = copyResult(made, [{ path: '.git/config', size: 6, sha256: '' }], clone)
   await expect(moved).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })

@@ -3,7 +3,7 @@ import { rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { requireTrustInPackages, trustFolder } from '../../src/cli/consent.ts'
-import { moveResult } from '../../src/cli/job/result-folder.ts'
+import { copyResult } from '../../src/cli/job/result-folder.ts'
 import { fileSha256 } from '../../src/util/files/file-hash.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
@@ -42,7 +42,7 @@ afterEach(() => {
 })
 
 async function bring(path: string): Promise<void> {
-  await moveResult(await folder({ [path]: 'x' }), [{ path, size: 1, sha256: '0' }], project)
+  await copyResult(await folder({ [path]: 'x' }), [{ path, size: 1, sha256: '0' }], project)
 }
 
 it.each([
@@ -86,7 +86,7 @@ it('nor where it has all other files of the folder too, as a coordinator may kno
   const made = await folder({ 'manifest.json': {}, 'image.json': {} })
   const sha256 = await fileSha256(join(app, 'manifest.json'))
   const files = ['manifest.json', 'image.json'].map(path => ({ path, size: 2, sha256 }))
-  await expect(moveResult(made, files, app)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(copyResult(made, files, app)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
 it.each([

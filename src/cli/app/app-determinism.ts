@@ -1,6 +1,3 @@
-import { randomUUID } from 'node:crypto'
-import { mkdtemp } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { sandboxFile } from '../../blocks/block-folder.ts'
@@ -11,9 +8,11 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { fileBytes, openChecked, withHeldFolder } from '../../util/files/other-users.ts'
-import { removeTree } from '../../util/files/remove-tree.ts'
-import { checkResultFolder, folderBelow, moveResult } from '../job/result-folder.ts'
+import { fileBytes, openChecked } from '../../util/files/other-users.ts'
+import { removeFolder } from '../../util/files/remove-tree.ts'
+import { workFolder } from '../../util/files/work-folder.ts'
+import { cacheFolder } from '../../util/paths.ts'
+import { checkResultFolder, folderBelow, copyResult } from '../job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 
 /** What several runs of a block on the same input say about its determinism. */
@@ -41,7 +40,12 @@ export async function runRepeatedly(
   signal?: AbortSignal
 ): Promise<RepeatedRuns> {
   const { out, onLog: _, ...quiet } = given
-  const scratch = await scratchFor(out)
+  if (out !== undefined) {
+    await checkResultFolder(out)
+    await folderBelow(out, '.')
+  }
+  // not in that folder: another user could put one of this user's in its place, and have it removed
+  const scratch = await workFolder(join(cacheFolder(), 'tried'))
   const runs: KeptRun[] = []
   try {
     let first: SandboxResult | undefined
@@ -59,20 +63,11 @@ export async function runRepeatedly(
     const [kept] = runs
     try {
       // not earlier, as files may get other names there
-      if (out !== undefined && kept !== undefined) await moveResult(kept.dir, kept.files, out)
+      if (out !== undefined && kept !== undefined) await copyResult(kept.dir, kept.files, out)
     } finally {
-      // it may be in the folder of another user, who can swap it for theirs, or lead its name to a mount of any other
-      await withHeldFolder(scratch, removeTree)
+      await removeFolder(scratch)
     }
   }
-}
-
-/** On the disk of the folder that gets the result, which may be large. */
-async function scratchFor(out: string | undefined): Promise<string> {
-  if (out === undefined) return await mkdtemp(join(tmpdir(), 'nightshift-repeat-'))
-  await checkResultFolder(out)
-  await folderBelow(out, '.')
-  return await folderBelow(out, `${randomUUID()}.part`)
 }
 
 interface KeptRun {

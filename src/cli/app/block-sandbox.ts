@@ -1,7 +1,6 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { pipeline } from 'node:stream/promises'
 import { type BlockFolder, sandboxFile } from '../../blocks/block-folder.ts'
 import { validateParams } from '../../blocks/params.ts'
 import { blockEnvironment, type EnvironmentInput } from '../../blocks/task-files.ts'
@@ -29,11 +28,9 @@ import { openBlobStore } from '../../storage/blob-store.ts'
 import { openDurableStore } from '../../storage/durable-store.ts'
 import { deadline } from '../../util/deadline.ts'
 import { createLogger } from '../../util/logger.ts'
-import { withHeldFolder } from '../../util/files/other-users.ts'
-import { openNew } from '../../util/files/replace-file.ts'
 import { withByteProgress } from '../progress.ts'
 import { requireConsent } from '../consent.ts'
-import { placeBelow } from '../job/result-folder.ts'
+import { saveBelow } from '../job/result-folder.ts'
 import { makeImage, recipeOf } from '../image.ts'
 import { say } from '../output.ts'
 
@@ -168,20 +165,6 @@ export async function openBlockRunner(
 function testChunk(kind: BlockKind): NonNullable<SandboxRun['chunk']> {
   const ids = { jobId: 'j-test', taskId: 't-test' }
   return kind === 'app' ? { ...ids, chunk: 0, chunkCount: 1, seed: '0'.repeat(64) } : ids
-}
-
-/** Writes a file below a folder; without one its data is dropped. */
-export async function saveBelow(
-  file: { readonly path: string; readonly data: AsyncIterable<Uint8Array> },
-  dir: string | undefined
-): Promise<void> {
-  if (dir === undefined) {
-    // the executor waits until the data is read
-    for await (const _ of file.data) continue
-    return
-  }
-  const target = await withHeldFolder(await placeBelow(dir, file.path), openNew)
-  await pipeline(file.data, target.createWriteStream())
 }
 
 interface OpenExecutor {

@@ -11,11 +11,10 @@ import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import { openSource } from '../../sources/input-files.ts'
 import { requireConsent } from '../consent.ts'
-import { claimResultFolder } from '../job/result-folder.ts'
+import { claimResultFolder, saveBelow } from '../job/result-folder.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { EXIT, formatBytes, print, printJson, say } from '../output.ts'
 import { parseParams, type TestCommand } from './app-test.ts'
-import { saveBelow } from './block-sandbox.ts'
 
 /** Takes a chunk, the name it has in `--out`, and its bytes. */
 type Keep = (path: string, data: AsyncIterable<Uint8Array>) => Promise<void>

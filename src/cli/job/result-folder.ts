@@ -2,6 +2,7 @@ import { constants, existsSync } from 'node:fs'
 import { lstat, open, readdir, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path'
+import { pipeline } from 'node:stream/promises'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -13,12 +14,14 @@ import { fileSha256 } from '../../util/files/file-hash.ts'
 import { existingPart, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
 import {
   checkOwner,
+  fileBytes,
   folderContains,
   isLedAway,
   makeFolders,
   withHeldFolder,
   withoutWayUp
 } from '../../util/files/other-users.ts'
+import { openNew } from '../../util/files/replace-file.ts'
 import { holdsTrusted, obeyedByNightshift, saysYes } from '../consent.ts'
 import { say } from '../output.ts'
 import {
@@ -78,18 +81,27 @@ export async function saveFiles(
   return files
 }
 
-/** Moves the result of an app that is tried here below `dir`. */
-export async function moveResult(from: string, files: readonly FileRef[], dir: string): Promise<void> {
+/** Copies the result of an app that is tried here below `dir`. */
+export async function copyResult(from: string, files: readonly FileRef[], dir: string): Promise<void> {
   const nameOf = resultNames(files)
   const given = new Map(files.map(({ path }) => [nameOf(path), path]))
   await replaceResult(dir, 'test', files, async files => {
-    for (const { path } of files)
-      await withHeldFolder(
-        await placeBelow(dir, path),
-        async target =>
-          await withHeldFolder(join(from, given.get(path) ?? path), async made => await rename(made, target))
-      )
+    for (const { path } of files) await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir)
   })
+}
+
+/** Writes a file below a folder; without one its data is dropped. */
+export async function saveBelow(
+  file: { readonly path: string; readonly data: AsyncIterable<Uint8Array> },
+  dir: string | undefined
+): Promise<void> {
+  if (dir === undefined) {
+    // the executor waits until the data is read
+    for await (const _ of file.data) continue
+    return
+  }
+  const target = await withHeldFolder(await placeBelow(dir, file.path), openNew)
+  await pipeline(file.data, target.createWriteStream())
 }
 
 /** Lets a result take the place of an earlier one below `dir`, and of nothing else. Returns the files that it has. */
