@@ -35,24 +35,24 @@ export async function checkDataFolder(dataDir: string): Promise<void> {
   await checkOwnFolder(dataDir)
   await checkNoTeamFolder(dataDir)
   for (const name of await readdir(dataDir))
-    if (/^(state(\.building|\.repaired)?|mirror|archive)$/iu.test(name)) await checkLinks(join(dataDir, name))
+    if (/^(state(\.building|\.repaired)?|mirror|archive)$/iu.test(name)) await checkLinks(join(dataDir, name), dataDir)
 }
 
 /** How the names in a database, a mirror and an archive begin. */
 const OF_STORE = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journal)-\d|lost\+found|\.DS_Store)/
 
 /** The folder itself may be a link, as to a second disk, where nothing else is there. */
-async function checkLinks(dir: string): Promise<void> {
+async function checkLinks(dir: string, dataDir: string): Promise<void> {
   const isLinked = (await lstat(dir)).isSymbolicLink()
   if (isLinked) {
-    await checkNoOtherNode(dir)
+    await checkNoOtherNode(dir, dataDir)
     await checkPlace(dir)
     // as a node does: the closed data folder does not hide what is written there
     process.umask(0o077)
   }
   for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
     const path = join(dir, entry.name)
-    if (entry.name === 'archive') await checkLinks(path)
+    if (entry.name === 'archive') await checkLinks(path, dataDir)
     else if (entry.isSymbolicLink() || (isLinked && !OF_STORE.test(entry.name)))
       throw new NightshiftError(
         'NS_E_PATH_UNSAFE',
@@ -72,14 +72,16 @@ async function checkPlace(dir: string): Promise<void> {
 }
 
 /** A stranger's database would become the mirror of that node, and its database at the next repair. */
-async function checkNoOtherNode(link: string): Promise<void> {
-  const above = dirname(await realpath(link).catch(() => '/'))
+async function checkNoOtherNode(link: string, dataDir: string): Promise<void> {
+  const parent = dirname(await realpath(link).catch(() => '/'))
   const keyIn = async (dir: string) => await ownText(join(dir, 'identity.key')).catch(() => undefined)
-  // the second disk may have a backup of this node's key
-  if ([undefined, await keyIn(dirname(link))].includes(await keyIn(above))) return
-  throw new NightshiftError('NS_E_PATH_UNSAFE', `${link} is a link into ${above}, the folder of another node`, {
-    remedy: 'put what it leads to in its place, if you mean it'
-  })
+  // its small blobs, and a copy of its archive, lie one folder deeper
+  for (const above of [parent, dirname(parent)])
+    // the second disk may have a backup of this node's key
+    if (![undefined, await keyIn(dataDir)].includes(await keyIn(above)))
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `${link} is a link into ${above}, the folder of another node`, {
+        remedy: 'put what it leads to in its place, if you mean it'
+      })
 }
 
 /**

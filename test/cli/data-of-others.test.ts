@@ -52,10 +52,11 @@ it('a mirror may be on another disk, but no copy of an archive goes to a folder 
   expect(await readdir(mine)).toEqual(['notes'])
 })
 
-it.each(['state', 'mirror'])("nor does a stranger's link lead to the %s of another node", async name => {
+it.each(['state', 'mirror', 'mirror/archive'])("nor does a stranger's link lead to another node's %s", async name => {
   const [mine, theirs] = [await dataFolder(), await dataFolder()]
   await loadIdentity(mine)
-  await rm(join(theirs, name), { recursive: true })
+  await mkdir(join(mine, name), { recursive: true })
+  await rm(join(theirs, name), { recursive: true, force: true })
   await symlink(join(mine, name), join(theirs, name))
   await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   await copyFile(join(mine, 'identity.key'), join(theirs, 'identity.key'))
