@@ -54,11 +54,23 @@ export function readBodies(server: FastifyInstance): void {
   server.addContentTypeParser('text/plain', textOf)
   server.addContentTypeParser('application/json', async (request: FastifyRequest, payload: IncomingMessage) => {
     const text = await textOf(request, payload)
-    requireFewValues(text)
-    return await new Promise((resolve, reject) => {
-      void parse(request, text, (error, body) => (error === null ? resolve(body) : reject(error)))
+    const names = requireFewValues(text)
+    const body = await new Promise((resolve, reject) => {
+      void parse(request, text, (error, parsed) => (error === null ? resolve(parsed) : reject(error)))
+    })
+    if (namesIn(body) === names) return body
+    // V8 makes room for each time that a name is written, and `memoryOf` sees it once: megabytes would count as nothing
+    throw new NightshiftError('NS_E_USAGE', 'the request body has a name twice in one object', {
+      remedy: 'send each field once'
     })
   })
+}
+
+/** Of all objects in parsed JSON. */
+function namesIn(value: unknown): number {
+  if (typeof value !== 'object' || value === null) return 0
+  const parts = Object.values(value)
+  return parts.reduce<number>((sum, part) => sum + namesIn(part), Array.isArray(value) ? 0 : parts.length)
 }
 
 async function textOf({ headers, routeOptions }: FastifyRequest, payload: IncomingMessage): Promise<string> {
@@ -87,9 +99,12 @@ const [QUOTE, COMMA, COLON, BACKSLASH, OPENING, CLOSING] = [0x22, 0x2c, 0x3a, 0x
 /** Brackets of lists are those of objects without this bit. */
 const OF_OBJECTS = 0x20
 
-/** Refuses JSON with more in it than can be read and checked in a moment. */
-function requireFewValues(json: string): void {
-  let [values, levels, textLength] = [1, 0, 0]
+/**
+ * Refuses JSON with more in it than can be read and checked in a moment.
+ * @returns how many names are written in it
+ */
+function requireFewValues(json: string): number {
+  let [values, levels, textLength, allNames] = [1, 0, 0, 0]
   /** of the open object on each level */
   const names: number[] = []
   for (let at = 0; at < json.length; at++) {
@@ -102,6 +117,7 @@ function requireFewValues(json: string): void {
       textLength = endOfText(json, at) - at - 1
       at += textLength + 1
     } else if (char === COLON) {
+      allNames++
       if ((names[levels] = (names[levels] ?? 0) + 1) > OBJECT_NAMES)
         throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has an object with too many names', {
           remedy: `send at most ${OBJECT_NAMES} in one object, and long tables as a file`
@@ -113,12 +129,13 @@ function requireFewValues(json: string): void {
       names[++levels] = 0
     }
     // what goes on after the end is no JSON, and the parser stops there
-    if (levels < 0) return
+    if (levels < 0) break
     if (values <= BODY_VALUES && levels <= MOST_LEVELS) continue
     throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has too many values, or too many levels', {
       remedy: `send at most ${BODY_VALUES} values, on ${MOST_LEVELS} levels`
     })
   }
+  return allNames
 }
 
 /** Where the text ends that begins with the quote at `start`. */

@@ -76,9 +76,12 @@ describe('the body of a request', () => {
     ['a short name after a long text', JSON.stringify({ a: 'a'.repeat(20_000), b: 1 }), 200],
     ['a text with brackets and quotes', JSON.stringify({ text: '[{",\\'.repeat(100_000) }), 200],
     ['a text that ends with a backslash', '{"a\\\\":["\\"",1]}', 200],
+    ['a name twice, which takes room for each time', `[{"a":{${'"9000":0,'.repeat(1000)}"9000":0}}]`, 400],
+    ['a name twice in two spellings', '{"1":0,"\\u0031":0}', 400],
+    ['a name in several objects', '{"a":[{"a":"a:"},{"a":{"a":null}}],"0":[0]}', 200],
     ['half a text', '{"a\\', 400],
     ['nothing', '', 400]
-  ])('is refused before it is parsed where it has too many values: %s', async (_, text, status) => {
+  ])('is refused where it would take too much memory: %s', async (_, text, status) => {
     const answer = await server.inject({
       method: 'POST',
       url: '/',
