@@ -24,9 +24,11 @@ export interface Ownership {
   readonly isPublic: boolean
   readonly createdAt: number
   readonly updatedAt: number
+  /** of the block that this was said of; earlier versions did not note it */
+  readonly hash?: string
 }
 
-export interface OwnedBlock extends RegisteredBlock, Ownership {}
+export interface OwnedBlock extends RegisteredBlock, Omit<Ownership, 'hash'> {}
 
 /** Most that one user may have pushed under names, bytes: it is all in memory. The owner has no limit. */
 const MAX_BYTES = 32 * 1024 * 1024
@@ -101,7 +103,7 @@ export class Catalog {
     // a member can take a tag first, and must not publish what an administrator pushes in its place
     const earlier = versions.find(({ tag, owner }) => tag === stored.tag && owner === user.id)
     const { isPublic = false, createdAt = now } = earlier ?? {}
-    const ownership = { owner: user.id, isPublic, createdAt, updatedAt: now }
+    const ownership = { owner: user.id, isPublic, createdAt, updatedAt: now, hash: stored.hash }
     await this.#blocks.register(stored, pushed.replace, [BLOCK_OWNERS.put(stored.tag, ownership)])
   }
 
@@ -113,7 +115,11 @@ export class Catalog {
   async #all(): Promise<readonly OwnedBlock[]> {
     const owners = new Map<string, Ownership>()
     for await (const [tag, ownership] of BLOCK_OWNERS.entries(this.#store)) owners.set(tag, ownership)
-    return (await this.#blocks.list()).map(block => ({ ...block, ...(owners.get(block.tag) ?? ownedBy(OWNER, 0)) }))
+    return (await this.#blocks.list()).flatMap(found => {
+      const { hash = found.block.hash, ...ownership } = owners.get(found.tag) ?? ownedBy(OWNER, 0)
+      // its tag has got another block since the owners were read, which may be private to another user
+      return hash === found.block.hash ? { ...found, ...ownership } : []
+    })
   }
 
   /**
@@ -177,8 +183,8 @@ export class Catalog {
   /** Shows a block to all users, or to its owner alone. */
   async setPublic(user: User, name: string, isPublic: boolean): Promise<void> {
     await this.#oneByOne(async () => {
-      const { tag, owner, createdAt } = await this.#own(user, name)
-      const ownership = { owner, isPublic, createdAt, updatedAt: this.#clock.now() }
+      const { tag, owner, createdAt, block } = await this.#own(user, name)
+      const ownership = { owner, isPublic, createdAt, updatedAt: this.#clock.now(), hash: block.hash }
       await this.#store.batch([BLOCK_OWNERS.put(tag, ownership)])
     })
   }

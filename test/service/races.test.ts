@@ -165,6 +165,25 @@ it("an app that takes the tag of a member's is not public because theirs was", a
   expect(await catalog.list(member('zoe'))).toEqual([])
 })
 
+it("an app that takes the tag of a member's is not shown to them by a list that was begun before", async () => {
+  const { bench, store } = await openParts()
+  const { blocks } = bench.io
+  const catalog = new Catalog(store, clock, blocks, rights)
+  const push = async (user: User): Promise<void> => {
+    const file = await bench.put(user.id)
+    const manifest = { ...MANIFEST, entrypoint: file.path, platform_config: {} }
+    await catalog.push(user, { manifest, files: [file], register: true, replace: true })
+  }
+  await push(member('eve'))
+  await catalog.setPublic(member('eve'), 'tool', true)
+  // the owners of blocks are read by now, and the blocks themselves not yet
+  vi.spyOn(blocks, 'list').mockImplementationOnce(async () => {
+    await push({ ...member('local'), role: 'admin' })
+    return await blocks.list()
+  })
+  expect(await catalog.list(member('eve'))).toEqual([])
+})
+
 it('a message that was made while its webhook was removed goes too', async () => {
   const { store, jobs, parts, log } = await openParts()
   const left = { id: 'msg_1', webhookId: 'wh_1', seq: 1, body: '{}', madeAt: clock.now(), failures: 0, nextAt: 0 }
