@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
-import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { IDLE_MS, isInnerAddress, isPublicNeighbour } from '../sources/network-guard.ts'
 import { turnToParse } from '../util/breaks.ts'
 import { gather } from '../util/byte-queue.ts'
@@ -95,10 +95,7 @@ export class RegistryClient {
 
   /** Fetches a blob. The caller must check its bytes. */
   async blob({ repository }: ImageReference, digest: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    const response = await this.#get(repository, `${repository}/blobs/${digest}`, signal)
-    if (response.body === null)
-      throw new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} sent nothing for ${digest}`)
-    return bodyOf(response, signal)
+    return bodyOf(await this.#get(repository, `${repository}/blobs/${digest}`, signal), signal)
   }
 
   async #get(repository: string, path: string, signal: AbortSignal): Promise<Response> {
@@ -271,12 +268,18 @@ export function registryTraffic(): number {
   return received
 }
 
-async function* bodyOf(response: Response, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-  for await (const bytes of response.body as unknown as AsyncIterable<Uint8Array>) {
-    received += bytes.byteLength
-    yield bytes
-    // after the last bytes `fetch` of Node 20 would give neither an end nor an error
+async function* bodyOf({ body }: Response, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  if (body === null) throw new NightshiftError('NS_E_UNREACHABLE', 'the registry sent an answer without content')
+  try {
+    for await (const bytes of body as unknown as AsyncIterable<Uint8Array>) {
+      received += bytes.byteLength
+      yield bytes
+      // after the last bytes `fetch` of Node 20 would give neither an end nor an error
+      signal.throwIfAborted()
+    }
+  } catch (error) {
     signal.throwIfAborted()
+    throw asNightshiftError(error, 'NS_E_UNREACHABLE')
   }
 }
 

@@ -121,6 +121,14 @@ describe('a hostile registry', () => {
     await expect(read()).rejects.toThrow(/aborted/)
   }, 5000)
 
+  it.each<[string, RequestListener]>([
+    ['breaks off', (_, answer) => void answer.writeHead(200).write('{', () => answer.destroy())],
+    ['has no content', (_, answer) => void answer.writeHead(204).end()]
+  ])('counts as not reached when its answer %s, so that a copy of the image is used', async (_, listener) => {
+    const manifest = new RegistryClient(await serve(listener)).manifest(IMAGE, '1', deadline(5000))
+    await expect(manifest).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
+  })
+
   it('is known to be in the network of this machine in every spelling of its address', async () => {
     expect(await new RegistryClient('10.0x.0x.1:5000').isInner()).toBe(true)
   })
