@@ -24,7 +24,7 @@ export interface Ownership {
   readonly isPublic: boolean
   readonly createdAt: number
   readonly updatedAt: number
-  /** of the block that this was said of; earlier versions did not note it */
+  /** of the block that this was said of; absent for one that was registered without the catalog */
   readonly hash?: string
 }
 
