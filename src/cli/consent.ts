@@ -16,9 +16,10 @@ import { addressOf, isRemote } from '../model/address.ts'
 import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
 import { withoutMoney } from '../model/bytechip.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
+import { anySpelling } from '../model/paths.ts'
 import { cacheFolder, clusterFile, clusterFolder, configFolder, dataFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
-import { futurePlace } from '../util/files/folder-files.ts'
+import { futurePlace, mayContain } from '../util/files/folder-files.ts'
 import { folderContains, isLedAway, openToOthers } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import { printable, say } from './output.ts'
@@ -346,7 +347,8 @@ async function runFor(part: string): Promise<(file: string) => boolean> {
   const { readRecipe, runForRecipe } = await import('../images/recipes/recipe.ts')
   const recipe = await readRecipe(part).catch(() => undefined)
   const isOfRecipe = recipe === undefined ? () => false : await runForRecipe(recipe)
-  return file => (folderContains(part, file) && OF_BLOCK.test(relative(part, file))) || isOfRecipe(file)
+  return file =>
+    (mayContain(part, file) && OF_BLOCK.test(relative(anySpelling(part), anySpelling(file)))) || isOfRecipe(file)
 }
 
 /** Tells files below a folder that commands and nodes obey without a question. All paths are real ones. */
@@ -359,12 +361,12 @@ export async function obeyedByNightshift(folder: string): Promise<(file: string)
   const own = await Promise.all(folders.map(futurePlace))
   return async file => {
     // a named folder counts for all blocks and recipes below it
-    for (let at = dirname(file); named.some(place => folderContains(place, at) && place !== at); at = dirname(at))
+    for (let at = dirname(file); named.some(place => mayContain(place, at) && !mayContain(at, place)); at = dirname(at))
       if (!parts.has(at) && ['app', 'image.json', 'requirements.txt'].some(name => existsSync(join(at, name))))
         parts.set(at, await runFor(at))
     return (
       [...parts.values()].some(isRun => isRun(file)) ||
-      own.some(path => folderContains(path, file)) ||
+      own.some(path => mayContain(path, file)) ||
       // the settings of a worker can name a program
       existsSync(join(dirname(file), 'identity.key'))
     )

@@ -43,6 +43,15 @@ export function comparePaths(a: string, b: string): number {
 }
 
 /**
+ * One spelling, in capitals, for all paths that some disk takes for the same: that of a Mac finds "manifest.json" as
+ * "MANIFEſT.JSON" too, and those of Windows drop dots and blanks at the end of a name.
+ */
+export function anySpelling(path: string): string {
+  const folded = path.normalize('NFD').toLowerCase().toUpperCase()
+  return folded.replaceAll(/(?<=[^. /\\])[. ]+(?=$|[/\\])/g, '')
+}
+
+/**
  * Whether a name in a path begins with a dot. Such files are keys, settings and history: none is meant for others, and
  * shells and other programs obey some without being asked.
  */

@@ -1,6 +1,7 @@
 import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
+import { anySpelling } from '../model/paths.ts'
 import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
 import { openBlobStore } from '../storage/blob-store.ts'
@@ -35,7 +36,8 @@ export async function checkDataFolder(dataDir: string): Promise<void> {
   await checkOwnFolder(dataDir)
   await checkNoTeamFolder(dataDir)
   for (const name of await readdir(dataDir))
-    if (/^(state(\.building|\.repaired)?|mirror|archive)$/iu.test(name)) await checkLinks(join(dataDir, name), dataDir)
+    if (/^(state(\.building|\.repaired)?|mirror|archive)$/i.test(anySpelling(name)))
+      await checkLinks(join(dataDir, name), dataDir)
 }
 
 /** How the names in a database, a mirror and an archive begin. */

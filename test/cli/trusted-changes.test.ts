@@ -73,6 +73,22 @@ it.each([
   await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
+it.each([
+  'MINE/requirements.txt',
+  'mine/requirementſ.txt',
+  'mine/manifeﬆ.json',
+  'mine./image.json.',
+  'made/DEPS.in',
+  'made/Wheels/numpy-9-py3-none-any.whl',
+  'made/Tools/json.pyc',
+  'NAMED/image.json',
+  'Data/worker/owner.json',
+  'node_moduleſ/a.js',
+  'GIT~1/config'
+])('nor %s, which is such a file on the disk of a Mac or of Windows', async path => {
+  await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+})
+
 it('nor where a link leads to the folder that a node will make its own in', async () => {
   const link = join(await folder(), 'home')
   await symlink(project, link)
@@ -91,6 +107,7 @@ it('nor where it has all other files of the folder too, as a coordinator may kno
 
 it.each([
   'mine/total.json',
+  'IMG_20~1.png',
   'mine/result/manifest.json',
   'other/requirements.txt',
   'data/total.json',

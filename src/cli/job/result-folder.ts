@@ -6,7 +6,7 @@ import { pipeline } from 'node:stream/promises'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import { checkRelativePath, isObeyed } from '../../model/paths.ts'
+import { anySpelling, checkRelativePath, isObeyed } from '../../model/paths.ts'
 import { counted } from '../../model/words.ts'
 import { resultNames } from '../../util/files/result-names.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
@@ -115,7 +115,7 @@ async function replaceResult(
   const nameOf = resultNames(made)
   // a result with a file of this name could have other files removed, and with a folder of it stop later results
   const files = made
-    .filter(({ path }) => !`/${path.toLowerCase()}`.includes(`/${RESULT_RECORD}`))
+    .filter(({ path }) => !anySpelling(`/${path}`).includes(anySpelling(`/${RESULT_RECORD}`)))
     // checks go by the spelling that is written
     .map(file => ({ ...file, path: nameOf(checkRelativePath(file.path)) }))
   await checkResultFolder(dir)
@@ -228,6 +228,8 @@ export async function placeBelow(dir: string, path: string): Promise<string> {
 const PROGRAMS_AT_HOME = /^(bin|Library|AppData)[/\\]/i
 /** Python and Node load what they find in such folders, some of it at every start. */
 const LIBRARIES = /(^|[/\\])(site-packages|__pycache__|node_modules)[/\\]/i
+/** Disks of Windows have a second name for each hidden one, such as GIT~1. */
+const SHORT_NAME = /(^|[/\\])[^./\\]{1,6}~\d($|[/\\])/
 
 /** Tells files that other programs would obey in this folder without being asked. */
 export async function obeyedIn(folder: string): Promise<(path: string) => Promise<boolean>> {
@@ -235,16 +237,17 @@ export async function obeyedIn(folder: string): Promise<(path: string) => Promis
   const named = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute)
   const searched = await Promise.all(named.map(async path => await realPlace(path).catch(() => path)))
   const isObeyedByUs = await obeyedByNightshift(place)
+  const names = [LIBRARIES, SHORT_NAME, ...(place === home ? [PROGRAMS_AT_HOME] : [])]
   return async given => {
     // a link may lead to such a place under a plain name
     const parent = await realPlace(join(place, dirname(given)))
-    const paths = [given, relative(place, join(parent, basename(given)))]
+    const paths = [given, relative(place, join(parent, basename(given)))].map(anySpelling)
     return (
-      paths.some(path => isObeyed(path) || LIBRARIES.test(path) || (place === home && PROGRAMS_AT_HOME.test(path))) ||
-      searched.includes(parent) ||
+      paths.some(path => isObeyed(path) || names.some(name => name.test(path))) ||
+      searched.some(path => anySpelling(path) === anySpelling(parent)) ||
       (await isObeyedByUs(join(parent, basename(given)))) ||
       // an environment of Python joins the PATH when its user activates it
-      (basename(parent) === 'bin' && existsSync(join(parent, 'activate')))
+      (anySpelling(basename(parent)) === 'BIN' && existsSync(join(parent, 'activate')))
     )
   }
 }

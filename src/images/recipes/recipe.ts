@@ -4,8 +4,9 @@ import { dirname, join, resolve } from 'node:path'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../model/errors.ts'
-import { futurePlace } from '../../util/files/folder-files.ts'
-import { fileText, folderContains, isLedAway } from '../../util/files/other-users.ts'
+import { anySpelling } from '../../model/paths.ts'
+import { futurePlace, mayContain } from '../../util/files/folder-files.ts'
+import { fileText, isLedAway } from '../../util/files/other-users.ts'
 
 const Name = Type.String({ minLength: 1, maxLength: 256 })
 /** apt takes a name with a hyphen at its start for an option, and a path for a package that may have such a name. */
@@ -165,10 +166,15 @@ export async function runForRecipe({ dir, python, script }: Recipe): Promise<(fi
     for (const [, name = ''] of text.matchAll(NAMED_FOR_PIP)) lists.push(resolve(dirname(list), name))
   }
   const run = script === undefined ? undefined : await futurePlace(join(dir, script.run))
-  return file =>
-    places.has(file) ||
-    (PACKAGE.test(file) && [...places].some(place => folderContains(place, file))) ||
-    (run !== undefined && (file === run || (folderContains(dirname(run), file) && MODULE.test(file))))
+  const named = new Set([...places, ...(run === undefined ? [] : [run])].map(anySpelling))
+  return given => {
+    const file = anySpelling(given)
+    return (
+      named.has(file) ||
+      (PACKAGE.test(file) && [...places].some(place => mayContain(place, given))) ||
+      (run !== undefined && mayContain(dirname(run), given) && MODULE.test(file))
+    )
+  }
 }
 
 const MOST_TEXT_BYTES = 16 * 1024 ** 2

@@ -3,7 +3,7 @@ import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promi
 import { homedir } from 'node:os'
 import { dirname, join, relative, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
-import { checkRelativePath, comparePaths, isHidden } from '../../model/paths.ts'
+import { anySpelling, checkRelativePath, comparePaths, isHidden } from '../../model/paths.ts'
 import { checkWay, folderContains, type Rights } from './other-users.ts'
 
 export interface FolderFile {
@@ -110,6 +110,11 @@ export async function placeBehindLink(named: string): Promise<string | undefined
   // with ".." behind a link, another place is read than the name says
   const isPlain = place === (await realpath(resolve(named)).catch(() => undefined))
   return !isPlain || (await hidesByLink(named, place)) || (await leavesByLink(named)) ? place : undefined
+}
+
+/** As `folderContains`, where a stranger has spelled the place. */
+export function mayContain(folder: string, place: string): boolean {
+  return folderContains(anySpelling(folder), anySpelling(place))
 }
 
 /** The path itself, or the nearest folder above it that exists. */

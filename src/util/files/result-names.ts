@@ -1,6 +1,6 @@
 import { posix } from 'node:path'
 import type { FileRef } from '../../model/files.ts'
-import { keptName } from '../../model/paths.ts'
+import { anySpelling, keptName } from '../../model/paths.ts'
 
 /** What a folder has, beside a HEAD, that git takes for a repository. */
 const OF_REPOSITORY = /(^|\/)(refs|commondir|\.git)(\/|$)/i
@@ -10,6 +10,6 @@ const OF_REPOSITORY = /(^|\/)(refs|commondir|\.git)(\/|$)/i
  * keeps its name. A head does, where the system tells the two apart.
  */
 export function resultNames(files: readonly FileRef[]): (path: string) => string {
-  if (process.platform !== 'linux' || files.some(({ path }) => OF_REPOSITORY.test(path))) return keptName
+  if (process.platform !== 'linux' || files.some(({ path }) => OF_REPOSITORY.test(anySpelling(path)))) return keptName
   return path => (posix.basename(path) === 'HEAD' ? keptName(path) : path)
 }
