@@ -1,10 +1,10 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { runRepeatedly } from '../../src/cli/app/app-determinism.ts'
 import { testExample } from '../../src/cli/app/app-test.ts'
-import { openBlockSandbox } from '../../src/cli/app/block-sandbox.ts'
+import { type BlockSandbox, openBlockSandbox } from '../../src/cli/app/block-sandbox.ts'
 import { folder } from '../support/folder.ts'
 import { FULL } from '../support/full.ts'
 
@@ -24,6 +24,14 @@ async function block(script: string, manifest: object = {}, files: Record<string
     })
   )
 }
+
+it('an app is tried also where no cache can be made', async () => {
+  vi.stubEnv('NIGHTSHIFT_CACHE', '/dev/null/cache')
+  onTestFinished(() => void vi.unstubAllEnvs())
+  const sandbox = { run: async () => ({ outcome: { ok: true }, files: [] }) } as unknown as BlockSandbox
+  const { problems } = await runRepeatedly(sandbox, (await block('')).block.manifest, { params: {}, input: [] }, 1)
+  expect(problems).toEqual([])
+})
 
 it('an app that is tried takes the place of its earlier result, but of no file of its user, and hides none there', async () => {
   const tried = await block(`${OUT}.write('b')

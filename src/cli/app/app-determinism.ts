@@ -1,3 +1,5 @@
+import { mkdtemp } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { sandboxFile } from '../../blocks/block-folder.ts'
@@ -45,7 +47,10 @@ export async function runRepeatedly(
     await folderBelow(out, '.')
   }
   // not in that folder: another user could put one of this user's in its place, and have it removed
-  const scratch = await workFolder(join(cacheFolder(), 'tried'))
+  const scratch = await workFolder(join(cacheFolder(), 'tried')).catch(
+    // in a container a user may have no home
+    async () => await mkdtemp(join(tmpdir(), 'nightshift-tried-'))
+  )
   const runs: KeptRun[] = []
   try {
     let first: SandboxResult | undefined
