@@ -49,6 +49,14 @@ it.each(['app', 'partitioner'])('nor any %s of the user to which such a link lea
   await send(false)
 })
 
+it('nor a hidden folder to which a link in the place of its files leads', async () => {
+  const manifest = { name: 'theirs', version: '1.0', type: 'app', platform: 'python-wasm' }
+  const dir = await folder({ 'manifest.json': manifest, '.keys/main.py': '', '.keys/id': 'key' })
+  await symlink('.keys', join(dir, 'app'))
+  const sent = sentBlock({ isElsewhere: true } as ApiClient, await readBlock(dir), { trust: 'open', withHidden: false })
+  await expect(sent).rejects.toThrow('by a link')
+})
+
 it('nor an image that map makes of such a folder', async () => {
   const image = join(await folder(), 'tools')
   await symlink(await folder(), image)

@@ -65,7 +65,8 @@ export async function sentBlock(
   { trust, withHidden }: Omit<SendOptions, 'input'>
 ): Promise<{ readonly sent: BlockFolder; readonly leftOut: readonly FileRef[] }> {
   // workers get no engine, but a coordinator of others does
-  await checkNoLink(client, folder.dir, folder.block.manifest.type === 'app' ? trust : 'local')
+  for (const named of [folder.dir, join(folder.dir, 'app')])
+    await checkNoLink(client, named, folder.block.manifest.type === 'app' ? trust : 'local')
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
   for (const file of folder.block.files)
