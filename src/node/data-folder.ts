@@ -29,8 +29,8 @@ export async function claimDataFolder(dataDir: string): Promise<void> {
 
 /**
  * To be called before a command opens the data of a node, which may have come in the archive of a stranger: even to be
- * read, a database writes to where links in it lead.
- * @throws NS_E_PATH_UNSAFE for such a link, and as `checkOwnFolder`
+ * read, a database writes to where links in it lead, and to devices that root has unpacked there.
+ * @throws NS_E_PATH_UNSAFE for those, and as `checkOwnFolder`
  */
 export async function checkDataFolder(dataDir: string): Promise<void> {
   await checkOwnFolder(dataDir)
@@ -54,11 +54,14 @@ async function checkLinks(dir: string, dataDir: string): Promise<void> {
   }
   for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
     const path = join(dir, entry.name)
+    const isPlain = entry.isFile() || entry.isDirectory()
     if (entry.name === 'archive') await checkLinks(path, dataDir)
-    else if (entry.isSymbolicLink() || (isLinked && !OF_STORE.test(entry.name)))
+    else if (!isPlain || (isLinked && !OF_STORE.test(entry.name)))
       throw new NightshiftError(
         'NS_E_PATH_UNSAFE',
-        entry.isSymbolicLink() ? `${path} is a link` : `${dir} is a link to a folder with other files, such as ${path}`,
+        isPlain
+          ? `${dir} is a link to a folder with other files, such as ${path}`
+          : `${path} is a link, pipe or device`,
         { remedy: 'put what it leads to in its place, if you mean it' }
       )
   }

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { chmod, chown, copyFile, mkdir, readdir, readFile, rename, rm, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -40,6 +41,12 @@ it.each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
     expect(stderr).toContain('is a link')
   }
 )
+
+it('nor with a pipe, or a device that root has unpacked, to which it would write', async () => {
+  const theirs = await dataFolder()
+  execFileSync('mkfifo', [join(theirs, 'state', '000005.ldb')])
+  await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+})
 
 it('a mirror may be on another disk, but no copy of an archive goes to a folder of other things', async () => {
   const [mine, disk, data] = [await folder({ notes: 'mine' }), await folder(), await dataFolder()]
