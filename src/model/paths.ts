@@ -51,12 +51,17 @@ export function anySpelling(path: string): string {
   return folded.replaceAll(/(?<=[^. /\\])[. ]+(?=$|[/\\])/g, '')
 }
 
+/** Disks of Windows give each name with a dot at its start a second one, such as GIT~1. */
+const SHORT_NAME = /^[^.]{1,6}~\d[. ]*$/
+
 /**
  * Whether a name in a path begins with a dot. Such files are keys, settings and history: none is meant for others, and
  * shells and other programs obey some without being asked.
  */
 export function isHidden(path: string): boolean {
-  return path.split(/[/\\]/).some(name => name.startsWith('.') && name !== '.' && name !== '..')
+  return path
+    .split(/[/\\]/)
+    .some(name => (name.startsWith('.') && name !== '.' && name !== '..') || SHORT_NAME.test(name))
 }
 
 /**

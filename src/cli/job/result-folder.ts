@@ -228,8 +228,6 @@ export async function placeBelow(dir: string, path: string): Promise<string> {
 const PROGRAMS_AT_HOME = /^(bin|Library|AppData)[/\\]/i
 /** Python and Node load what they find in such folders, some of it at every start. */
 const LIBRARIES = /(^|[/\\])(site-packages|__pycache__|node_modules)[/\\]/i
-/** Disks of Windows have a second name for each hidden one, such as GIT~1. */
-const SHORT_NAME = /(^|[/\\])[^./\\]{1,6}~\d($|[/\\])/
 
 /** Tells files that other programs would obey in this folder without being asked. */
 export async function obeyedIn(folder: string): Promise<(path: string) => Promise<boolean>> {
@@ -237,13 +235,12 @@ export async function obeyedIn(folder: string): Promise<(path: string) => Promis
   const named = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute)
   const searched = await Promise.all(named.map(async path => await realPlace(path).catch(() => path)))
   const isObeyedByUs = await obeyedByNightshift(place)
-  const names = [LIBRARIES, SHORT_NAME, ...(place === home ? [PROGRAMS_AT_HOME] : [])]
   return async given => {
     // a link may lead to such a place under a plain name
     const parent = await realPlace(join(place, dirname(given)))
     const paths = [given, relative(place, join(parent, basename(given)))].map(anySpelling)
     return (
-      paths.some(path => isObeyed(path) || names.some(name => name.test(path))) ||
+      paths.some(path => isObeyed(path) || LIBRARIES.test(path) || (place === home && PROGRAMS_AT_HOME.test(path))) ||
       searched.some(path => anySpelling(path) === anySpelling(parent)) ||
       (await isObeyedByUs(join(parent, basename(given)))) ||
       // an environment of Python joins the PATH when its user activates it

@@ -29,6 +29,12 @@ it('a list or an archive from elsewhere cannot send hidden files, or files of ot
   await expect(checkForOthers(keys, work)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
+it('nor by the second name that a disk of Windows has for a hidden file', async () => {
+  const work = await folder({ 'ENV~1': 'KEY=1' })
+  const sent = checkForOthers([{ path: 'ENV~1', hostPath: join(work, 'ENV~1') }], work)
+  await expect(sent).rejects.toThrow('hidden')
+})
+
 it('nor by a folder that is a link, where it lies outside of this one', async () => {
   const home = await folder({ 'work/a': '', 'theirs/all/a.jpg': 'a', 'letters/diary': 'mine' })
   await symlink('../letters', join(home, 'theirs/pictures'))
