@@ -26,7 +26,7 @@ it('a result that a program saves makes no folder a repository', async () => {
   const dir = await folder()
   await save(dir, '.git/HEAD', '.git/config', '.git/refs/a', 'total.txt')
   await save(dir, 'HEAD', 'head')
-  expect((await readdir(dir)).sort()).toEqual(['.git.off', 'HEAD.off', 'head', 'total.txt'])
+  expect((await readdir(dir)).sort()).toEqual(['.git.off', 'HEAD.off', 'head.off', 'total.txt'])
 })
 
 it('takes the place of an earlier one, but of no file behind a link', async () => {

@@ -109,7 +109,7 @@ it('what came before a break, and the result before it, are not taken for files 
   await saveResult(client, 'monday', dir)
   await expect(saveResult(client, 'broken', dir)).rejects.toThrow('ENAMETOOLONG')
   await saveResult(client, 'parts', dir)
-  expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head', 'tail'])
+  expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head.off', 'tail'])
 })
 
 it('a folder that is used every night holds the last result, and what its user put there', async () => {
@@ -137,7 +137,7 @@ it('a result cannot have other files of its folder removed', async () => {
 
 it('a result cannot keep later ones out of its folder', async () => {
   for (const job of ['blocking', 'parts']) await saveResult(client, job, dir)
-  expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head', 'tail'])
+  expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head.off', 'tail'])
 })
 
 it('the result of a chunk, which any worker may have made, takes the place of no file of the user', async () => {
@@ -215,13 +215,10 @@ it('two results do not make a repository together', async () => {
   expect(await readdir(dir)).not.toContain('HEAD')
 })
 
-it.runIf(process.platform === 'linux')(
-  'a file with the name head keeps it where git would take nothing for a repository',
-  async () => {
-    await saveResult(client, 'parts', dir)
-    expect(await readdir(dir)).toEqual(expect.arrayContaining(['head', 'tail']))
-  }
-)
+it('nor by a head, which is a HEAD on some disks of any system', async () => {
+  await saveResult(client, 'parts', dir)
+  expect(await readdir(dir)).not.toContain('head')
+})
 
 it("a result leaves by no link that came with a stranger's folder", async () => {
   const home = await folder({ '.profile': 'mine', '.config/x': 'mine', 'notes.txt': 'mine' })

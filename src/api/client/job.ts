@@ -5,9 +5,9 @@ import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
+import { keptName } from '../../model/paths.ts'
 import { existingPart, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
 import { checkOwner, makeFolders, withHeldFolder } from '../../util/files/other-users.ts'
-import { resultNames } from '../../util/files/result-names.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
 import type { Nightshift } from './nightshift.ts'
 
@@ -52,8 +52,7 @@ export class JobHandle {
   async results(signal?: AbortSignal): Promise<readonly ResultFile[]> {
     await this.wait(signal)
     const files = await this.#nightshift.jobs.outputs(this.id)
-    const nameOf = resultNames(files)
-    return files.map(file => new ResultFile(this.#nightshift, { ...file, path: nameOf(file.path) }))
+    return files.map(file => new ResultFile(this.#nightshift, { ...file, path: keptName(file.path) }))
   }
 
   /** Ends the job; what was not spent comes back. */

@@ -6,9 +6,8 @@ import { pipeline } from 'node:stream/promises'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import { anySpelling, checkRelativePath, isObeyed } from '../../model/paths.ts'
+import { anySpelling, checkRelativePath, isObeyed, keptName } from '../../model/paths.ts'
 import { counted } from '../../model/words.ts'
-import { resultNames } from '../../util/files/result-names.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { existingPart, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
@@ -83,8 +82,7 @@ export async function saveFiles(
 
 /** Copies the result of an app that is tried here below `dir`. */
 export async function copyResult(from: string, files: readonly FileRef[], dir: string): Promise<void> {
-  const nameOf = resultNames(files)
-  const given = new Map(files.map(({ path }) => [nameOf(path), path]))
+  const given = new Map(files.map(({ path }) => [keptName(path), path]))
   await replaceResult(dir, 'test', files, async files => {
     for (const { path } of files) await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir)
   })
@@ -112,12 +110,11 @@ async function replaceResult(
   bring: (files: readonly FileRef[]) => Promise<void>
 ): Promise<readonly FileRef[]> {
   const dir = withoutWayUp(named)
-  const nameOf = resultNames(made)
   // a result with a file of this name could have other files removed, and with a folder of it stop later results
   const files = made
     .filter(({ path }) => !anySpelling(`/${path}`).includes(anySpelling(`/${RESULT_RECORD}`)))
     // checks go by the spelling that is written
-    .map(file => ({ ...file, path: nameOf(checkRelativePath(file.path)) }))
+    .map(file => ({ ...file, path: keptName(checkRelativePath(file.path)) }))
   await checkResultFolder(dir)
   await folderBelow(dir, '.')
   const earlier = new Set((await earlierFiles(dir)).map(({ path }) => path))
@@ -128,10 +125,10 @@ async function replaceResult(
     await writeResultRecord(dir, job, [...(await earlierFiles(dir)), ...fresh]).catch(() => undefined)
     throw error
   })
-  const renamed = made.find(({ path }) => nameOf(path) !== path)
+  const renamed = made.find(({ path }) => keptName(path) !== path)
   if (renamed !== undefined)
     say(
-      `warning: ${renamed.path} is ${join(dir, nameOf(renamed.path))}, as git runs what the settings there name; ` +
+      `warning: ${renamed.path} is ${join(dir, keptName(renamed.path))}, as git runs what the settings there name; ` +
         'if you trust them, remove the ending .off'
     )
   const removed = await removeEarlier(dir, files)
