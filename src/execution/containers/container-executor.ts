@@ -364,6 +364,7 @@ export class ContainerExecutor implements Executor {
       kernel: this.#kernel,
       init: this.#hasInit,
       used: this.#used,
+      closing: this.#tasks.signal,
       log: this.#log,
       labels: { [LABEL.node]: node, [LABEL.process]: this.#mark },
       runtime,

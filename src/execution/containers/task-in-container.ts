@@ -9,7 +9,7 @@ import { taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'
 import type { ReadyImage } from './image-store.ts'
-import { createContainer, failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
+import { abortable, createContainer, failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
 import type { GpuDevice, GpuPool } from './gpu-pool.ts'
 import type { KernelWatch } from './kernel-watch.ts'
@@ -35,6 +35,8 @@ export interface TaskHost {
   readonly used: { cpuMs: number }
   /** scheduling priority, 0 to 19 */
   readonly niceness: number
+  /** aborts when the node stops */
+  readonly closing: AbortSignal
   readonly log: (message: string) => void
 }
 
@@ -155,7 +157,11 @@ class ContainerRun {
               })
           )
         } catch (error) {
-          if (!(error instanceof ProgramMissing)) throw error
+          if (!(error instanceof ProgramMissing)) {
+            // it may still have its memory, so no other gets its slot before it is gone
+            for (const { id } of created.splice(0)) await this.#remove(id)
+            throw error
+          }
           why = error.message
           spentMs = error.wallMs ?? spentMs
         }
@@ -217,11 +223,18 @@ class ContainerRun {
 
   /** A container that cannot be removed now is removed when the engine is back, or when the node starts again. */
   async #remove(id: string): Promise<void> {
+    const { workspace, closing, log } = this.#input.host
     try {
-      await removeContainer(this.#input.host.workspace.engine, id)
+      await removeContainer(workspace.engine, id).catch(async () => {
+        // an app can have the kernel take minutes to close its files, and an engine does not wait so long
+        const container = workspace.engine.api.getContainer(id)
+        // Podman has forgotten it by now
+        await abortable(Promise.allSettled([container.wait()]), closing)
+        await removeContainer(workspace.engine, id)
+      })
     } catch (error) {
       this.mayLiveOn = true
-      this.#input.host.log(`The container ${id.slice(0, 12)} could not be removed yet: ${errorMessage(error)}`)
+      log(`The container ${id.slice(0, 12)} could not be removed yet: ${errorMessage(error)}`)
     }
   }
 }

@@ -1,0 +1,68 @@
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import Docker from 'dockerode'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { HAS_ENGINE, openRig, WHY_NOT } from './support/engine.ts'
+import { busyboxLayer, makeImage } from './support/image.ts'
+
+/** Runs a task whose container the engine loses sight of, and can remove only once `end` was called. */
+async function lingering() {
+  const rig = await openRig({ slots: 1 })
+  const image = makeImage([await busyboxLayer()])
+  const ended = Promise.withResolvers<void>()
+  const refusal = Object.assign(new Error('tried to kill container, but did not receive an exit event'), {
+    statusCode: 500
+  })
+  vi.spyOn(Docker.Container.prototype, 'remove').mockRejectedValueOnce(refusal)
+  const wait = vi
+    .spyOn(Docker.Container.prototype, 'wait')
+    .mockRejectedValueOnce(refusal)
+    .mockImplementation(async () => await ended.promise)
+  const end = (error?: Error): void => {
+    wait.mockRestore()
+    if (error === undefined) ended.resolve()
+    else ended.reject(error)
+  }
+  onTestFinished(async () => {
+    end()
+    vi.restoreAllMocks()
+    await rig.close()
+  })
+  const ran = rig.run(image, 'echo result > /results/file')
+  await vi.waitFor(() => expect(wait).toHaveBeenCalledTimes(2), 30_000)
+  return { rig, image, ran, end }
+}
+
+describe.runIf(WHY_NOT === undefined && HAS_ENGINE)(
+  'a container that takes longer to end than its engine waits',
+  () => {
+    it('keeps its slot, and then goes with its folders', async () => {
+      const { rig, image, ran, end } = await lingering()
+      const start = vi.spyOn(Docker.Container.prototype, 'start')
+      const next = rig.run(image, 'true')
+      await vi.waitFor(async () => expect(await rig.left()).toBe(2), 60_000)
+      expect(start).not.toHaveBeenCalled()
+      end()
+      await ran
+      expect((await next).outcome.ok).toBe(true)
+      expect(await rig.left()).toBe(0)
+      expect(readdirSync(join(rig.scratchDir, 'results'))).toEqual([])
+    })
+
+    it('goes with its folders also where its engine has forgotten it', async () => {
+      const { rig, ran, end } = await lingering()
+      end(Object.assign(new Error('no such container'), { statusCode: 404 }))
+      await ran
+      expect(readdirSync(join(rig.scratchDir, 'results'))).toEqual([])
+    })
+
+    it('does not keep its node from stopping', async () => {
+      const { rig } = await lingering()
+      await rig.executor.close()
+      expect(rig.notes.join()).toContain('could not be removed yet')
+      const { api } = await rig.engine()
+      for (const { Id } of await api.listContainers({ all: true, filters: { label: ['nightshift.task'] } }))
+        await api.getContainer(Id).remove({ force: true })
+    })
+  }
+)
