@@ -1,6 +1,6 @@
 import { Collection, withBigints } from '../kernel/collection.ts'
 import type { Incarnation } from '../ledger/incarnation.ts'
-import { coversOf, newPayeeChannel, type PayeeChannel } from '../ledger/payment-channel.ts'
+import { BASE_CREDIT, coversOf, newPayeeChannel, type PayeeChannel } from '../ledger/payment-channel.ts'
 import { type EquivocationProof, openReceipt } from '../ledger/payment-receipt.ts'
 import type { Signer, Store } from '../model/services.ts'
 import type { Work } from '../verification/commitment.ts'
@@ -50,6 +50,18 @@ export type PaidWork = Work & {
 
 export function recordOf(state: WorkerState, coordinator: string): CoordinatorRecord {
   return state.records.get(coordinator) ?? newRecord(coordinator, state.self)
+}
+
+/** What the receipts of a coordinator are for, as far as it has accepted work for that, units. */
+export function paidBy(state: WorkerState, coordinator: string): bigint {
+  const { cumulative } = recordOf(state, coordinator).channel
+  const { amount = 0n } = state.earnings.get(coordinator) ?? {}
+  return cumulative < amount ? cumulative : amount
+}
+
+/** True once a coordinator has paid for an hour of work. Such keys cannot be many, whatever credit the owner gives. */
+export function hasPaid(state: WorkerState, coordinator: string): boolean {
+  return paidBy(state, coordinator) >= BASE_CREDIT
 }
 
 /** Whom machine time is charged to: a coordinator, or for strangers the host that they are on. */
@@ -103,12 +115,14 @@ export function forgetUnexplained(turn: WorkerTurn): void {
       proof === undefined ? 0 : Math.floor((proof.first.body.length + proof.second.body.length) / PROOF_CHARS)
     // a verdict may have been lost
     const explained = 2 * (turn.state.earnings.get(peer)?.accepted ?? 0)
-    return Number(inProof > MOST_IN_PROOF || coversOf(channel.kept) + inProof > explained)
+    const isMadeUp = !hasPaid(turn.state, peer) && coversOf(channel.kept) + inProof > explained
+    return Number(inProof > MOST_IN_PROOF || isMadeUp)
   })
 }
 
 /**
- * Forgets all but the latest of the coordinators of a kind that are away.
+ * Forgets all but the latest of the coordinators of a kind that are away. Of one that has paid only a proof goes: it
+ * could else have its own receipts deleted, which are all that shows what it owes.
  * @param most places that they have together
  * @param placesOf how many of these one takes; 0 for one of another kind
  */
@@ -123,6 +137,10 @@ export function forgetFirst(
     const places = coordinators.has(peer) ? 0 : placesOf(peer, record)
     taken += places
     if (places === 0 || taken <= most) continue
+    if (hasPaid(turn.state, peer)) {
+      saveRecord(turn, peer, { proof: undefined })
+      continue
+    }
     records.delete(peer)
     turn.state.earnings.delete(peer)
     turn.write(RECORDS.delete(peer), EARNINGS.delete(peer))

@@ -5,7 +5,7 @@ import { formatByc } from '../model/bytechip.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import { SHARED_ADDRESS } from '../protocol/transport.ts'
 import type { FinishedAttempt, WorkerAttempt } from './attempts.ts'
-import { chargedFor, EARNINGS, forgetFirst, recordOf, saveRecord } from './coordinator-records.ts'
+import { chargedFor, EARNINGS, forgetFirst, hasPaid, paidBy, recordOf, saveRecord } from './coordinator-records.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 import type { Outstanding } from './tally.ts'
 
@@ -127,12 +127,6 @@ export function setOwedInSum(turn: WorkerTurn, coordinator: string, units: bigin
     addForADay(turn, state.newcomersSums, chargedFor(state, coordinator), more)
 }
 
-function paidBy(state: WorkerState, coordinator: string): bigint {
-  const { cumulative } = recordOf(state, coordinator).channel
-  const { amount } = state.earnings.get(coordinator) ?? NOTHING
-  return cumulative < amount ? cumulative : amount
-}
-
 /**
  * True until a coordinator has paid its first credit back, and again once it had too much for nothing. Those of this
  * machine's owner never are.
@@ -155,7 +149,7 @@ export function forgetNewcomers(turn: WorkerTurn): void {
   const { state } = turn
   const busy = new Set(turn.tally.parts.filter(part => part.live + part.results > 0).map(part => part.coordinator))
   forgetFirst(turn, MOST_REMEMBERED, (peer, { channel }) => {
-    const isSpared = busy.has(peer) || isOwn(state, peer) || paidBy(state, peer) >= state.config.creditLimit
+    const isSpared = busy.has(peer) || isOwn(state, peer) || hasPaid(state, peer)
     return isSpared ? 0 : 1 + Math.floor(coversOf(channel.kept) / COVERS_AS_ONE)
   })
 }

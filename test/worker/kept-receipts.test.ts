@@ -74,7 +74,28 @@ describe('the receipts that a worker keeps', () => {
       pay(bench, holds, { isAgain: true })
       leave(bench)
     }
-    expect(bench.state.records.size).toBeLessThan(20)
+    expect([...bench.state.records.values()].filter(({ proof }) => proof !== undefined).length).toBeLessThan(20)
+    expect([...bench.stored.values()].filter(text => text.includes('"proof"')).length).toBeLessThan(20)
     expect(recordOf(bench.state, 'stranger-0').proof).toBeDefined()
+  })
+
+  it.each([
+    ['covers results that there are not', false],
+    ['contradicts another', true]
+  ])('stay when a coordinator that has paid signs one that %s, and comes with new keys', (_, isAgain) => {
+    const bench = new Bench()
+    const units = 500n * UNITS_PER_BYC
+    meetAfterTasks(bench, 'debtor', 50, units)
+    pay(bench, 50, { units })
+    pay(bench, 200, { units: 0n, isAgain })
+    leave(bench)
+    for (let key = 0; key < 20; key++) {
+      meetAfterTasks(bench, `stranger-${key}`, 0, 0n)
+      pay(bench, 200)
+      leave(bench)
+    }
+    expect(recordOf(bench.state, 'debtor').channel.cumulative).toBe(units)
+    expect(bench.state.earnings.get('debtor')?.amount).toBe(units)
+    expect([...bench.stored.keys()].some(key => key.startsWith('receipt/debtor/'))).toBe(true)
   })
 })
