@@ -68,6 +68,48 @@ describe('a member has no honest worker banned for others', () => {
   })
 })
 
+describe('the strikes that a checker of a member gives to honest workers', () => {
+  const HONEST = ['w0', 'w1', 'w2', 'w3', 'w4']
+
+  /** Runs a job of the owner until ten results are accepted, and then has the honest workers struck. */
+  function strikeDuringJob(net: SimulatedNetwork) {
+    const handle = net.onCoordinator.bind(net)
+    net.onCoordinator = event => handle(event.kind === 'results-checked' ? { ...event, verdict: 'no' } : event)
+    for (const name of HONEST) net.addWorker(name, { taskMs: id => (id === ID ? 2000 : 10), slots: 1, network: name })
+    net.quiet(500)
+    const record = simulatedJob(ID, { replicas: undefined, estimate: 2 }, BUDGET)
+    net.submit(record, 30)
+    net.run(100_000, () => record.verified >= 10)
+    const checked = { determinism: 'self-checked', checker: 'never' } as const
+    net.submit({ ...simulatedJob(NEXT, { replicas: undefined }, BUDGET, checked), user: 'eve' }, 15)
+    net.run(20_000, () => HONEST.every(name => net.coordinator.incidents.some(({ worker }) => worker === name)))
+    net.onCoordinator({ kind: 'abort', jobId: NEXT })
+    expect(new Set(net.coordinator.incidents.map(({ worker }) => worker))).toEqual(new Set(HONEST))
+    return record
+  }
+
+  it('take no result from the job of another user', () => {
+    const net = withMember()
+    const record = strikeDuringJob(net)
+    net.run(300_000)
+    expect([record.state, record.checks.revoked]).toEqual(['COMPLETED', 0])
+  })
+
+  it('do not cost them their results there when another worker is caught later', () => {
+    const net = withMember()
+    const record = strikeDuringJob(net)
+    const { chunks = [] } = net.coordinator.jobs.get(ID) ?? {}
+    const attempts = () => chunks.flatMap(chunk => chunk.attempts)
+    let signs = true
+    net.addWorker('x', { taskMs: 10, slots: 1, network: 'x', attests: own => (signs ? own : new Uint8Array()) })
+    net.run(100_000, () => attempts().some(({ worker, state }) => worker === 'x' && state === 'VERIFIED'))
+    signs = false
+    net.run(100_000, () => record.checks.revoked > 0)
+    const revoked = attempts().filter(({ state }) => state === 'REVOKED')
+    expect(new Set(revoked.map(({ worker }) => worker))).toEqual(new Set(['x']))
+  })
+})
+
 it('a member pays for all the time of own machines, also where most chunks of the job take none', () => {
   const net = withMember()
   const hasLast = (peer: string): boolean => [...net.worker(peer).attempts.values()].some(({ id }) => id.chunk === 14)

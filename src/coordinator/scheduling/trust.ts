@@ -12,7 +12,6 @@ import {
   passesOf,
   type ReputationLevel,
   reputationLevel,
-  strikesInWindow,
   type WorkerReputation
 } from '../../verification/worker-reputation.ts'
 import { type Attempt, countedValue } from '../attempt.ts'
@@ -44,8 +43,9 @@ export function accuserIn({ config }: CoordinatorState, { record: { user, spec }
   return accuserOf({ user, app: spec.app.manifest.name }, config.user)
 }
 
-export function isStruck(state: CoordinatorState, worker: string, now: number): boolean {
-  return strikesInWindow(reputationOf(state, worker), now) > 0
+/** True while a strike counts against a worker in this job. */
+export function isStruck(state: CoordinatorState, { record }: Job, worker: string, now: number): boolean {
+  return worker !== state.self && isStruckFor(reputationOf(state, worker), now, record.user)
 }
 
 /** True where a job costs nothing at a worker: both are the owner's. */

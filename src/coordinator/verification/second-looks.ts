@@ -1,11 +1,10 @@
 import { reason } from '../../model/reasons.ts'
 import { CERTAIN } from '../../verification/credibility.ts'
 import type { Evidence } from '../../verification/evidence.ts'
-import { isStruckFor } from '../../verification/worker-reputation.ts'
 import { agreedFiles, attemptsIn, become, type RevealedAttempt } from '../attempt.ts'
 import { removeUnpaid } from '../payment/settlement.ts'
 import { endAttempt, exclude, requeue, setChunkState } from '../scheduling/attempts.ts'
-import { isProven, isStruck, isTrusted, reputationOf } from '../scheduling/trust.ts'
+import { isProven, isStruck } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { RESULTS } from '../tables.ts'
@@ -23,9 +22,10 @@ import { riskOf } from './decide.ts'
 export function reviewResults(turn: Turn, job: Job, worker: string, evidence: Evidence | undefined): void {
   emptyOpenBatch(turn, job, worker)
   const unchecked = uncheckedResults(job, worker)
-  // where the strike leaves paid results alone the audits go on: else a liar would get one to be rid of them
-  if (isStruckFor(reputationOf(turn.state, worker), turn.now, job.record.user))
-    for (const found of unchecked) revokeAttempt(turn, found, evidence)
+  // Another member can have any worker struck, and must not undo this job. Its audits go on: else a liar would get such
+  // a strike to be rid of them.
+  if (!isStruck(turn.state, job, worker, turn.now)) return
+  for (const found of unchecked) revokeAttempt(turn, found, evidence)
   for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
     if (supportOf(chunk, worker) !== undefined) reviewResult(turn, job, chunk, evidence)
   }
@@ -106,9 +106,7 @@ export function weighSupport(
   supporters: readonly RevealedAttempt[],
   now: number
 ): { readonly believed: readonly RevealedAttempt[]; readonly risk: number; readonly isEnough: boolean } {
-  const believed = supporters.filter(
-    ({ worker }) => !isStruck(state, worker, now) || isTrusted(state, worker, now, job.record.user)
-  )
+  const believed = supporters.filter(({ worker }) => !isStruck(state, job, worker, now))
   const risk = believed.length === 0 ? CERTAIN : riskOf(state, job, believed, value, now)
   // outside of a batch no lot could catch the others, however many: they may only confirm lies that are sure to count
   const stands = believed.some(
