@@ -1,4 +1,4 @@
-import { isIPv4, isIPv6 } from 'node:net'
+import { isIPv4, isIPv6, type Socket } from 'node:net'
 import type { Connection } from '@libp2p/interface'
 import { isPrivateIp } from '@libp2p/utils'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
@@ -109,16 +109,28 @@ export function sharedAddress(address: Multiaddr): string | undefined {
   return SHARED_ADDRESS + (ip === undefined ? name.toLowerCase() : siteOf(hostNetwork(ip)))
 }
 
+/** The address of a connection. For one that was dialled by a name, the IP address that has answered, if known. */
+export function reachedAt(connection: Connection): Multiaddr {
+  const { remoteAddr } = connection
+  if (endpointOf(remoteAddr) !== undefined) return remoteAddr
+  // libp2p's classes have these properties, their types do not. Through a relay there is no socket
+  const { socket } = (connection as Connection & { readonly maConn: { readonly socket?: Socket } }).maConn
+  const [ip, port] = [socket?.remoteAddress?.split('%')[0], socket?.remotePort]
+  return ip === undefined || port === undefined ? remoteAddr : multiaddr(multiaddrText({ ip, port }))
+}
+
 export const RELAYED_HOST = 'relayed'
 
 /**
  * The host of a stranger that works for a coordinator. Nothing tells apart those who come through relays, so they are
- * one: else a single host could confirm its own results. Undefined on this machine, where people try several workers.
+ * one: else a single host could confirm its own results. So are those of which only a name is known. Undefined on this
+ * machine, where people try several workers.
  */
 export function workerHost(address: Multiaddr): string | undefined {
-  if (isRelayed(address)) return RELAYED_HOST
+  if (address.getComponents()[0]?.name === 'unix' && !isRelayed(address)) return undefined
   const ip = endpointOf(address)?.ip
-  return publicNetwork(address) ?? (ip === undefined || scopeOf(ip) === 'loopback' ? undefined : ip)
+  if (ip === undefined || isRelayed(address)) return RELAYED_HOST
+  return publicNetwork(address) ?? (scopeOf(ip) === 'loopback' ? undefined : ip)
 }
 
 export function multiaddrText({ ip, port }: DialAddress): string {

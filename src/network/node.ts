@@ -159,7 +159,7 @@ async function countDial(policy: DialPolicy | undefined, address: Multiaddr, opt
   if (hasFiles && policy?.takeDial(address, performance.now()) !== false) return
   // libp2p stores each failure and tries the next address: without a wait nothing else would run meanwhile
   await delay(REFUSAL_MS)
-  throw new Error(hasFiles ? 'its host was dialled too often' : 'this node has too many files open')
+  throw new Error(hasFiles ? 'its host was dialled too often, or is only a name' : 'this node has too many files open')
 }
 
 function boundedTcp(

@@ -1,8 +1,10 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it } from 'vitest'
-import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
+import { reachedAt } from '../../src/network/addresses.ts'
+import { DialPolicy, TOLD } from '../../src/network/limits/dial-policy.ts'
 import { keepStrangersDirect } from '../../src/network/limits/open-port.ts'
 import { createLogger } from '../../src/util/logger.ts'
+import { rawPeer } from './support/raw-peer.ts'
 
 const DIRECT = '/ip4/11.22.33.66/tcp/1'
 const RELAYED = `${DIRECT}/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN/p2p-circuit`
@@ -56,4 +58,28 @@ it('a stranger that the coordinator has dialled is no second host beside its oth
   expect([dialled, ...others].map(hostOf)).toEqual(['relayed', 'relayed', '11.22.33.66', '10.0.0.3'])
   expect([connect(DIRECT), connect(DIRECT, 'outbound')].map(hostOf)).toEqual(['11.22.33.66', '11.22.33.66'])
   expect(dialled.status).toBe('aborted')
+})
+
+it('a worker that was dialled by a name counts as the host that has answered', () => {
+  const { connect, hostOf } = coordinator()
+  const byName = (peer: string, remoteAddress?: string): string | undefined =>
+    hostOf({
+      ...connect('/dns4/relay.test/tcp/1', 'outbound', peer),
+      maConn: { socket: { remoteAddress, remotePort: 1 } }
+    })
+  const answers = ['11.22.33.66', '2a00:1:2:3::4', '10.0.0.3', '127.0.0.1', undefined]
+  const hosts = ['11.22.33.66', '2a00:1:2::/48', '10.0.0.3', undefined, 'relayed']
+  expect(answers.map(ip => byName('own', ip))).toEqual(hosts)
+  expect(byName('stranger', '11.22.33.66')).toBe('relayed')
+})
+
+it('a name is dialled only for the owner, and its connection says which address has answered', async () => {
+  const address = String((await rawPeer()).node.getMultiaddrs()[0])
+  const name = multiaddr(address.replace('/ip4/127.0.0.1', '/dns4/localhost'))
+  const policy = new DialPolicy(false)
+  policy.allow(name)
+  const { node } = await rawPeer({ policy })
+  await expect(node.dial(name)).rejects.toThrow(/only a name/)
+  const asTold = { priority: TOLD, force: true }
+  expect(String(reachedAt(await node.dial(name, asTold)))).toBe(address.replace(/\/p2p.*/, ''))
 })

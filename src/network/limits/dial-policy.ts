@@ -79,10 +79,14 @@ export class DialPolicy {
     return this.#owners.has(key) || this.#announced.has(key) || (endpoint === undefined && this.#isListed(address))
   }
 
-  /** Counts a dial; false when its host has had too many. Also at an address of the owner: strangers can name it. */
+  /**
+   * Counts a dial that the owner did not ask for; false when its host has had too many. Also at an address of the
+   * owner: strangers can name it. False for a name: its host could answer with many keys, and each count as a host.
+   */
   takeDial(address: Multiaddr, now: number): boolean {
-    const dials = isRelayed(address) ? this.#relayedDials : this.#dials
-    return this.#local || dials.of(hostAt(address), now).tryTake(now)
+    if (this.#local) return true
+    if (isRelayed(address)) return this.#relayedDials.of(hostAt(address), now).tryTake(now)
+    return endpointOf(address) !== undefined && this.#dials.of(hostAt(address), now).tryTake(now)
   }
 
   /** Picks at most eight of a stranger's addresses: IP addresses that may be dialled, directly or through a relay. */

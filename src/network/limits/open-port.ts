@@ -1,6 +1,6 @@
 import type { Connection } from '@libp2p/interface'
 import type { Logger } from '../../util/logger.ts'
-import { isRelayed, publicNetwork, RELAYED_HOST, workerHost } from '../addresses.ts'
+import { isRelayed, publicNetwork, reachedAt, RELAYED_HOST, workerHost } from '../addresses.ts'
 import type { DialPolicy } from './dial-policy.ts'
 import type { NetworkNode } from '../node.ts'
 
@@ -49,9 +49,10 @@ export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit
     }
   }
   const hostOf = (connection: Connection): string | undefined => {
-    const { direction, remoteAddr, remotePeer } = connection
-    const isDialled = direction === 'outbound' && publicNetwork(remoteAddr) !== undefined
-    if (!isDialled || isNamed(remotePeer.toString()) || isOpen()) return workerHost(remoteAddr)
+    const { direction, remotePeer } = connection
+    const address = reachedAt(connection)
+    const isDialled = direction === 'outbound' && publicNetwork(address) !== undefined
+    if (!isDialled || isNamed(remotePeer.toString()) || isOpen()) return workerHost(address)
     // any stranger can have itself dialled for the DHT, and would confirm what its other keys bring through a relay
     asRelayed.add(connection)
     return RELAYED_HOST
