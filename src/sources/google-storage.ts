@@ -1,8 +1,10 @@
 import { createPrivateKey } from 'node:crypto'
+import type { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import {
   type ApiError,
+  type File,
   type FileMetadata,
   type GetFilesResponse,
   IdempotencyStrategy,
@@ -88,10 +90,27 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
     async write(key, data, size, signal) {
       const file = bucket.file(key)
       if (size <= PART_BYTES) await file.save(await buffer(data), { resumable: false })
-      else await pipeline(data, file.createWriteStream({ resumable: true, chunkSize: PART_BYTES }), { signal })
+      else await sendInParts(file, data, signal)
     },
     refusalOf: error => REASONS[(error as ApiError).code ?? 0]
   })
+}
+
+/**
+ * The library would send the part that it has begun to its end, and try it again, after the upload was stopped. On a
+ * slow line those would pile up in memory, outside of their user's turns.
+ */
+async function sendInParts(file: File, data: Readable, signal: AbortSignal): Promise<void> {
+  const over = new AbortController()
+  // not as an option of the request: there the library puts a signal of its own
+  const adapter = async (request: object, send: (request: object) => Promise<unknown>): Promise<unknown> =>
+    await send({ ...request, signal: over.signal })
+  file.interceptors.push({ request: options => ({ uri: '', ...options, adapter }) })
+  try {
+    await pipeline(data, file.createWriteStream({ resumable: true, chunkSize: PART_BYTES }), { signal })
+  } finally {
+    over.abort()
+  }
 }
 
 /** What the library would send to say who asks. */

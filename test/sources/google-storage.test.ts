@@ -1,5 +1,5 @@
 import { createPrivateKey, generateKeyPairSync, type JsonWebKey } from 'node:crypto'
-import type { RequestListener } from 'node:http'
+import type { IncomingMessage, RequestListener } from 'node:http'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -113,4 +113,19 @@ it('puts the project of an account into no name: a few kilobytes would become hu
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '{{projectId}}', login }, connections)
   await expect(store.write('a', Readable.from([Buffer.from('a')]), 1, deadline(10_000))).rejects.toThrow('denied')
   expect(asked.join()).not.toContain('endless')
+})
+
+it('ends the request for a part with its upload: on a slow line those of stopped ones would fill the memory', async () => {
+  const stop = new AbortController()
+  let part: IncomingMessage | undefined
+  const { connections, endpoint } = await startService((request, response) => {
+    if (request.method === 'POST') return void response.writeHead(200, { location: `${endpoint}/part` }).end()
+    part = request.resume()
+    stop.abort()
+  })
+  const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
+  const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '', login }, connections)
+  const pieces = Array.from({ length: 20 }, () => Buffer.alloc(1024 ** 2))
+  await expect(store.write('a', Readable.from(pieces), 20 * 1024 ** 2, stop.signal)).rejects.toThrow('aborted')
+  await vi.waitFor(() => expect(part?.socket.destroyed).toBe(true), 4000)
 })
