@@ -51,6 +51,9 @@ export function placeOf(location: DataLocation, login: Login | undefined): Place
     )
   }
   const path = text('name').replace(/^\/+/, '')
+  // no address can have half of a character, and Google's library would give neither an answer nor an error for good
+  if (!path.isWellFormed())
+    throw new NightshiftError('NS_E_CONFIG', 'params.name is no valid text', { remedy: 'send whole characters' })
   const known = login === undefined ? {} : { login }
   if (kind === 'url') {
     const url = required('url')

@@ -4,6 +4,7 @@ import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { deadline } from '../../src/util/deadline.ts'
+import { placeOf } from '../../src/sources/locations.ts'
 import { openRemoteStore, type RemoteFile } from '../../src/sources/remote-stores.ts'
 import { startService } from './service.ts'
 
@@ -128,4 +129,11 @@ it('ends the request for a part with its upload: on a slow line those of stopped
   const pieces = Array.from({ length: 20 }, () => Buffer.alloc(1024 ** 2))
   await expect(store.write('a', Readable.from(pieces), 20 * 1024 ** 2, stop.signal)).rejects.toThrow('aborted')
   await vi.waitFor(() => expect(part?.socket.destroyed).toBe(true), 4000)
+})
+
+it('takes no name with half of a character: its list would never end, nor would the coordinator', () => {
+  const placeAt = (name: string) =>
+    placeOf({ dataSourceDescriptor: 'gcs', params: { bucketName: 'data', name } }, undefined)
+  expect(() => placeAt('\ud83d*')).toThrow('no valid text')
+  expect(placeAt('\ud83d\ude00*')).toMatchObject({ path: '😀*' })
 })
