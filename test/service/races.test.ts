@@ -149,23 +149,7 @@ it('an app that the owner pushes is not taken for one of a member that had its n
   expect(await catalog.resolve(owner, 'tool', 'app')).toBe(`sha256:${hash}`)
 })
 
-it("an app that takes the tag of a member's is not public because theirs was", async () => {
-  const { bench, store } = await openParts()
-  const catalog = new Catalog(store, clock, bench.io.blocks, rights)
-  const push = async (user: User): Promise<void> => {
-    const file = await bench.put(user.id)
-    const manifest = { ...MANIFEST, entrypoint: file.path, platform_config: {} }
-    await catalog.push(user, { manifest, files: [file], register: true, replace: true })
-  }
-  await push(member('eve'))
-  await catalog.setPublic(member('eve'), 'tool', true)
-  await push(member('eve'))
-  expect(await catalog.list(member('zoe'))).toHaveLength(1)
-  await push({ ...member('local'), role: 'admin' })
-  expect(await catalog.list(member('zoe'))).toEqual([])
-})
-
-it("an app that takes the tag of a member's is not shown to them by a list that was begun before", async () => {
+async function withPublicAppOfEve() {
   const { bench, store } = await openParts()
   const { blocks } = bench.io
   const catalog = new Catalog(store, clock, blocks, rights)
@@ -176,6 +160,19 @@ it("an app that takes the tag of a member's is not shown to them by a list that 
   }
   await push(member('eve'))
   await catalog.setPublic(member('eve'), 'tool', true)
+  return { catalog, blocks, push }
+}
+
+it("an app that takes the tag of a member's is not public because theirs was", async () => {
+  const { catalog, push } = await withPublicAppOfEve()
+  await push(member('eve'))
+  expect(await catalog.list(member('zoe'))).toHaveLength(1)
+  await push({ ...member('local'), role: 'admin' })
+  expect(await catalog.list(member('zoe'))).toEqual([])
+})
+
+it("an app that takes the tag of a member's is not shown to them by a list that was begun before", async () => {
+  const { catalog, blocks, push } = await withPublicAppOfEve()
   // the owners of blocks are read by now, and the blocks themselves not yet
   vi.spyOn(blocks, 'list').mockImplementationOnce(async () => {
     await push({ ...member('local'), role: 'admin' })
