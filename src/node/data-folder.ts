@@ -80,10 +80,11 @@ async function checkPlace(dir: string): Promise<void> {
 async function checkNoOtherNode(link: string, dataDir: string): Promise<void> {
   const parent = dirname(await realpath(link).catch(() => '/'))
   const keyIn = async (dir: string) => await ownText(join(dir, 'identity.key')).catch(() => undefined)
+  // the second disk may have a backup of this node's key
+  const harmless = [undefined, await keyIn(dataDir)]
   // its small blobs, and a copy of its archive, lie one folder deeper
   for (const above of [parent, dirname(parent)])
-    // the second disk may have a backup of this node's key
-    if (![undefined, await keyIn(dataDir)].includes(await keyIn(above)))
+    if (!harmless.includes(await keyIn(above)))
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${link} is a link into ${above}, the folder of another node`, {
         remedy: 'put what it leads to in its place, if you mean it'
       })

@@ -230,7 +230,7 @@ const LIBRARIES = /(^|[/\\])(site-packages|__pycache__|node_modules)[/\\]/i
 export async function obeyedIn(folder: string): Promise<(path: string) => Promise<boolean>> {
   const [home, place] = [await realPlace(homedir()), await realPlace(resolve(folder))]
   const named = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute)
-  const searched = await Promise.all(named.map(async path => await realPlace(path).catch(() => path)))
+  const searched = await Promise.all(named.map(async path => anySpelling(await realPlace(path).catch(() => path))))
   const isObeyedByUs = await obeyedByNightshift(place)
   return async given => {
     // a link may lead to such a place under a plain name
@@ -238,7 +238,7 @@ export async function obeyedIn(folder: string): Promise<(path: string) => Promis
     const paths = [given, relative(place, join(parent, basename(given)))].map(anySpelling)
     return (
       paths.some(path => isObeyed(path) || LIBRARIES.test(path) || (place === home && PROGRAMS_AT_HOME.test(path))) ||
-      searched.some(path => anySpelling(path) === anySpelling(parent)) ||
+      searched.includes(anySpelling(parent)) ||
       (await isObeyedByUs(join(parent, basename(given)))) ||
       // an environment of Python joins the PATH when its user activates it
       (anySpelling(basename(parent)) === 'BIN' && existsSync(join(parent, 'activate')))
