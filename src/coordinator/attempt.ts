@@ -214,3 +214,8 @@ export function listSize(files: readonly { readonly path: string }[] = []): numb
   SIZES.set(files, size)
   return size
 }
+
+/** True for a result that the coordinator made itself: that of a trusted worker has a commitment. */
+export function isReferenceRun({ trusted, commitment }: RevealedAttempt): boolean {
+  return trusted && commitment === undefined
+}

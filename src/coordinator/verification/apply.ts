@@ -1,7 +1,15 @@
 import { reason, type Reason } from '../../model/reasons.ts'
 import { attemptIsLive, jobEnded } from '../../model/states.ts'
 import { hostName, wasCaughtIn, withPass, withSuccess } from '../../verification/worker-reputation.ts'
-import { attemptsIn, become, agreedFiles, isOfHost, type RevealedAttempt, undelivered } from '../attempt.ts'
+import {
+  agreedFiles,
+  attemptsIn,
+  become,
+  isOfHost,
+  isReferenceRun,
+  type RevealedAttempt,
+  undelivered
+} from '../attempt.ts'
 import type { ResultsChecked, ResultsStored } from '../events.ts'
 import { owePay, oweWorker, setPay } from '../payment/settlement.ts'
 import {
@@ -348,7 +356,7 @@ function endLateResults(job: Job, chunk: Chunk): void {
  */
 function forgetFiles(chunk: Chunk): void {
   const supporters = attemptsIn(chunk, 'VERIFIED').filter(({ result }) => result.value === chunk.value)
-  const isMadeHere = supporters.some(({ trusted, commitment }) => trusted && commitment === undefined)
+  const isMadeHere = supporters.some(isReferenceRun)
   const isFinal = isMadeHere || supporters.every(({ trusted }) => trusted)
   const kept = isFinal ? undefined : supporters.find(({ result }) => result.files !== undefined)
   for (const attempt of supporters) if (attempt !== kept) delete attempt.result.files

@@ -1,5 +1,5 @@
 import { resultCheckerOf, type Verdict } from '../../model/block.ts'
-import { type RevealedAttempt, revealedAttempts } from '../attempt.ts'
+import { isReferenceRun, type RevealedAttempt, revealedAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 
 // An app may bring a script of its own, its result checker. A checker says of one result whether it is right, a
@@ -78,8 +78,8 @@ function needsCheck(job: Job, { trusted, result }: RevealedAttempt, reference: R
 }
 
 /** True for a reference run of an app with a comparator: it decides also where a trusted worker has a result. */
-function outranks(job: Job, { trusted, commitment }: RevealedAttempt): boolean {
-  return trusted && commitment === undefined && !checksEachResult(job)
+function outranks(job: Job, attempt: RevealedAttempt): boolean {
+  return isReferenceRun(attempt) && !checksEachResult(job)
 }
 
 function questionOn(job: Job, { result }: RevealedAttempt, reference: RevealedAttempt): readonly string[] {
