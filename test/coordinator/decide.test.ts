@@ -63,6 +63,12 @@ describe('the decision on a chunk', () => {
     ])
   })
 
+  it('goes by the reference run also where a trusted worker was there first', () => {
+    const [friend, reference] = [revealed('a', 'y'), revealed('coordinator', 'x')].map(it => ({ ...it, trusted: true }))
+    const plan = decide([friend, reference] as Attempt[], { disputed: true, platforms: ['wasm'] })
+    expect(plan).toMatchObject({ kind: 'accept', value: 'x', wrong: [{ attempt: { worker: 'a' } }] })
+  })
+
   it('blames the app when the reference run gave what no worker gave', () => {
     const reference = { ...revealed('coordinator', 'z'), trusted: true, holdId: '' }
     const plan = decide([revealed('a', 'x'), revealed('b', 'y'), reference], { disputed: true, platforms: ['wasm'] })

@@ -173,6 +173,9 @@ function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): P
 
 function compareResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
   if (checksEachResult(job)) return goByChecker(job, chunk)
+  // the reference run decides, also over the result of a peer that it trusts
+  const reference = revealedAttempts(chunk).find(({ worker }) => worker === state.self)
+  if (reference !== undefined) return { kind: 'agreed', value: countedValue(reference) }
   return isAdaptive(job) ? goByCredibility(state, job, chunk, now) : goByQuorum(state, job, chunk, now)
 }
 
@@ -191,14 +194,11 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
   const votes = votesOf(voters)
   const values = new Set(votes.map(({ value }) => value)).size
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
-  const isRunHere = voters.some(({ worker }) => worker === state.self)
   if (votes.some(vote => vote.trusted)) {
-    if (isAuditedHere(chunk) && !isRunHere) return { kind: 'wait', missing: 0 }
+    if (isAuditedHere(chunk)) return { kind: 'wait', missing: 0 }
     // a trusted peer that was taken over must not have others struck
-    const isOpen = values > 1 && job.record.spec.app.manifest.determinism !== 'none' && hasReference && !isRunHere
-    if (isOpen) return { kind: 'dispute', values }
-    // the reference run decides over the result of a peer it trusts
-    return decideByQuorum(isRunHere ? votesOf(voters.filter(({ worker }) => worker === state.self)) : votes, 1)
+    const isOpen = values > 1 && job.record.spec.app.manifest.determinism !== 'none' && hasReference
+    return isOpen ? { kind: 'dispute', values } : decideByQuorum(votes, 1)
   }
   if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
   const best = mostCredible(weighVotes(state, job, voters, now))
