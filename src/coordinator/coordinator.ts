@@ -1,4 +1,4 @@
-import { reasonFromWire } from '../protocol/codec.ts'
+import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
 import type { Attempt, Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { abortJob, completeJob, failJob, onReceiptMade, takeOutputs } from './job-end.ts'
@@ -220,7 +220,7 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
   // results
   else if (message.commit !== undefined) onCommit(turn, peer, message.commit)
   else if (message.failed !== undefined)
-    onTaskFailed(turn, peer, { ...message.failed, reason: reasonFromWire(message.failed.reason) })
+    onTaskFailed(turn, peer, { ...message.failed, reason: failureFromWire(message.failed.reason) })
   else if (message.log !== undefined) {
     const found = findAttempt(state, peer, message.log.attempt)
     if (found !== undefined) keepTaskLog(turn, found, message.log)

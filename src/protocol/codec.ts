@@ -172,8 +172,14 @@ export function refFromWire({ sha256, size }: Pick<Ref, 'sha256' | 'size'>): Blo
   return { sha256: hex(sha256), size }
 }
 
-/** What a peer says. Its code may be one that only a later version knows, but no other text: reports print it. */
+/** What a peer says, in one line: reports print it between their own. */
 export function reasonFromWire(wire: WireReason | undefined): Reason {
+  const { code, text } = failureFromWire(wire)
+  return { code, text: text.replaceAll(/[\n-\r\u2028\u2029]/g, ' ') }
+}
+
+/** Why a task failed, with the lines of its app. The code may be one that only a later version knows, but no text. */
+export function failureFromWire(wire: WireReason | undefined): Reason {
   const code = wire?.code.replaceAll(/[^A-Z0-9_]/g, '?') ?? 'CANCELLED'
   return reason(code as ReasonCode, wire?.text ?? 'gave no reason')
 }

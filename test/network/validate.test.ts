@@ -155,3 +155,7 @@ it("a stranger's code of a reason puts no line of its own into a report", () => 
   const codeOf = (code: string): string => reasonFromWire({ code, text: 'why' }).code
   expect(['OF_LATER_2', 'A\nB', 'valueOf'].map(codeOf)).toEqual(['OF_LATER_2', 'A?B', '?????O?'])
 })
+
+it('nor does the text with which a stranger refuses', () => {
+  expect(reasonFromWire({ code: 'A', text: 'busy\r\nstate  completed' }).text).toBe('busy  state  completed')
+})
