@@ -57,10 +57,10 @@ text = open(os.path.join(os.environ['TASK_DIR'], 'data.bin')).read()
 open(os.path.join(os.environ['TASK_RESULTS_DIR'], 'upper.txt'), 'w').write(text.upper())`
 
 /** An app of the published contract as a tar in base64: it turns its input into capitals. */
-async function appArchive(): Promise<string> {
+async function appArchive(main = MAIN): Promise<string> {
   const tar = pack()
   tar.entry({ name: 'manifest.json' }, JSON.stringify(MANIFEST))
-  tar.entry({ name: 'app/main.py' }, MAIN)
+  tar.entry({ name: 'app/main.py' }, main)
   tar.entry({ name: 'template.json' }, JSON.stringify({ id: 'upper', app: 'upper@0.1' }))
   tar.finalize()
   const parts: Uint8Array[] = []
@@ -86,6 +86,15 @@ describe('the published API', () => {
   }, 120_000)
   afterAll(async () => {
     await network.close()
+  })
+
+  it('takes a push in place of an earlier one of its version', async () => {
+    const hashOfApp = async () =>
+      (await client.call<{ block: { hash: string } }>('GET', '/dev/blocks/upper')).body.block.hash
+    const before = await hashOfApp()
+    const pushed = await client.call('POST', '/dev/apps', { data: await appArchive(`${MAIN}\n# changed`) })
+    expect(pushed).toMatchObject({ status: 200, body: { name: 'upper', version: '0.1' } })
+    expect(await hashOfApp()).not.toBe(before)
   })
 
   it.each([

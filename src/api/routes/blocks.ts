@@ -170,7 +170,8 @@ function kindRoutes(
       const tag = await withBlockArchive(Buffer.from(body.data, 'base64'), async dir => {
         const folder = await readBlock(dir)
         const block = await withFilesStored(content, user, folder)
-        const pushed = await catalog.push(user, { ...block, register: true }, people.rightOf({ user, keyId }))
+        const wanted = { ...block, register: true, replace: true }
+        const pushed = await catalog.push(user, wanted, people.rightOf({ user, keyId }))
         if (folder.template !== undefined)
           await templates.setOfBlock(user.id, folder.template, folder.block.manifest.name)
         return pushed.tag
