@@ -44,6 +44,7 @@ declare module 'fastify' {
     ignored: string
     /** the API key of the request, or the one that its token or session was made with */
     keyId: string | undefined
+    tokenId: string | undefined
   }
   interface FastifyContextConfig {
     /** needs no token; it is protected in another way, or has nothing to protect */
@@ -91,6 +92,7 @@ export function createCoordinatorApi(
   server.decorateRequest('user')
   server.decorateRequest('ignored', '')
   server.decorateRequest('keyId')
+  server.decorateRequest('tokenId')
   // answers are built in the shape of their schemas; a serializer would only drop what a schema forgets
   server.setSerializerCompiler(() => data => JSON.stringify(data))
   server.register(swagger, { openapi: DOCUMENT })
@@ -107,10 +109,11 @@ export function createCoordinatorApi(
     }
     const session = sessionOf(request, page)
     if (session !== undefined && given === undefined) await requireOwnName(request)
-    const { user, keyId } =
+    const { user, keyId, tokenId } =
       session === undefined ? await whoShows(credentialOf(request), service, localToken) : whoseIs(session, service)
     request.user = user
     request.keyId = keyId
+    request.tokenId = tokenId
     if (request.routeOptions.config.isForAdmins === true && request.user.role !== 'admin')
       throw new NightshiftError('NS_E_FORBIDDEN', `${request.method} ${request.url} is for administrators`)
   }
@@ -175,13 +178,13 @@ const LOOK_MS = 2000
 function endLostRights(server: FastifyInstance, service: Service, page: PageAccess): void {
   const { people } = service
   const links = fileLinks(service)
-  const watch = (request: FastifyRequest, reply: FastifyReply, { user, keyId }: Asking): void => {
+  const watch = (request: FastifyRequest, reply: FastifyReply, { user, keyId, tokenId }: Asking): void => {
     const { raw } = reply
     // the reader may have gone before there was an answer
     if (raw.destroyed) return
     const session = sessionOf(request, page)
     const looking = setInterval(() => {
-      if (people.isStill(user, keyId) && sessionOf(request, page) === session) return
+      if (people.isStill(user, keyId) && !people.isSignedOut(tokenId) && sessionOf(request, page) === session) return
       // an upload would go on while its sender does not read the refusal
       if (raw.headersSent || request.routeOptions.config.isStream === true) raw.destroy()
       else void reply.header('connection', 'close').send(rightEnded())
@@ -199,6 +202,7 @@ function endLostRights(server: FastifyInstance, service: Service, page: PageAcce
 interface Asking {
   readonly user: User
   readonly keyId?: string | undefined
+  readonly tokenId?: string | undefined
 }
 
 /** A session ends with the key that began it. */

@@ -220,13 +220,15 @@ export class People {
   }
 
   /**
-   * Who shows this token, or API key, and the key itself.
+   * Who shows this token, or API key, and the ids of both.
    * @throws NS_E_UNAUTHORIZED
    */
-  async authenticate(credential: string): Promise<{ readonly user: User; readonly keyId: string }> {
-    const key = credential.startsWith(KEY_PREFIX) ? this.#keyOf(credential) : (await this.#tokenOf(credential))?.key
+  async authenticate(credential: string): Promise<{ user: User; keyId: string; tokenId: string | undefined }> {
+    const token = credential.startsWith(KEY_PREFIX) ? undefined : await this.#tokenOf(credential)
+    const key = credential.startsWith(KEY_PREFIX) ? this.#keyOf(credential) : token?.key
     const user = this.#users.get(key?.userId ?? '')
-    if (key !== undefined && user !== undefined && user.disabled !== true) return { user, keyId: key.id }
+    if (key !== undefined && user !== undefined && user.disabled !== true)
+      return { user, keyId: key.id, tokenId: token?.id }
     throw unauthorized('the request carries no valid access token or API key')
   }
 
@@ -246,6 +248,10 @@ export class People {
     // first here, as the disk may be full
     this.#ended.set(found.id, found.endsAt)
     await store.batch([ENDED_TOKENS.put(found.id, found.endsAt), ...old.map(id => ENDED_TOKENS.delete(id))])
+  }
+
+  isSignedOut(tokenId: string | undefined): boolean {
+    return tokenId !== undefined && this.#ended.has(tokenId)
   }
 
   /**
