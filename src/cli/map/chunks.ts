@@ -32,6 +32,8 @@ const MOST_BYTES = 16 * 1024 ** 2
 const PAGE_CHUNKS = 500
 /** Larger files that every command gets are linked instead of copied, so no command can change them. */
 const MOST_COPIED_BYTES = 1024 ** 2
+/** Even for `./@a.c` gcc takes options from `a.c`, which an earlier command of the chunk may have brought. */
+const NAMES_OPTIONS = /(^|\/)@[^/]*$/
 
 /**
  * Puts commands into chunks.
@@ -52,7 +54,8 @@ export function cutCommands(
       last !== undefined &&
       last.commands.length < size &&
       last.bytes + bytes <= MOST_BYTES &&
-      fresh.every(({ path }) => !last.files.has(path))
+      fresh.every(({ path }) => !last.files.has(path)) &&
+      !command.files.some(({ path }) => NAMES_OPTIONS.test(path))
     const chunk = fits ? last : { commands: [], files: new Map<string, LocalFile>(), bytes: 0 }
     if (!fits) {
       chunks.push(chunk)

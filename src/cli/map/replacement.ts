@@ -154,9 +154,12 @@ function textOf({ text }: Value): string {
   return text
 }
 
-/** A file name with a leading dash must not look like an option. */
+/**
+ * A file name must not look like an option. Behind "@" compilers and many others read their options from another file,
+ * and vim and perl run what follows "+" and "|".
+ */
 function safePath({ text, file }: Value): string {
-  return file !== undefined && text.startsWith('-') ? `./${text}` : text
+  return file !== undefined && /^[-@+|]/.test(text) ? `./${text}` : text
 }
 
 /** The command as a line that can be pasted into a shell. */

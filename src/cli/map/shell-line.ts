@@ -48,9 +48,12 @@ export function shellLine(parts: readonly (string | readonly ShellValue[])[]): s
       }
       const start = plain.slice(0, i).join('')
       const end = place.open.at(-1)
-      const isStart = (isQuote(end) ? /(^|[\s<>|&;(])["']$/ : /(^|[\s<>|&;(])$/).test(start)
+      // what a variable is set to begins a word where that is used
+      const isStart = (isQuote(end) ? /(^|[\s<>|&;(])(\w+=)?["']$/ : /(^|[\s<>|&;(])(\w+=)?$/).test(start)
       if (hasSigns) for (const value of piece) checkCalculated(value.text, start, place)
-      const text = piece.map(value => placed(isStart ? value.atStart : value.text, start, place, variable)).join(' ')
+      const text = piece
+        .map((value, n) => placed(isStart || n > 0 ? value.atStart : value.text, start, place, variable))
+        .join(' ')
       // behind a "$" these would be read as a command, or as another variable
       if (!start.endsWith('$') || !/^(?:[({[$]|$)/.test(text)) return text
       if (end === '\n') return ` ${text}`

@@ -198,3 +198,14 @@ it('cuts by count and by bytes, and never puts two files of one name together', 
   // one file for many commands travels once
   expect(cutCommands([command(1, 'x', '/x', 9e6), command(2, 'x', '/x', 9e6)], () => 5)[0]?.files).toHaveLength(1)
 })
+
+it('a file named "@9.c" finds no 9.c of an earlier command, which gcc would take its options from', async () => {
+  const names = ['8.c', '9.c', '@9.c', 'a@b.c', 'in/@8.c']
+  for (const name of names) await own(name, '')
+  const chunks = cutCommands(await commandsOn(names, ['gcc', '{}']), () => 100)
+  expect(chunks.map(({ files }) => files.map(({ path }) => path))).toEqual([
+    ['8.c', '9.c'],
+    ['@9.c', 'a@b.c'],
+    ['in/@8.c']
+  ])
+})

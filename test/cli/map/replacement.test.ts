@@ -256,6 +256,19 @@ it('a file name in quotes does not look like an option either', () => {
   expect(filled([`rm '{}' "{}" "a "{}`], args(file('-rf')))[2]).toBe(`rm './-rf' "./-rf" "a "-rf`)
 })
 
+it.each(['@9.c', '+!date', '|date'])('nor does %s, which gcc, vim or perl would obey', name => {
+  expect(filled(['x', '{}', '{/}'], args(file(name)))).toEqual(['x', `./${name}`, `./${name}`])
+  expect(execFileSync('sh', filled(['printf %s {}'], args(file(name))).slice(1), { encoding: 'utf8' })).toBe(
+    `./${name}`
+  )
+  expect(filled(['x', '{}'], args(name))).toEqual(['x', name])
+})
+
+it('nor one that a line keeps in a variable, or that is the second of several', () => {
+  expect(filled(['f={}; g="{}"; rm --in={}'], args(file('-rf')))[2]).toBe('f=./-rf; g="./-rf"; rm --in=-rf')
+  expect(filled(['rm ./{}'], args(file('a'), file('-rf')))[2]).toBe('rm ./a ./-rf')
+})
+
 it('a command that is shown can be pasted into a shell', () => {
   const words = ['printf', '%s\\0', ...HARD]
   expect(execFileSync('sh', ['-c', commandText(words)], { encoding: 'utf8' }).split('\0')).toEqual([...HARD, ''])
