@@ -327,6 +327,9 @@ function namedAsTrusted(): readonly string[] {
 /** What says which programs run for a block, or is run for it. Nothing at all stands for a template. */
 const OF_BLOCK = /^(app[/\\].*|(manifest|schema|template|image)\.json|[^/\\]*(requirements[^/\\]*\.txt|\.py)|)$/is
 
+/** Parts of a block that may be links, so that their real paths have other names. */
+const LINKABLE = ['app', 'manifest.json', 'schema.json', 'template.json', 'image.json', 'requirements.txt']
+
 async function namedPlaces(): Promise<readonly string[]> {
   return (await Promise.all(namedAsTrusted().map(trustedPlace))).flat()
 }
@@ -347,8 +350,11 @@ async function runFor(part: string): Promise<(file: string) => boolean> {
   const { readRecipe, runForRecipe } = await import('../images/recipes/recipe.ts')
   const recipe = await readRecipe(part).catch(() => undefined)
   const isOfRecipe = recipe === undefined ? () => false : await runForRecipe(recipe)
+  const places = await Promise.all(LINKABLE.map(async name => await futurePlace(join(part, name))))
   return file =>
-    (mayContain(part, file) && OF_BLOCK.test(relative(anySpelling(part), anySpelling(file)))) || isOfRecipe(file)
+    (mayContain(part, file) && OF_BLOCK.test(relative(anySpelling(part), anySpelling(file)))) ||
+    places.some(place => mayContain(place, file)) ||
+    isOfRecipe(file)
 }
 
 /** Tells files below a folder that commands and nodes obey without a question. All paths are real ones. */

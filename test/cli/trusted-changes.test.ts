@@ -96,6 +96,18 @@ it('nor where a link leads to the folder that a node will make its own in', asyn
   await expect(bring('data/worker/owner.json')).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
+it.each(['app/main.py', 'src/main.py', 'settings/live.json'])(
+  'nor %s, where the code and the recipe of a trusted folder are behind links',
+  async path => {
+    project = await folder({ 'src/main.py': '', 'settings/live.json': {} })
+    await symlink('src', join(project, 'app'))
+    await symlink('settings/live.json', join(project, 'image.json'))
+    await trustFolder(project)
+    await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    await bring('settings/total.json')
+  }
+)
+
 it('nor where it has all other files of the folder too, as a coordinator may know them', async () => {
   const app = await folder({ 'manifest.json': {} })
   await trustFolder(app)
