@@ -67,6 +67,14 @@ describe('a job whose app has a template', () => {
     expect(unset.config).toEqual({ trust: 'private' })
   })
 
+  it('asks for the sandbox that its template asks for', async () => {
+    const [dir, config] = [await app(), { trust: 'private', isolation: 'namespaces' }]
+    await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, config }))
+    const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
+    const prepared = await prepareJob({ app: dir })
+    expect((await uploadJob(client, prepared, new AbortController().signal)).config).toEqual(config)
+  })
+
   it('keeps to the budget and the checks of a template that is named, and of no other', async () => {
     const dir = await app()
     const [template, config] = [join(dir, 'template.json'), { budget: '2', maxPrice: '0.1', replicas: 3 }]
@@ -109,6 +117,15 @@ describe('a job whose app has a template', () => {
       process.chdir(before)
       await rename(`${dir}@1.0`, dir)
     }
+  })
+
+  it('is the one of its hash, whatever folder lies here', async () => {
+    const [before, hash] = [process.cwd(), `sha256:${'0'.repeat(64)}`]
+    const here = await folder()
+    await rename(await app(), join(here, hash))
+    process.chdir(here)
+    onTestFinished(() => process.chdir(before))
+    expect((await prepareJob({ app: hash })).app).toBe(hash)
   })
 
   it('is no folder of this machine where a template of the coordinator names it', async () => {

@@ -90,8 +90,8 @@ async function templateNamed(name: string, { data, runsHere }: JobOptions): Prom
   return { ...template, dataDestination: undefined }
 }
 
-/** Such as `hello@1.0`; a folder of that name, which may have come with an archive, is `./hello@1.0`. */
-const TAG = /^[\w-]+@[^/\\]+$/
+/** Such as `hello@1.0`, or a hash; a folder of that name, which may have come with an archive, is `./hello@1.0`. */
+const TAG = /^([\w-]+@|sha256:)[^/\\]+$/
 
 /** A folder if there is one of this name, else the name of a pushed block or built-in engine. */
 export async function blockOrTag(name: string, kind: BlockKind): Promise<string | BlockFolder> {
@@ -235,7 +235,7 @@ export async function uploadJob(client: Nightshift, job: PreparedJob, signal: Ab
     dataSource,
     dataDestination,
     config: {
-      ...pick(template?.config ?? {}, ['isTestJob']),
+      ...pick(template?.config ?? {}, ['isTestJob', 'isolation']),
       ...settingsOf(template, options),
       ...pick(options, [...SETTINGS, 'priority', 'allowWasm', 'allowPartial'])
     }
