@@ -1,4 +1,5 @@
 #!/usr/bin/env node
+import { userInfo } from 'node:os'
 import '../network/polyfill.ts'
 
 // the reader may close the pipe early, as in "nightshift job list | head"
@@ -6,6 +7,15 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (error.code !== 'EPIPE') throw error
   process.exit()
 })
+
+// it would name the current folder, which may be a stranger's, for the settings and the cache
+if (process.env['HOME'] === '')
+  try {
+    process.env['HOME'] = userInfo().homedir || '/'
+  } catch {
+    // in a container a user may have no entry
+    process.env['HOME'] = '/'
+  }
 
 // stack traces then name lines of the source; this counts only for files that are loaded later
 if (process.env['NIGHTSHIFT_DEBUG'] !== undefined) process.setSourceMapsEnabled(true)

@@ -2,7 +2,7 @@ import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, mkdtemp, realpath, rm, symlink, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { tmpdir, userInfo } from 'node:os'
 import { join, relative } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
@@ -70,6 +70,12 @@ it('nor where the variable for the cache, whose folders are trusted, is empty', 
   vi.stubEnv('NIGHTSHIFT_CACHE', '')
   type('n\n')
   await expect(requireTrustInPackages(dir)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
+
+it("nor where HOME is empty: settings and cache would be those in a stranger's folder", () => {
+  const words = [builtProgram('cli/main.js'), 'config', 'list', '--output', 'json']
+  const { stdout } = spawnSync(process.execPath, words, { cwd: dir, env: { HOME: '' }, encoding: 'utf8' })
+  expect(stdout).toContain(`"file":"${userInfo().homedir}`)
 })
 
 it('nor where its image seemed to be made, and another user changes the files of its model then', async () => {
