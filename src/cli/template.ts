@@ -7,6 +7,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../service/templates.ts'
 import { withHeldFolder } from '../util/files/other-users.ts'
 import { requireTrustInTemplate, requireTrustToReplaceTemplate, showsName, trustFolder } from './consent.ts'
+import { quoted } from './map/shell-line.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
 
@@ -74,7 +75,7 @@ async function push(file: string, command: CommandOptions & { readonly public?: 
   if (!showsName(file, `${id}.json`)) await requireTrustToReplaceTemplate(client, file, template)
   // the file may be a stranger's, and has no say in who sees it
   await client.post('/v1/dev/templates', { ...template, isPublic: command.public })
-  printResult(command.output, { id }, `${id} is stored`, `  nightshift job run --template ${id} --input FILE`)
+  printResult(command.output, { id }, `${id} is stored`, `  nightshift job run --template ${quoted(id)} --input FILE`)
 }
 
 async function stored(id: string, data: string | undefined): Promise<StoredTemplate> {

@@ -117,6 +117,12 @@ it('a template with the longest id can be pushed from any file, and fetched', as
   expect(await stored(id)).toMatchObject({ app: 'mine' })
 })
 
+it("the id in a stranger's template runs nothing in the command that is shown to be copied", async () => {
+  const file = join(await folder({ 'a.json': { id: 'a $(date)', app: 'mine' } }), 'a.json')
+  await runCommand(['node', 'nightshift', 'template', 'push', file, '--data', join(network.dir, 'coordinator')])
+  expect(said).toContain("--template 'a $(date)' --input")
+})
+
 it('a file takes the place of a stored template only by its name, or when it is trusted', async () => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   const dir = await folder({
