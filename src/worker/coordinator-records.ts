@@ -97,7 +97,7 @@ export function saveRecord(turn: WorkerTurn, coordinator: string, change: Partia
   }
 }
 
-/** Coordinators whose receipts are for work that is not known here are remembered up to this many, the latest ones. */
+/** Coordinators whose receipts are for work that is not known here are remembered up to this many. */
 const MOST_UNEXPLAINED = 16
 /** So much of two receipts that contradict each other counts as one result: they are kept as well. */
 const PROOF_CHARS = 128
@@ -121,8 +121,9 @@ export function forgetUnexplained(turn: WorkerTurn): void {
 }
 
 /**
- * Forgets all but the latest of the coordinators of a kind that are away. Of one that has paid only a proof goes: it
- * could else have its own receipts deleted, which are all that shows what it owes.
+ * Forgets coordinators of a kind that are away: first those that have paid least, and of these the oldest. Of one that
+ * has paid for an hour only a proof goes. Else one could have its own receipts deleted by new keys, again and again,
+ * and they are all that shows what it owes.
  * @param most places that they have together
  * @param placesOf how many of these one takes; 0 for one of another kind
  */
@@ -132,11 +133,14 @@ export function forgetFirst(
   placesOf: (peer: string, record: CoordinatorRecord) => number
 ): void {
   const { records, coordinators } = turn.state
-  let taken = 0
-  for (const [peer, record] of [...records].reverse()) {
+  const away = [...records].flatMap(([peer, record]) => {
     const places = coordinators.has(peer) ? 0 : placesOf(peer, record)
+    return places === 0 ? [] : { peer, record, places, paid: Number(paidBy(turn.state, peer)) }
+  })
+  let taken = 0
+  for (const { peer, record, places } of away.reverse().sort((a, b) => b.paid - a.paid)) {
     taken += places
-    if (places === 0 || taken <= most) continue
+    if (taken <= most) continue
     if (hasPaid(turn.state, peer)) {
       saveRecord(turn, peer, { proof: undefined })
       continue

@@ -140,7 +140,7 @@ export function isOwn({ config }: WorkerState, coordinator: string): boolean {
   return config.own?.has(coordinator) === true
 }
 
-/** New coordinators that are remembered while they are away, the latest ones: their keys cost nothing. */
+/** New coordinators that are remembered while they are away: their keys cost nothing. */
 const MOST_REMEMBERED = 1000
 /** Receipts for so many results count as one more of them: a task of a moment costs next to nothing either. */
 const COVERS_AS_ONE = 128

@@ -98,4 +98,19 @@ describe('the receipts that a worker keeps', () => {
     expect(bench.state.earnings.get('debtor')?.amount).toBe(units)
     expect([...bench.stored.keys()].some(key => key.startsWith('receipt/debtor/'))).toBe(true)
   })
+
+  it('stay when one that has paid for less than an hour comes with new keys that have paid for nothing', () => {
+    const bench = new Bench()
+    const units = UNITS_PER_BYC - 1n
+    meetAfterTasks(bench, 'debtor', 1, units)
+    pay(bench, 3, { units })
+    leave(bench)
+    for (let key = 0; key < 20; key++) {
+      meetAfterTasks(bench, `stranger-${key}`, 0, 0n)
+      pay(bench, 1)
+      leave(bench)
+    }
+    expect(recordOf(bench.state, 'debtor').channel.cumulative).toBe(units)
+    expect(bench.state.records.has('stranger-0')).toBe(false)
+  })
 })
