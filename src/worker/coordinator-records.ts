@@ -59,9 +59,20 @@ export function paidBy(state: WorkerState, coordinator: string): bigint {
   return cumulative < amount ? cumulative : amount
 }
 
+const HOUR_MS = 3_600_000
+
+/**
+ * Hours of work that a coordinator has paid for, at 1 BYC each. Money alone does not tell: it makes that itself, and
+ * pays 1 BYC within seconds for tasks that are said to need all cores.
+ */
+function hoursPaidBy(state: WorkerState, coordinator: string): number {
+  const { ranMs = Infinity } = state.earnings.get(coordinator) ?? {}
+  return Math.min(Number(paidBy(state, coordinator)) / Number(BASE_CREDIT), ranMs / HOUR_MS)
+}
+
 /** True once a coordinator has paid for an hour of work. Such keys cannot be many, whatever credit the owner gives. */
 export function hasPaid(state: WorkerState, coordinator: string): boolean {
-  return paidBy(state, coordinator) >= BASE_CREDIT
+  return hoursPaidBy(state, coordinator) >= 1
 }
 
 /** Whom machine time is charged to: a coordinator, or for strangers the host that they are on. */
@@ -121,9 +132,9 @@ export function forgetUnexplained(turn: WorkerTurn): void {
 }
 
 /**
- * Forgets coordinators of a kind that are away: first those that have paid least, and of these the oldest. Of one that
- * has paid for an hour only a proof goes. Else one could have its own receipts deleted by new keys, again and again,
- * and they are all that shows what it owes.
+ * Forgets coordinators of a kind that are away: first those that have paid least for each place, and of these the
+ * oldest. Of one that has paid for an hour only a proof goes. Else one could have its own receipts deleted by new keys,
+ * again and again, and they are all that shows what it owes.
  * @param most places that they have together
  * @param placesOf how many of these one takes; 0 for one of another kind
  */
@@ -135,7 +146,7 @@ export function forgetFirst(
   const { records, coordinators } = turn.state
   const away = [...records].flatMap(([peer, record]) => {
     const places = coordinators.has(peer) ? 0 : placesOf(peer, record)
-    return places === 0 ? [] : { peer, record, places, paid: Number(paidBy(turn.state, peer)) }
+    return places === 0 ? [] : { peer, record, places, paid: hoursPaidBy(turn.state, peer) / places }
   })
   let taken = 0
   for (const { peer, record, places } of away.reverse().sort((a, b) => b.paid - a.paid)) {

@@ -291,12 +291,14 @@ export interface Earnings {
   readonly amount: bigint
   readonly accepted: number
   readonly rejected: number
+  /** how long the tasks of the accepted ones took, milliseconds; unset where an older version began to count */
+  readonly ranMs?: number
 }
 
 /** by date, in UTC; a little over a year */
 export const DAYS = new Collection<Earnings>('day', withBigints('amount'))
 
-const NOTHING: Earnings = { amount: 0n, accepted: 0, rejected: 0 }
+const NOTHING: Earnings = { amount: 0n, accepted: 0, rejected: 0, ranMs: 0 }
 const MOST_DAYS = 400
 
 /** Counts work that a coordinator accepted or rejected. Receipts say whether it was paid. */
@@ -319,7 +321,8 @@ function sumOf(before: Earnings = NOTHING, more: Partial<Earnings>): Earnings {
   return {
     amount: before.amount + (more.amount ?? 0n),
     accepted: before.accepted + (more.accepted ?? 0),
-    rejected: before.rejected + (more.rejected ?? 0)
+    rejected: before.rejected + (more.rejected ?? 0),
+    ...(before.ranMs === undefined ? {} : { ranMs: before.ranMs + (more.ranMs ?? 0) })
   }
 }
 

@@ -130,9 +130,10 @@ function paidWork({ id, input, spec, price, outcome }: FinishedAttempt): PaidWor
 }
 
 function finishPaid(turn: WorkerTurn, key: string, attempt: FinishedAttempt): void {
-  const { coordinator, price, state } = attempt
+  const { coordinator, price, state, outcome } = attempt
   noteDeed(turn, coordinator, 'paid')
-  if (state !== 'ACCEPTED') countEarnings(turn, coordinator, { amount: price, accepted: 1 })
+  if (state !== 'ACCEPTED')
+    countEarnings(turn, coordinator, { amount: price, accepted: 1, ranMs: outcome.usage.wallMs })
   removeAttempt(turn, key, attempt)
 }
 

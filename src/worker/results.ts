@@ -272,7 +272,7 @@ export function onVerdict(turn: WorkerTurn, peer: string, verdict: Verdict): voi
   if (attempt.state === 'ACCEPTED') return
   setPaid(turn, attempt, verdict.amount)
   const { price: amount } = attempt
-  countEarnings(turn, peer, { amount, accepted: 1 })
+  countEarnings(turn, peer, { amount, accepted: 1, ranMs: attempt.outcome.usage.wallMs })
   noteDeed(turn, peer, 'accepted')
   if (verdict.inSum === true) {
     setOwedInSum(turn, peer, recordOf(turn.state, peer).owedInSum + amount)

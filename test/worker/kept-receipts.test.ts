@@ -3,7 +3,7 @@ import { channelId, MAX_COVERS, receiptToWire, signReceipt } from '../../src/led
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { namedSigner } from '../support/signer.ts'
-import { Bench } from './bench.ts'
+import { Bench, JOB } from './bench.ts'
 
 /** A stranger comes with a new key, and has so many tasks of a moment done: hundreds take a second. */
 function meetAfterTasks(bench: Bench, peer: string, accepted: number, amount = 1n): void {
@@ -112,5 +112,24 @@ describe('the receipts that a worker keeps', () => {
     }
     expect(recordOf(bench.state, 'debtor').channel.cumulative).toBe(units)
     expect(bench.state.records.has('stranger-0')).toBe(false)
+  })
+
+  it.each([
+    [1000, 17],
+    [3_600_000, 20]
+  ])('that are made up stay for good only after an hour of work: 20 keys pay 1 BYC for %i ms, %i stay', (ms, kept) => {
+    const bench = new Bench()
+    for (let key = 0; key < 20; key++) {
+      bench.peer = `stranger-${key}`
+      bench.meet(0, '', '8.8.8.8')
+      bench.bid(UNITS_PER_BYC, ms)
+      bench.lease(0, UNITS_PER_BYC, 1, { mostMs: ms })
+      bench.finish(0, ms)
+      const attempt = { jobId: JOB, chunk: 0, epoch: 1 }
+      bench.say({ verdict: { attempt, accepted: true, amount: UNITS_PER_BYC, inSum: true } })
+      pay(bench, 10, { units: UNITS_PER_BYC })
+      leave(bench)
+    }
+    expect(storedReceipts(bench)).toBe(kept)
   })
 })
