@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import type { Logger } from '../util/logger.ts'
+import { TokenBucket } from '../util/token-bucket.ts'
 import { type CoordinatorAccount, coordinatorAccounts, type DayOfWork, daysOfWork } from '../worker/reports.ts'
 import type { WorkerState } from '../worker/state.ts'
 import { systemClock } from './system-services.ts'
@@ -13,6 +14,8 @@ import { systemClock } from './system-services.ts'
  */
 const WALLET_FILE = 'wallet.json'
 const WRITE_MS = 500
+/** A long file is written less often: a stranger can make it megabytes, and change it with a few bytes. */
+const CHARS = { perSecond: 64 * 1024, atOnce: 256 * 1024 } as const
 
 interface WorkerWallet {
   readonly coordinators: readonly CoordinatorAccount[]
@@ -42,6 +45,7 @@ export class WalletFile {
   readonly #state: WorkerState
   readonly #log: Logger
   readonly #timer: NodeJS.Timeout
+  readonly #rate = new TokenBucket(CHARS.perSecond, CHARS.atOnce, performance.now())
   #written = ''
   #writing: Promise<void> = Promise.resolve()
 
@@ -62,12 +66,14 @@ export class WalletFile {
 
   /** @param ends the worker stops, so it is connected to no coordinator */
   async #write(ends = false): Promise<void> {
+    if (!ends && this.#rate.take(0, performance.now()) > 0) return
     const coordinators = coordinatorAccounts(this.#state, systemClock.now()).map(account =>
       ends ? { ...account, connected: false, admitted: false } : account
     )
     const wallet: WorkerWallet = { coordinators, days: daysOfWork(this.#state) }
     const text = JSON.stringify(wallet)
     if (text === this.#written) return
+    this.#rate.take(text.length, performance.now())
     try {
       await replaceFile(this.#file, text)
       this.#written = text

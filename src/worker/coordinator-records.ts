@@ -96,7 +96,8 @@ export function saveRecord(turn: WorkerTurn, coordinator: string, change: Partia
   const after = { ...before, ...change }
   turn.state.records.set(coordinator, after)
   const { channel, rejectedUntilMs: _, ...stored } = after
-  turn.write(RECORDS.put(coordinator, stored))
+  // a proof in it can be hundreds of times as long as a receipt, and strangers send any number of those
+  if (Object.keys(change).join() !== 'channel') turn.write(RECORDS.put(coordinator, stored))
   for (const dropped of before.channel.kept) {
     if (channel.kept.includes(dropped)) continue
     turn.write(...forgetReceipt(coordinator, dropped.receipt.seq))

@@ -79,6 +79,17 @@ describe('the receipts that a worker keeps', () => {
     expect(recordOf(bench.state, 'stranger-0').proof).toBeDefined()
   })
 
+  it('are stored without the long proof against their coordinator being written again', () => {
+    const bench = new Bench()
+    meetAfterTasks(bench, 'stranger', 0, 0n)
+    pay(bench, MAX_COVERS)
+    pay(bench, MAX_COVERS, { isAgain: true })
+    expect(bench.stored.get('coordinator/stranger')).toContain('"proof"')
+    bench.stored.clear()
+    pay(bench, 1)
+    expect([...bench.stored.keys()].map(key => key.split('/')[0])).toEqual(['receipt'])
+  })
+
   it.each([
     ['covers results that there are not', false],
     ['contradicts another', true]

@@ -1,0 +1,33 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { WalletFile } from '../../src/node/wallet-file.ts'
+import { replaceFile } from '../../src/util/files/replace-file.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { Bench } from '../worker/bench.ts'
+
+vi.mock('../../src/util/files/replace-file.ts')
+
+const CHANGES = 120
+
+/** The texts that are written in a minute in which an account changes all the time, and at the end. */
+async function writtenWith(coordinators: number): Promise<readonly string[]> {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+  const write = vi.mocked(replaceFile).mockClear()
+  const { state } = new Bench()
+  for (let key = 0; key < coordinators; key++) state.earnings.set(`c${key}`, { amount: 0n, accepted: 0, rejected: 0 })
+  const file = new WalletFile('data', state, createLogger('silent'))
+  for (let change = 1; change <= CHANGES; change++) {
+    state.earnings.set('c0', { amount: BigInt(change) * 1_000_000n, accepted: change, rejected: 0 })
+    await vi.advanceTimersByTimeAsync(500)
+  }
+  await file.close()
+  return write.mock.calls.map(([, text]) => String(text))
+}
+
+it('the file with the accounts of a worker is written twice a second, and seldom where strangers made it long', async () => {
+  const [short, long] = [await writtenWith(10), await writtenWith(1000)]
+  expect(short).toHaveLength(CHANGES)
+  expect(long.join('').length).toBeLessThan(5_000_000)
+  const first = (texts: readonly string[]): string => texts.at(-1)?.split('}', 1)[0] ?? ''
+  expect(first(long), 'nothing is missing at the end').toBe(first(short))
+})
