@@ -1,5 +1,5 @@
 import { type AddressInfo, createServer } from 'node:net'
-import { multiaddr } from '@multiformats/multiaddr'
+import { multiaddr, type ProtocolCodec, registry } from '@multiformats/multiaddr'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { hostNetwork } from '../../src/network/addresses.ts'
@@ -118,6 +118,16 @@ describe('dial-back', () => {
     const node = await startNode({ role: 'coordinator', profile: 'open' })
     const address = `/ip4/127.0.0.1/tcp/${await unusedPort()}`
     expect(await askAt(await rawPeer(), node, [address])).toEqual([{ address, outcome: 'NOT_YOURS' }])
+  })
+
+  // sixteen long ones take three times what their stream counts
+  it('reads no address of a peer that asks too often', async () => {
+    const [node, peer] = [await startNode({ profile: 'open' }), await rawPeer()]
+    for (let i = 0; i < 4; i++) await askAt(peer, node, [])
+    const read = vi.spyOn(registry.getProtocol('ip6') as Required<ProtocolCodec>, 'stringToValue')
+    onTestFinished(() => read.mockRestore())
+    await expect(askAt(peer, node, ['/ip6/2001:db8::7/tcp/1'])).rejects.toThrow()
+    expect(read).not.toHaveBeenCalledWith('2001:db8::7')
   })
 
   it('serves others while one asks all the time', () => {

@@ -106,10 +106,10 @@ export class DialBackServer {
     const from = isRelayed(remoteAddr) ? undefined : endpointOf(remoteAddr)
     if (from === undefined) throw new Error('it asked over a relay: there is no address to dial')
     const { ip } = from
-    // a request from this machine may have come through a proxy or tunnel: strangers must not try its ports
-    const { dials, refused } = planDials(claims, ip, local || scopeOf(ip) !== 'loopback' ? MAX_PORTS : 0)
     if (this.#busy >= MAX_AT_ONCE || !this.#rate.admits(local ? undefined : ip, clock.now()))
       throw new Error('it asks too often, or too many ask')
+    // a request from this machine may have come through a proxy or tunnel: strangers must not try its ports
+    const { dials, refused } = planDials(claims, ip, local || scopeOf(ip) !== 'loopback' ? MAX_PORTS : 0)
     this.#busy++
     try {
       const peer = remotePeer.toString()
