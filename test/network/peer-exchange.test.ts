@@ -29,7 +29,7 @@ async function signedRecord(
 describe('peers', () => {
   it('tell a worker of the coordinators they know, which it then dials itself', async () => {
     const first = await startNode({ role: 'coordinator' })
-    const second = await startNode({ role: 'coordinator', peers: [first.address] })
+    const second = await startNode({ role: 'coordinator', dht: true, peers: [first.address] })
     await vi.waitFor(() => {
       expect(first.transport.peers()).toContain(second.transport.self)
     }, SOON)
@@ -38,6 +38,25 @@ describe('peers', () => {
       expect(worker.ups.map(({ peer }) => peer)).toContain(second.transport.self)
     }, SOON)
   }, 30_000)
+
+  it('tell nobody of a coordinator that keeps out of the directory', async () => {
+    const [teller, listed, unlisted] = [await rawPeer(), await rawPeer({ dht: true }), await rawPeer()]
+    let heard = 0
+    teller.node.addEventListener('peer:identify', () => heard++)
+    await new PeerExchange({
+      node: teller.node,
+      clock: { now: () => 0 },
+      log: createLogger('silent'),
+      policy: new DialPolicy(false),
+      coordinators: () => [unlisted.peerId, listed.peerId],
+      onFound: () => undefined
+    }).start()
+    for (const { node } of [listed, unlisted]) await teller.node.dial(node.getMultiaddrs())
+    await until(() => heard === 2)
+    const connection = await (await rawPeer()).node.dial(teller.node.getMultiaddrs())
+    const found = await readPeers((await askPeer(connection, PEERS, {}, never)).records)
+    expect(found.map(({ id }) => id.toString())).toEqual([listed.peerId])
+  })
 
   it('are told once in a while, not as often as they like', async () => {
     const node = await startNode({ role: 'coordinator' })

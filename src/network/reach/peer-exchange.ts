@@ -127,9 +127,13 @@ export class PeerExchange {
   }
 }
 
+/** Only nodes that take part in the directory speak this. One with `--no-dht` does not want to be found. */
+const OF_LISTED = '/ipfs/id/push/1.0.0'
+
 async function signedRecordOf({ peerStore }: Libp2p, peer: PeerId): Promise<string | undefined> {
   // it may be forgotten
-  const record = (await peerStore.get(peer).catch(() => undefined))?.peerRecordEnvelope
+  const known = await peerStore.get(peer).catch(() => undefined)
+  const record = known?.protocols.includes(OF_LISTED) === true ? known.peerRecordEnvelope : undefined
   return record === undefined || record.length > RECORD_BYTES ? undefined : Buffer.from(record).toString('base64')
 }
 
