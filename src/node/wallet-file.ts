@@ -14,7 +14,7 @@ import { systemClock } from './system-services.ts'
  */
 const WALLET_FILE = 'wallet.json'
 const WRITE_MS = 500
-/** A long file is written less often: a stranger can make it megabytes, and change it with a few bytes. */
+/** A long file is made less often: a stranger can make it megabytes, and change it with a few bytes. */
 const CHARS = { perSecond: 64 * 1024, atOnce: 256 * 1024 } as const
 
 interface WorkerWallet {
@@ -72,8 +72,8 @@ export class WalletFile {
     )
     const wallet: WorkerWallet = { coordinators, days: daysOfWork(this.#state) }
     const text = JSON.stringify(wallet)
-    if (text === this.#written) return
     this.#rate.take(text.length, performance.now())
+    if (text === this.#written) return
     try {
       await replaceFile(this.#file, text)
       this.#written = text

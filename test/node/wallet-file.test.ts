@@ -8,14 +8,18 @@ vi.mock('../../src/util/files/replace-file.ts')
 
 const CHANGES = 120
 
-/** The texts that are written in a minute in which an account changes all the time, and at the end. */
-async function writtenWith(coordinators: number): Promise<readonly string[]> {
+function opened(coordinators: number) {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
-  const write = vi.mocked(replaceFile).mockClear()
   const { state } = new Bench()
   for (let key = 0; key < coordinators; key++) state.earnings.set(`c${key}`, { amount: 0n, accepted: 0, rejected: 0 })
-  const file = new WalletFile('data', state, createLogger('silent'))
+  return { state, file: new WalletFile('data', state, createLogger('silent')) }
+}
+
+/** The texts that are written in a minute in which an account changes all the time, and at the end. */
+async function writtenWith(coordinators: number): Promise<readonly string[]> {
+  const write = vi.mocked(replaceFile).mockClear()
+  const { state, file } = opened(coordinators)
   for (let change = 1; change <= CHANGES; change++) {
     state.earnings.set('c0', { amount: BigInt(change) * 1_000_000n, accepted: change, rejected: 0 })
     await vi.advanceTimersByTimeAsync(500)
@@ -30,4 +34,12 @@ it('the file with the accounts of a worker is written twice a second, and seldom
   expect(long.join('').length).toBeLessThan(5_000_000)
   const first = (texts: readonly string[]): string => texts.at(-1)?.split('}', 1)[0] ?? ''
   expect(first(long), 'nothing is missing at the end').toBe(first(short))
+})
+
+it('a long one that does not change is seldom made anew', async () => {
+  const { state, file } = opened(1000)
+  const listed = vi.spyOn(state.earnings, 'keys')
+  await vi.advanceTimersByTimeAsync(CHANGES * 500)
+  expect(listed.mock.calls.length).toBeLessThan(CHANGES / 4)
+  await file.close()
 })
