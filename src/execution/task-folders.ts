@@ -190,7 +190,7 @@ export class AppFolders {
 
   constructor(dir: string, mostBytes = MAX_APP_BYTES) {
     this.#dir = dir
-    this.#mostBytes = mostBytes
+    this.#mostBytes = Math.min(MAX_APP_BYTES, mostBytes)
   }
 
   /** Returns the folder. It stays until the caller calls `release`. */

@@ -14,14 +14,14 @@ import { missingProgram, runProgram } from '../programs/program-run.ts'
 import type { ResultAreas } from '../result-area.ts'
 import { detectIsolation } from '../sandbox/isolation.ts'
 import type { Slots } from '../../util/waiting-line.ts'
-import { AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
+import { type AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { CONTAINER_GROUP, directCommand } from './direct-sandbox.ts'
 import { FolderImageStore, IMAGES_FOLDER } from './folder-image-store.ts'
 import type { ReadyImage } from './image-store.ts'
 import { TaskImages } from './task-images.ts'
 import type { KernelWatch } from './kernel-watch.ts'
-import { openScratch } from './workspace.ts'
+import { containerApps, openScratch } from './workspace.ts'
 import { failureOf } from './engine.ts'
 
 const run = promisify(execFile)
@@ -75,7 +75,7 @@ export class DirectContainers {
     this.images = parts.images
     this.areas = parts.areas
     this.#groups = parts.groups
-    this.#apps = new AppFolders(join(parts.shared.path, 'apps'))
+    this.#apps = containerApps(parts.shared.path, options.rules)
   }
 
   /** Removes what a killed node left. Throws NS_E_PLATFORM where bubblewrap does not work. */

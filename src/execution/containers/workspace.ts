@@ -34,6 +34,14 @@ export async function openScratch(dir: string, owner: Owner, group?: number): Pr
   return new ResultAreas(results, owner)
 }
 
+/**
+ * The apps of containers. Those that no task uses take half the room of images at most: they count for the owner's disk
+ * space, and a worker that has none left takes no task that would push them out.
+ */
+export function containerApps(dir: string, { quotaBytes }: ImageRules): AppFolders {
+  return new AppFolders(join(dir, 'apps'), quotaBytes / 2)
+}
+
 /** An engine, and what all tasks on it share. */
 export interface Workspace {
   readonly engine: ContainerEngine
@@ -105,7 +113,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
     store,
     images: await TaskImages.open({ store, rules: options.rules, names: options.imageNames, dir: scratchDir, log }),
     areas,
-    apps: new AppFolders(join(scratchDir, 'apps')),
+    apps: containerApps(scratchDir, options.rules),
     inputs: join(scratchDir, 'inputs'),
     usage: new UsageReader(engine.info),
     sockets: new SocketLimits(engine.info),
