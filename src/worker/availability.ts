@@ -89,8 +89,10 @@ export function updateAllowance(turn: WorkerTurn): boolean {
     owner.allowance = { ...owner.allowance, takesWork: false, reason: reason('CORES_TOO_FEW', why) }
   }
   if (isSame(before, owner.allowance)) return false
+  const { takesWork, suspended, reason: why } = owner.allowance
+  // a pause may be short, and the sandbox itself gives back what waits through a long one
+  if (!takesWork && !suspended) withdrawWaiting(turn, () => why)
   turn.effect({ kind: 'allow', allowance: { ...owner.allowance, runShare: runShareOf(turn.state) } })
-  const { takesWork, reason: why } = owner.allowance
   if (!takesWork && why !== undefined) giveBackQueued(turn, () => why)
   sendOffers(turn)
   if (before.reason?.code !== why?.code)
@@ -130,6 +132,14 @@ function giveBackQueued(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason |
   }
 }
 
+/** The same for those that the sandbox has in advance: up to 16 for each slot, and each could take a day. */
+function withdrawWaiting(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason | undefined): void {
+  for (const [key, attempt] of turn.state.attempts.unfinished) {
+    const why = attempt.state === 'RUNNING' ? whyNot(attempt) : undefined
+    if (why !== undefined) turn.effect({ kind: 'withdraw', key, why })
+  }
+}
+
 /**
  * Rejects the coordinators that the owner no longer wants: the worker finishes what it began for them, reveals it and
  * is paid. Greets those that the owner wants again.
@@ -141,10 +151,12 @@ function applyCoordinatorLists(turn: WorkerTurn): void {
     else if (why === undefined && view.rejection?.code === 'OWNER_DENIES') greetAfterRejection(turn, view)
   }
   // also those of a coordinator that is away, and those of an app that is denied now
-  giveBackQueued(turn, ({ coordinator, id }) => {
+  const whyNot = ({ coordinator, id }: LeasedTask): Reason | undefined => {
     const app = turn.state.coordinators.get(coordinator)?.bids.get(id.jobId)?.announce.appName
     return coordinatorDenied(turn.state, coordinator) ?? (app === undefined ? undefined : appDenied(turn.state, app))
-  })
+  }
+  giveBackQueued(turn, whyNot)
+  withdrawWaiting(turn, whyNot)
 }
 
 /** Smaller changes of the free disk space are not told to coordinators. */
@@ -185,6 +197,8 @@ export function onDrain(turn: WorkerTurn, stops: boolean): void {
   for (const peer of state.coordinators.keys()) turn.send(peer, { drain: {} })
   const why = drainingReason(state.draining)
   giveBackQueued(turn, () => why)
+  // one that stops ends them soon in any case
+  if (!stops) withdrawWaiting(turn, () => why)
   updateAllowance(turn)
 }
 

@@ -68,7 +68,7 @@ export class WorkerEffectRunner {
   }
 
   #runEffect(effect: WorkerTurn['effects'][number]): void {
-    const { log, locks, transport } = this.#services
+    const { log, locks, runner, transport } = this.#services
     switch (effect.kind) {
       case 'run':
         return this.#runTask(effect.key, effect.task)
@@ -76,6 +76,8 @@ export class WorkerEffectRunner {
         return this.#tasks
           .get(effect.key)
           ?.abort.abort(new NightshiftError('NS_E_ABORTED', 'the coordinator recalled the task'))
+      case 'withdraw':
+        return runner.withdraw(effect.key, effect.why)
       case 'note':
         return this.#notes.write(effect.level, effect.about, effect.text)
       case 'forget':

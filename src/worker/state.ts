@@ -241,6 +241,8 @@ export type TaskResult = { readonly held?: Held } & (
 export type WorkerEffect =
   | { readonly kind: 'run'; readonly key: string; readonly task: LeasedTask }
   | { readonly kind: 'cancel'; readonly key: string }
+  /** gives a task back unless it has begun to run: only the sandbox knows which of those that it has still wait */
+  | { readonly kind: 'withdraw'; readonly key: string; readonly why: Reason }
   /** deletes content that no attempt needs any longer */
   | { readonly kind: 'forget'; readonly hashes: readonly string[] }
   /** the core knows what came of this task: its own locks on content end */

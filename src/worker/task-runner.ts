@@ -76,6 +76,8 @@ interface ReadyTask extends JobBundle {
 export class TaskRunner {
   readonly #services: TaskServices
   readonly #bundles: JobBundles
+  /** the latest of each task, by its key */
+  readonly #passes = new Map<string, Pick<Pass, 'withdraw'>>()
   #imageParts = 0
 
   constructor(services: TaskServices) {
@@ -95,6 +97,11 @@ export class TaskRunner {
     this.#bundles.forgetUnused()
   }
 
+  /** Gives a task back that still waits for its content or for a slot. */
+  withdraw(key: string, why: Reason): void {
+    this.#passes.get(key)?.withdraw(why)
+  }
+
   /**
    * Never rejects: every failure is a result with its class and a reason in words. The content that the task fetched or
    * made stays locked under `key` until the caller unlocks it.
@@ -103,6 +110,7 @@ export class TaskRunner {
     const { admission, hook, blobs, log, onLate } = this.#services
     const content = new Awaited(isLate => onLate(key, isLate))
     const pass = admission.prepare()
+    this.#passes.set(key, pass)
     const until = AbortSignal.any([signal, pass.givesUp])
     const times: { held?: Held } = {}
     try {
@@ -116,6 +124,8 @@ export class TaskRunner {
         pass.leave()
         if ('ok' in image) return givenBack(pass) ?? image
         try {
+          // content that is here already comes whatever the signal says
+          pass.givesUp.throwIfAborted()
           return checkFiles(
             await this.#runAdmitted({ ...bundle, key, task, input, secrets }, signal, times),
             bundle.spec
@@ -132,6 +142,7 @@ export class TaskRunner {
     } finally {
       content.came()
       pass.leave()
+      this.#passes.delete(key)
     }
   }
 
@@ -206,6 +217,7 @@ export class TaskRunner {
     const hasGpus = (typeof gpus === 'number' ? gpus : gpus.length) > 0
     const memoryMiB = Math.max(LEAST_MEMORY_MIB, limits.memoryMiB)
     const pass = admission.enter({ platform, memoryMiB, cores, hasGpus })
+    this.#passes.set(ready.key, pass)
     const either = AbortSignal.any([signal, pass.givesUp])
     try {
       await opened(pass.gate, either)

@@ -1,5 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { once } from 'node:events'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { cancelledFailure, withoutRun } from '../../src/execution/failures.ts'
 import { holdIdOf } from '../../src/ledger/accounts.ts'
 import { signIncarnation } from '../../src/ledger/incarnation.ts'
 import { BASE_CREDIT, issueReceipt, newPayerChannel, owe } from '../../src/ledger/payment-channel.ts'
@@ -8,6 +10,8 @@ import type { Message } from '../../src/protocol/control.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { isFinished, type LeasedTask } from '../../src/worker/attempts.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../../src/worker/effect-runner.ts'
+import { NOTHING_SEEN } from '../../src/worker/owner/allowance.ts'
+import { rulesOf } from '../../src/worker/owner/settings.ts'
 import { freshWorker, type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
@@ -336,5 +340,51 @@ describe('what a worker forgets', () => {
     await worker.taskDone()
     await settled(...content)
     for (const sha256 of content) expect(await stores.here.has(sha256)).toBe(false)
+  })
+})
+
+describe('tasks that a sandbox has in advance', () => {
+  const rules = (more = {}) => rulesOf({ profile: 'always', idle: { memory: 100 }, ...more })
+  const denied: WorkerEvent = { kind: 'owner', news: { rules: rules({ coordinators: { deny: [PEER] } }) } }
+  const seen = { ...NOTHING_SEEN, diskBytes: 2 ** 40 }
+
+  /** A worker whose sandbox has two slots, and apps that end only when they have to. */
+  async function busyWorker(): Promise<Worker> {
+    const stores = await TwoStores.open()
+    onTestFinished(async () => await stores.close())
+    stores.outcome = withoutRun(cancelledFailure())
+    stores.app = async (_, { signal }) => await once(signal, 'abort').then(() => ({}))
+    const worker = new Worker(stores)
+    await worker.turn({ kind: 'peer-up', peer: PEER, role: 'coordinator' })
+    await worker.turn(agreed, message({ announce: announceOf('j-aaaaaaaaaaaaaaaa') }))
+    return worker
+  }
+
+  it.each<[string, WorkerEvent]>([
+    ['their coordinator is denied', denied],
+    ['their app is denied', { kind: 'owner', news: { rules: rules({ apps: { deny: ['*'] } }) } }],
+    ['the disk space is used up', { kind: 'owner', news: { rules: rules(), seen } }],
+    ['the worker is to finish', { kind: 'owner', news: { rules: rules(), command: { kind: 'finish' } } }],
+    ['the worker is to drain', { kind: 'drain' }]
+  ])('are given back when %s, and those that run go on', async (_, event) => {
+    const worker = await busyWorker()
+    const { stores, state } = worker
+    for (const chunk of [0, 1, 2, 3]) {
+      await worker.turn(leaseOf(await stores.attempt(chunk, await stores.spec())))
+      await vi.waitFor(() => expect(stores.tasks).toHaveLength(chunk + 1))
+    }
+    await worker.turn(event)
+    while (state.attempts.size > 2) await worker.taskDone()
+    expect([...state.attempts.values()].map(({ id }) => id.chunk)).toEqual([0, 1])
+  })
+
+  it('do not begin for a coordinator that has kept their input back until it was denied', async () => {
+    const worker = await busyWorker()
+    const { stores } = worker
+    const task = await stores.attempt(0, await stores.spec())
+    stores.onFetch = async ({ sha256 }) => (sha256 === task.input.sha256 ? await worker.turn(denied) : undefined)
+    await worker.turn(leaseOf(task))
+    await worker.taskDone()
+    expect(stores.tasks).toEqual([])
   })
 })

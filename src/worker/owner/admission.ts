@@ -27,6 +27,8 @@ export interface Admitted {
 const MOST_SUSPENDED_MS = 60_000
 /** In pauses for these only the processor is wanted: an image of gigabytes would have to come again from its start. */
 const CONTENT_COMES: readonly (string | undefined)[] = ['MACHINE_IN_USE', 'OTHER_LOAD']
+/** Content on its way is not given up for these: an image takes room twice while it comes, and would never get here. */
+const QUOTAS: readonly string[] = ['DISK_QUOTA', 'TRAFFIC_QUOTA']
 /** The parts of all tasks need not add up to the last bit, cores. */
 const ROUNDING = 1e-6
 
@@ -78,6 +80,8 @@ export interface Pass {
   readonly givesUp: AbortSignal
   /** why it has to end; undefined while it may go on */
   readonly why: () => Reason | undefined
+  /** has it end for this reason, unless it has had a slot */
+  readonly withdraw: (why: Reason) => void
   /** to be asked right after it has left */
   readonly held: () => Held
   leave: () => void
@@ -127,6 +131,7 @@ export class Admission {
       onCpu: time.meter(),
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
+      withdraw: why => this.#withdraw(entry, why),
       held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - cameAtMs - entry.slotMs }),
       leave: () => {
         clearTimeout(entry.timer)
@@ -139,12 +144,13 @@ export class Admission {
    * For a task whose content is on its way: it takes nothing of the machine, and is given up while nothing may run for
    * long. Else a coordinator could go on sending as long as its owner wants the line.
    */
-  prepare(): Pick<Pass, 'givesUp' | 'why' | 'leave'> {
+  prepare(): Pick<Pass, 'givesUp' | 'why' | 'withdraw' | 'leave'> {
     const entry = this.#add(undefined)
     this.#setOpen(entry, this.#takesContent)
     return {
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
+      withdraw: why => this.#withdraw(entry, why),
       leave: () => {
         clearTimeout(entry.timer)
         this.#entries.delete(entry)
@@ -308,6 +314,12 @@ export class Admission {
       entry.suspendedSinceMs = undefined
       clearTimeout(entry.timer)
     }
+  }
+
+  #withdraw(entry: Entry, why: Reason): void {
+    if (entry.hadSlot || (entry.needs === undefined && QUOTAS.includes(why.code))) return
+    entry.why ??= why
+    this.#giveUp(entry)
   }
 
   #giveUp(entry: Entry): void {

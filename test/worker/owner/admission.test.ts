@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { cancelledFailure, withoutRun } from '../../../src/execution/failures.ts'
+import { reason } from '../../../src/model/reasons.ts'
 import { Admission, type Admitted } from '../../../src/worker/owner/admission.ts'
 import { TwoStores } from '../support.ts'
 
@@ -9,6 +10,12 @@ const ALL: Admitted = { tasks: 4, memoryMiB: 4096, suspended: false, release: fa
 const wasm = (memoryMiB: number) => ({ platform: 'wasm', memoryMiB })
 
 describe('what an owner admits', () => {
+  it('lets content come to its end that uses up a quota on its way', () => {
+    const pass = new Admission(4, ALL).prepare()
+    pass.withdraw(reason('DISK_QUOTA', 'an image is here packed and unpacked'))
+    expect(pass.givesUp.aborted).toBe(false)
+  })
+
   it('is decided by the sandboxes as long as they may use all their slots', () => {
     const admission = new Admission(4, ALL)
     const passes = Array.from({ length: 20 }, () => admission.enter(wasm(512)))
