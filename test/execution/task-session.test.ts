@@ -1,3 +1,5 @@
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { FILE_HEADER, FRAME, FRAME_MAX } from '../../src/execution/runner/messages.ts'
@@ -7,7 +9,7 @@ import { RunnerProcess } from '../../src/execution/sandbox/runner-process.ts'
 import { TaskSession } from '../../src/execution/sandbox/task-session.ts'
 import type { TaskIo } from '../../src/model/task.ts'
 import { heapBytes } from '../support/memory.ts'
-import { pythonTask } from './support/tasks.ts'
+import { pythonTask, scratch } from './support/tasks.ts'
 
 function startShell(script: string): RunnerProcess {
   const command = { file: '/bin/sh', args: ['-c', script], env: {}, inNamespaces: false, diesWithParent: true }
@@ -147,4 +149,21 @@ time.sleep(60)`
     await runner.exited
     expect(runner.isKilled).toBe(true)
   })
+})
+
+it.runIf(process.platform === 'linux')('a runner with too much memory is stopped while its node is busy', async () => {
+  const told = join(scratch(), 'pid')
+  const hog = 'globalThis.kept = Buffer.alloc(2 ** 28, 1); setInterval(() => {}, 1000)'
+  const runner = startShell(`printf $$ > ${told}.new; mv ${told}.new ${told}; exec ${process.execPath} -e '${hog}'`)
+  const io = { signal: new AbortController().signal, collect: () => Promise.resolve() }
+  const session = new TaskSession(pythonTask('', { limits: { memoryMiB: 128 } }), io, runner, 0)
+  runner.events.onExit = exit => session.onExit(exit)
+  session.start()
+  const isStopped = (): boolean =>
+    existsSync(told) && readFileSync(`/proc/${readFileSync(told, 'utf8')}/stat`, 'utf8').includes(') T ')
+  // no timer of this thread runs meanwhile
+  const endMs = performance.now() + 15_000
+  while (!isStopped() && performance.now() < endMs);
+  expect(isStopped()).toBe(true)
+  expect(await session.outcome).toMatchObject({ code: 'MEMORY_EXCEEDED' })
 })

@@ -8,6 +8,7 @@ import { GIVE_WAY, signalProcess, stepBack } from '../processes.ts'
 import { FRAME } from '../runner/messages.ts'
 import { endSandbox, withDescriptors } from './bubblewrap.ts'
 import { type SandboxCommand, sendFilter } from './isolation.ts'
+import { guardMemory, MEMORY_LINES } from './memory-guard.ts'
 import { FrameDecoder, type TaskMessage } from './runner-frames.ts'
 
 const STDERR_CHARS = 8 * 1024
@@ -42,6 +43,7 @@ export class RunnerProcess {
   #toldCpuMs = 0
   #stderr = ''
   #killed = false
+  #hasEnded = false
   #frozen = false
   #protocolError: string | undefined
   #sending: Promise<void> | undefined
@@ -67,6 +69,8 @@ export class RunnerProcess {
     this.exited = new Promise(resolve => {
       const end = (code: number | null, signal: NodeJS.Signals | null): void => {
         const exit = { code, signal, stderr: this.#protocolError ?? this.#stderr }
+        this.#hasEnded = true
+        if (this.#pid !== undefined) guardMemory(this.#pid, undefined)
         resolve(exit)
         this.events.onExit(exit)
       }
@@ -182,11 +186,16 @@ export class RunnerProcess {
   residentBytes(): number | undefined {
     const status = this.#proc('status')
     if (status === undefined) return undefined
-    const sizes = [...status.matchAll(/\nVm(?:RSS|Swap|PTE):\s+(\d+) kB/g)]
+    const sizes = [...status.matchAll(MEMORY_LINES)]
     const threads = Number(/\nThreads:\s+(\d+)/.exec(status)?.[1])
     // not `kill`: one that is just ending looks the same, and its last frames count
     if (threads > (sizes.length === 0 ? 1 : MOST_THREADS)) this.#signal('SIGKILL')
     return sizes.reduce((sum, [, kib]) => sum + Number(kib) * 1024, 0)
+  }
+
+  /** Has it stopped beyond this much memory, also while this process is busy; but not where `freeze` would not. */
+  holdTo(bytes: number): void {
+    if (this.#pid !== undefined && this.#diesWithParent && !this.#hasEnded) guardMemory(this.#pid, bytes)
   }
 
   /** Processor time so far; undefined where the system does not tell. */

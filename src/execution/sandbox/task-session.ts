@@ -33,7 +33,7 @@ export class TaskSession {
   readonly task: Task
   readonly #io: TaskIo
   readonly #runner: RunnerProcess
-  readonly #overheadBytes: number
+  readonly #mostBytes: number
   readonly #logs: LogCapture
   readonly #results: ResultStream
   readonly #resolve: (outcome: TaskOutcome) => void
@@ -59,7 +59,7 @@ export class TaskSession {
     this.task = task
     this.#io = io
     this.#runner = runner
-    this.#overheadBytes = overheadBytes
+    this.#mostBytes = task.limits.memoryMiB * 1024 * 1024 + overheadBytes
     this.#logs = new LogCapture(task.limits.logBytes, io.onLog)
     this.#results = new ResultStream(
       io.collect,
@@ -112,6 +112,7 @@ export class TaskSession {
   /** From now on all memory of the runner counts as this task's. `start` does this at the latest. */
   watchMemory(): void {
     if (this.#ended) return
+    this.#runner.holdTo(this.#mostBytes)
     this.#watch ??= setInterval(() => {
       this.#tellCpu()
       this.#checkMemory()
@@ -268,8 +269,7 @@ export class TaskSession {
     const resident = this.#runner.residentBytes()
     if (resident === undefined) return
     this.#peakBytes = Math.max(this.#peakBytes, resident)
-    if (resident > this.task.limits.memoryMiB * 1024 * 1024 + this.#overheadBytes)
-      this.fail(memoryFailure(this.task.limits))
+    if (resident > this.#mostBytes) this.fail(memoryFailure(this.task.limits))
   }
 
   #stopClocks(): void {
