@@ -1,5 +1,5 @@
-import { createReadStream, createWriteStream } from 'node:fs'
-import { mkdir, readdir, rm, stat } from 'node:fs/promises'
+import { createReadStream } from 'node:fs'
+import { type FileHandle, mkdir, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { NightshiftError } from '../model/errors.ts'
@@ -7,11 +7,14 @@ import { JOB_ID_PATTERN } from '../model/task.ts'
 import type { RemoteStore } from '../sources/remote-stores.ts'
 import { LIMITS } from '../model/limits.ts'
 import { DiskReserve } from '../util/files/disk-reserve.ts'
+import { Turns } from '../util/waiting-line.ts'
 
 /** Files that users upload for jobs that have not started yet. An upload that broke off goes on where it stopped. */
 export class Uploads {
   readonly #dir: string
   readonly #reserve: DiskReserve
+  /** by id: a file that is made after its removal would be that of the next job with this id, which users choose */
+  readonly #turns = new Turns()
 
   constructor(dir: string) {
     this.#dir = dir
@@ -30,13 +33,7 @@ export class Uploads {
    * @throws NS_E_USAGE when the file here ends elsewhere
    */
   async write(jobId: string, from: number, data: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<number> {
-    const size = await this.size(jobId)
-    if (from !== 0 && from !== size)
-      throw new NightshiftError('NS_E_USAGE', `the upload has ${size} bytes so far, so it cannot go on at ${from}`, {
-        remedy: `go on at byte ${size}`
-      })
-    await mkdir(this.#dir, { recursive: true, mode: 0o700 })
-    const file = createWriteStream(this.#file(jobId), { flags: from === 0 ? 'w' : 'a', mode: 0o600 })
+    const file = await this.#inTurn(jobId, async () => await this.#open(jobId, from))
     let end = from
     const reserve = this.#reserve
     const counted = async function* (): AsyncGenerator<Uint8Array> {
@@ -48,8 +45,23 @@ export class Uploads {
         yield part
       }
     }
-    await pipeline(counted, file, { signal })
+    await pipeline(counted, file.createWriteStream(), { signal })
     return end
+  }
+
+  async #open(jobId: string, from: number): Promise<FileHandle> {
+    const size = await this.size(jobId)
+    if (from !== 0 && from !== size)
+      throw new NightshiftError('NS_E_USAGE', `the upload has ${size} bytes so far, so it cannot go on at ${from}`, {
+        remedy: `go on at byte ${size}`
+      })
+    await mkdir(this.#dir, { recursive: true, mode: 0o700 })
+    return await open(this.#file(jobId), from === 0 ? 'w' : 'a', 0o600)
+  }
+
+  async #inTurn<T>(jobId: string, work: () => Promise<T>): Promise<T> {
+    const endTurn = await this.#turns.take(jobId, new AbortController().signal)
+    return await work().finally(endTurn)
   }
 
   /** A job's file as a place to read its input from. */
@@ -68,7 +80,7 @@ export class Uploads {
   }
 
   async remove(jobId: string): Promise<void> {
-    await rm(this.#file(jobId), { force: true })
+    await this.#inTurn(jobId, async () => await rm(this.#file(jobId), { force: true }))
   }
 
   /** Removes the files of jobs that need none any more. */
