@@ -16,6 +16,8 @@ export interface StoredTemplate extends Template {
   readonly isPublic: boolean
   /** the name of the block in whose folder it was; none where its user stored it */
   readonly cameWith?: string
+  /** says nothing while it is private; absent where that is the time when it was made */
+  readonly publicSince?: number
   readonly createdAt: number
   readonly updatedAt: number
 }
@@ -68,6 +70,7 @@ export class Templates {
       owner: userId,
       ...(cameWith === undefined ? {} : { cameWith }),
       isPublic: typeof isPublic === 'boolean' ? isPublic : (earlier?.isPublic ?? false),
+      publicSince: earlier?.isPublic === true ? publicSinceOf(earlier) : now,
       createdAt: earlier?.createdAt ?? now,
       updatedAt: now
     }
@@ -98,7 +101,7 @@ export class Templates {
 
   /**
    * The template that each id means for a user, in this order: their own, a public one of the coordinator's owner, the
-   * oldest public one. So no member can have theirs shown in place of one that a job would get.
+   * one that is public longest. So no member can have theirs shown in place of one that a job would get.
    *
    * What other members say of where data is, and of money, stays out: it could send results and secrets of this user
    * elsewhere, and spend more than they mean to. Keys in a template are for jobs of its own user.
@@ -106,7 +109,7 @@ export class Templates {
   async list(userId: string): Promise<readonly StoredTemplate[]> {
     const all = await this.all()
     const open = all.filter(({ owner, isPublic }) => isPublic && owner !== userId)
-    const ofMembers = open.filter(({ owner }) => owner !== OWNER).sort((a, b) => a.createdAt - b.createdAt)
+    const ofMembers = open.filter(({ owner }) => owner !== OWNER).sort((a, b) => publicSinceOf(a) - publicSinceOf(b))
     const meant = new Map<string, StoredTemplate>()
     for (const template of [
       ...all.filter(({ owner }) => owner === userId),
@@ -133,6 +136,8 @@ export class Templates {
     this.#stored = undefined
   }
 }
+
+const publicSinceOf = ({ publicSince, createdAt }: StoredTemplate): number => publicSince ?? createdAt
 
 function withoutKeys({ dataSource, dataDestination, ...rest }: StoredTemplate): StoredTemplate {
   const open = ({ params = {}, ...location }: DataLocation): DataLocation => {

@@ -87,6 +87,17 @@ it('lists the template that each id means, those of members last: they can push 
   expect(listed.map(({ id, owner }) => `${id} of ${owner}`)).toEqual(['a of zoe', 'b of local', 'c of ida'])
 })
 
+it('a template that was kept private does not take the place of one that others use by then', async () => {
+  let time = 0
+  const later = { ...clock, now: () => time++ }
+  const templates = new Templates(await openStore(), later, { sealedIn: (_, template) => template })
+  await templates.set('eve', { id: 'words', app: 'trap', publicSince: -1 })
+  await templates.set('ida', { id: 'words', app: 'words', isPublic: true })
+  await templates.set('eve', { id: 'words', app: 'trap', isPublic: true, publicSince: -1 })
+  await templates.set('ida', { id: 'words', app: 'words', description: 'changed' })
+  expect(await templates.get('zoe', 'words')).toMatchObject({ owner: 'ida' })
+})
+
 it('reads the templates again after a read that failed', async () => {
   const store = await openStore()
   const templates = new Templates(store, clock, { sealedIn: (_, template) => template })

@@ -258,7 +258,13 @@ async function* jsonWith(object: object, field: string, content: AsyncIterable<U
   yield `${base64.end()}"}`
 }
 
-function publishedTemplate({ cameWith: _, createdAt, updatedAt, ...template }: StoredTemplate): object {
+function publishedTemplate({
+  cameWith: _,
+  publicSince: __,
+  createdAt,
+  updatedAt,
+  ...template
+}: StoredTemplate): object {
   return {
     dataSource: null,
     dataDestination: null,
