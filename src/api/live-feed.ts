@@ -74,12 +74,14 @@ export class LiveFeed {
     for (const page of pages) {
       const { user, job = '', isNew } = page
       const textOf = (news: News | undefined): string => (isNew ? news?.all() : news?.changes) ?? ''
+      // users choose ids: that of a deleted draft can be another user's by now
+      const maySeeChunks = chunks.has(job) && this.#service.jobList.isVisible(user, job)
       tellPage(page, [
         // not which: a removed job may have been another user's
         ...once(['lists'], () => [eventText('lists', isListNew ? 'true' : '')]),
         ...once(['jobs', user.id], () => jobs(user, changed)),
         ...(isNew ? once(['opened', user.id, job], () => jobs(user, [job])) : []),
-        ...once(['chunks', job, isNew], () => [eventText('chunks', textOf(chunks.get(job)))]),
+        ...(maySeeChunks ? once(['chunks', job, isNew], () => [eventText('chunks', textOf(chunks.get(job)))]) : []),
         ...once(['machines', isNew], () => [eventText('machines', textOf(machines))])
       ])
     }

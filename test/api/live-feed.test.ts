@@ -65,3 +65,19 @@ it('pages of different jobs have the same events in memory', async () => {
   const [first, second] = await Promise.all(told)
   expect(first).toBe(second)
 })
+
+it('a page of a draft that was deleted hears nothing of the chunks of another user with that id', async () => {
+  const bench = await Bench.open()
+  const end = new AbortController()
+  onTestFinished(async () => {
+    end.abort()
+    await bench.close()
+  })
+  const id = 'j-aaaaaaaaaaaaaaaa'
+  await bench.job(id, 'FAILED')
+  const jobList = { onChange: () => () => undefined, isVisible: () => false }
+  const feed = new LiveFeed({ coordinator: new CoordinatorAccess(bench.io), jobList } as unknown as Service)
+  const page = feed.read({ id: 'eve' } as User, id, end.signal)[Symbol.asyncIterator]()
+  // the machines come last in a round
+  expect(String((await page.next()).value)).toMatch(/^event: machines/)
+})
