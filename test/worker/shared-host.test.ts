@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { FolderImageStore } from '../../src/execution/containers/folder-image-store.ts'
 import { TaskImages } from '../../src/execution/containers/task-images.ts'
-import type { Image } from '../../src/model/machine.ts'
+import type { Image, ImagePart } from '../../src/model/machine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import type { TaskResult } from '../../src/worker/state.ts'
 import { scratch } from '../execution/support/tasks.ts'
@@ -64,4 +64,17 @@ it.each([
   })
   expect(stores.tasks).toHaveLength(1)
   expect(await run('owner', image)).toMatchObject({ ok: true })
+})
+
+it("an image does not fail with one of a member that has its config and another's layer", async () => {
+  const image = await imageOf('public')
+  const lie = { ...image, layers: [await stores.there.put(Buffer.alloc(1024))] }
+  const { signal } = new AbortController()
+  const source = async ({ sha256 }: ImagePart) => await Promise.resolve(stores.there.open(sha256))
+  // the lie comes first, and is still on its way when the true one is asked for
+  const found = vi.spyOn(FolderImageStore.prototype, 'find')
+  onTestFinished(() => found.mockRestore())
+  found.mockResolvedValueOnce(undefined).mockResolvedValueOnce(undefined)
+  const loads = await Promise.allSettled([lie, image].map(async it => await images.acquire(it, source, signal, 'c')))
+  expect(loads.map(({ status }) => status)).toEqual(['rejected', 'fulfilled'])
 })

@@ -187,10 +187,11 @@ export class TaskImages {
 
   /**
    * All tasks of a coordinator that wait for an image share one transfer. It is cancelled when no task waits any more.
-   * They do not wait for another coordinator, which may never send it, or not say truly what its layers are.
+   * They do not wait for another coordinator, which may never send it, or not say truly what its layers are. Nor for
+   * the same config with other layers, which the registry of a member can name.
    */
   async #shared(image: Image, source: PartSource | undefined, signal: AbortSignal, by: Origin): Promise<ReadyImage> {
-    const key = `${by.sender} ${image.config.sha256}`
+    const key = `${by.sender} ${[image.config, ...image.layers].map(({ sha256 }) => sha256).join()}`
     const known = this.#loading.get(key)
     if (known?.abandoned === false) return await known.wait(signal)
     const load = new SharedLoad(async until => {
