@@ -192,6 +192,9 @@ function kindRoutes(
       const found = [...(await catalog.list(user)), ...builtin].filter(
         block => isWanted(block) && (query.isPublic === undefined || block.isPublic === query.isPublic)
       )
+      // a member can push a thousand, and a page of the list has no more
+      const rankOf = ({ owner }: OwnedBlock): number => ([user.id, OWNER].includes(owner) ? 0 : 1)
+      found.sort((a, b) => rankOf(a) - rankOf(b))
       const { items, pagination } = paged(found, query, BLOCK_ORDERINGS)
       return { [kind]: items.map(publishedBlock), pagination }
     }
