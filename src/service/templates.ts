@@ -16,8 +16,8 @@ export interface StoredTemplate extends Template {
   readonly isPublic: boolean
   /** the name of the block in whose folder it was; none where its user stored it */
   readonly cameWith?: string
-  /** says nothing while it is private; absent where that is the time when it was made */
-  readonly publicSince?: number
+  /** says nothing while it is private */
+  readonly publicSince: number
   readonly createdAt: number
   readonly updatedAt: number
 }
@@ -70,7 +70,7 @@ export class Templates {
       owner: userId,
       ...(cameWith === undefined ? {} : { cameWith }),
       isPublic: typeof isPublic === 'boolean' ? isPublic : (earlier?.isPublic ?? false),
-      publicSince: earlier?.isPublic === true ? publicSinceOf(earlier) : now,
+      publicSince: earlier?.isPublic === true ? earlier.publicSince : now,
       createdAt: earlier?.createdAt ?? now,
       updatedAt: now
     }
@@ -109,7 +109,7 @@ export class Templates {
   async list(userId: string): Promise<readonly StoredTemplate[]> {
     const all = await this.all()
     const open = all.filter(({ owner, isPublic }) => isPublic && owner !== userId)
-    const ofMembers = open.filter(({ owner }) => owner !== OWNER).sort((a, b) => publicSinceOf(a) - publicSinceOf(b))
+    const ofMembers = open.filter(({ owner }) => owner !== OWNER).sort((a, b) => a.publicSince - b.publicSince)
     const meant = new Map<string, StoredTemplate>()
     for (const template of [
       ...all.filter(({ owner }) => owner === userId),
@@ -136,8 +136,6 @@ export class Templates {
     this.#stored = undefined
   }
 }
-
-const publicSinceOf = ({ publicSince, createdAt }: StoredTemplate): number => publicSince ?? createdAt
 
 function withoutKeys({ dataSource, dataDestination, ...rest }: StoredTemplate): StoredTemplate {
   const open = ({ params = {}, ...location }: DataLocation): DataLocation => {

@@ -66,7 +66,7 @@ const HOUR_MS = 3_600_000
  * pays 1 BYC within seconds for tasks that are said to need all cores.
  */
 function hoursPaidBy(state: WorkerState, coordinator: string): number {
-  const { ranMs = Infinity } = state.earnings.get(coordinator) ?? {}
+  const ranMs = state.earnings.get(coordinator)?.ranMs ?? 0
   return Math.min(Number(paidBy(state, coordinator)) / Number(BASE_CREDIT), ranMs / HOUR_MS)
 }
 

@@ -291,8 +291,8 @@ export interface Earnings {
   readonly amount: bigint
   readonly accepted: number
   readonly rejected: number
-  /** how long the tasks of the accepted ones took, milliseconds; unset where an older version began to count */
-  readonly ranMs?: number
+  /** how long the tasks of the accepted ones took, milliseconds */
+  readonly ranMs: number
 }
 
 /** by date, in UTC; a little over a year */
@@ -322,7 +322,7 @@ function sumOf(before: Earnings = NOTHING, more: Partial<Earnings>): Earnings {
     amount: before.amount + (more.amount ?? 0n),
     accepted: before.accepted + (more.accepted ?? 0),
     rejected: before.rejected + (more.rejected ?? 0),
-    ...(before.ranMs === undefined ? {} : { ranMs: before.ranMs + (more.ranMs ?? 0) })
+    ranMs: before.ranMs + (more.ranMs ?? 0)
   }
 }
 

@@ -12,7 +12,8 @@ function opened(coordinators: number) {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const { state } = new Bench()
-  for (let key = 0; key < coordinators; key++) state.earnings.set(`c${key}`, { amount: 0n, accepted: 0, rejected: 0 })
+  for (let key = 0; key < coordinators; key++)
+    state.earnings.set(`c${key}`, { amount: 0n, accepted: 0, rejected: 0, ranMs: 3_600_000 })
   return { state, file: new WalletFile('data', state, createLogger('silent')) }
 }
 
@@ -21,7 +22,7 @@ async function writtenWith(coordinators: number): Promise<readonly string[]> {
   const write = vi.mocked(replaceFile).mockClear()
   const { state, file } = opened(coordinators)
   for (let change = 1; change <= CHANGES; change++) {
-    state.earnings.set('c0', { amount: BigInt(change) * 1_000_000n, accepted: change, rejected: 0 })
+    state.earnings.set('c0', { amount: BigInt(change) * 1_000_000n, accepted: change, rejected: 0, ranMs: 3_600_000 })
     await vi.advanceTimersByTimeAsync(500)
   }
   await file.close()

@@ -9,7 +9,7 @@ import { Bench, JOB } from './bench.ts'
 function meetAfterTasks(bench: Bench, peer: string, accepted: number, amount = 1n): void {
   bench.peer = peer
   bench.meet(0, '', '8.8.8.8')
-  bench.state.earnings.set(peer, { amount, accepted, rejected: 0 })
+  bench.state.earnings.set(peer, { amount, accepted, rejected: 0, ranMs: 3_600_000 })
 }
 
 /** Sends the next receipt of the present coordinator, or another one of the last number. */

@@ -48,7 +48,7 @@ describe('a host has work here for only so many', () => {
   const hundred = Array.from({ length: 100 }, (_, i) => i)
   const setPaid = ({ state }: Bench, peer: string, amount: bigint): void => {
     const record = recordOf(state, peer)
-    state.earnings.set(peer, { amount, accepted: 1, rejected: 0 })
+    state.earnings.set(peer, { amount, accepted: 1, rejected: 0, ranMs: 3_600_000 })
     state.records.set(peer, { ...record, channel: { ...record.channel, cumulative: amount } })
   }
 

@@ -55,7 +55,7 @@ it.each(['rejects', 'never decides on'])('a member who %s a result leaves others
   const bench = new Bench()
   bench.meet(0, '', HOST)
   const [paid, record] = [6n * UNITS_PER_BYC, recordOf(bench.state, 'c')]
-  bench.state.earnings.set('c', { amount: paid, accepted: 6, rejected: 2 })
+  bench.state.earnings.set('c', { amount: paid, accepted: 6, rejected: 2, ranMs: 3_600_000 })
   const channel = { ...record.channel, cumulative: paid }
   bench.state.records.set('c', { ...record, channel, unpaidLoss: 2n * UNITS_PER_BYC })
   expect(bench.account).toMatchObject({ limit: '2' })

@@ -65,7 +65,7 @@ describe('work of which a coordinator sees no result, but all that the app print
     const record = recordOf(bench.state, bench.peer)
     const amount = 100n * UNITS_PER_BYC
     records.set(bench.peer, { ...record, channel: { ...record.channel, cumulative: amount } })
-    earnings.set(bench.peer, { amount, accepted: 100, rejected: 0 })
+    earnings.set(bench.peer, { amount, accepted: 100, rejected: 0, ranMs: 3_600_000 })
     for (let chunk = 0; chunk < 4; chunk++) {
       lease(chunk)
       fail(chunk, HOUR_MS)
