@@ -140,3 +140,13 @@ it('a coordinator is blocked by the end of its id, as "status" shows it, and a s
   expect(await written()).toEqual({ coordinators: { allow: [], deny: [peer] } })
   await expect(block('nobody', { data, output: 'json' })).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
+
+it('blocking the only trusted coordinator does not open the machine to all others', async () => {
+  const peer = '12D3KooWKdxJmNJBGVkhBZGNmGFUSPcgHR892D59ZguPTZQJvUwV'
+  const { data, written } = await worker({ coordinators: { allow: [peer] } })
+  await expect(block(peer, { data, output: 'json' })).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  expect(await written()).toEqual({ coordinators: { allow: [peer] } })
+  await unsetConfig(['coordinators.allow'], { data, output: 'json' })
+  await block(peer, { data, output: 'json' })
+  expect(await written()).toEqual({ coordinators: { allow: [], deny: [peer] } })
+})

@@ -69,10 +69,20 @@ async function auctions(command: CommandOptions & { readonly limit: number }): P
 }
 
 export async function block(peer: string, command: ConfigCommand): Promise<void> {
-  await changeCoordinators(peer, command, ({ allow, deny }, id) => ({
-    allow: allow.filter(one => one !== id),
-    deny: [...new Set([...deny, id])]
-  }))
+  await changeCoordinators(peer, command, ({ allow, deny }, id) => {
+    const others = allow.filter(one => one !== id)
+    if (allow.length > 0 && others.length === 0)
+      throw new NightshiftError(
+        'NS_E_USAGE',
+        `${id} was not blocked: it is the only trusted coordinator, and without one this machine works for all others`,
+        {
+          remedy:
+            'stop all work with "nightshift node pause --release", or first trust another coordinator; ' +
+            'to work for all others, first run "nightshift config unset coordinators.allow"'
+        }
+      )
+    return { allow: others, deny: [...new Set([...deny, id])] }
+  })
 }
 
 async function unblock(peer: string, command: ConfigCommand): Promise<void> {
