@@ -4,7 +4,7 @@ import { canRunReference, drawByHost } from '../../src/coordinator/scheduling/tr
 import { newWorker } from '../../src/coordinator/workers.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { FULL, SLOW } from '../support/full.ts'
-import { simulatedJob } from './jobs.ts'
+import { cut, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { SeededRandom } from './random.ts'
 import { fileOf, success, type WorkerBehaviour } from './simulated-worker.ts'
@@ -108,6 +108,29 @@ describe('a trusted worker', () => {
       const verified = attempts.filter(({ state }) => state === 'VERIFIED').map(({ worker }) => worker)
       if (verified.length > 0) expect(verified).toContain('coordinator')
     })
+  })
+
+  it('that turns bad cannot find out which results are run again before it shows them', () => {
+    const net = new SimulatedNetwork(6, { trusted: ['friend'], unchecked: true })
+    net.addWorker('friend', { taskMs: 50, slots: 32, lies: true })
+    const hear = net.onCoordinator.bind(net)
+    const [bound, stillWanted] = [new Set<number>(), new Set<number>()]
+    // it goes away between commitment and result: a chunk that the coordinator runs itself is decided meanwhile
+    net.onCoordinator = event => {
+      const { commit, reveal } = event.kind === 'message' ? event.message : {}
+      if (commit?.attempt !== undefined) bound.add(commit.attempt.chunk)
+      if (reveal?.attempt === undefined || stillWanted.has(reveal.attempt.chunk)) hear(event)
+    }
+    net.submit(simulatedJob(ID, { replicas: undefined, trust: 'private' }, 90_000_000_000n), 300)
+    for (let round = 0; round < 4; round++) {
+      net.run(1000)
+      const comeBack = cut(net, ['friend'])
+      net.quiet(6000)
+      for (const chunk of bound) stillWanted.add(chunk)
+      comeBack(['friend'])
+    }
+    expect(net.coordinator.incidents.map(({ worker }) => worker)).toContain('friend')
+    expect(net.wrong(ID)).toEqual([])
   })
 
   it('that turns bad does not have honest workers struck', () => {

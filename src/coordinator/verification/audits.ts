@@ -303,7 +303,8 @@ function membersOf(job: Job, members: ReadonlyMap<number, number>): Member[] {
 /**
  * The coordinator itself runs one in a hundred results of trusted peers again: a machine that is trusted may break, or
  * be taken over. Where the coordinator cannot run the app it is trusted no more than they are, and there is no such
- * audit.
+ * audit. Only for a result that is shown: else its worker could wait, see whether the chunk is decided without it,
+ * and keep just those lies back.
  */
 export function drawTrustedResult(turn: Turn, found: Found): void {
   const { job, chunk, attempt } = found

@@ -212,9 +212,7 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
 export function isAuditedHere(chunk: Chunk): boolean {
   return (
     chunk.audit === 'trusted' &&
-    attemptsIn(chunk, 'COMMITTED', 'REVEALED').some(
-      ({ trusted, commitment }) => trusted && commitment?.auditBy !== undefined
-    )
+    attemptsIn(chunk, 'REVEALED').some(({ trusted, commitment }) => trusted && commitment?.auditBy !== undefined)
   )
 }
 

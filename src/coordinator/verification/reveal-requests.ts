@@ -8,7 +8,7 @@ import { comparesBytes } from '../scheduling/comparability.ts'
 import { isAdaptive, reputationLevelOf } from '../scheduling/trust.ts'
 import { type Chunk, type Found, idOf, isStored, type Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
-import { addToOpenBatch, drawTrustedResult, leaveOpenBatch } from './audits.ts'
+import { addToOpenBatch, leaveOpenBatch } from './audits.ts'
 
 /** What a worker says so soon after a request it may have said before it, as while the coordinator slept. */
 const ON_THE_WAY_MS = 1000
@@ -59,7 +59,6 @@ export function noteCommit(turn: Turn, found: Found, hash: string): CommittedAtt
   })
   freePlace(turn, found)
   job.deliveredAt.set(hostOf(attempt), turn.now)
-  drawTrustedResult(turn, found)
   return committed
 }
 

@@ -13,6 +13,7 @@ import { appLimits, attestationOf } from '../scheduling/task.ts'
 import { chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { reviewChunk } from './apply.ts'
+import { drawTrustedResult } from './audits.ts'
 import { awaitsReveals } from './decide.ts'
 import { askForReveal, noteCommit } from './reveal-requests.ts'
 import { rejectAndStrike } from './strikes.ts'
@@ -38,6 +39,7 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
   }
   if (reveal.usage !== undefined) attempt.usage = reveal.usage
   revealAttempt(attempt, idOf(found), { value, files, attestation: hex(reveal.attestation) })
+  drawTrustedResult(turn, found)
   turn.saveChunk(job, chunk)
   measure(turn, found, reveal.usage?.wallMs ?? 0)
   reviewChunk(turn, job, chunk)
