@@ -299,6 +299,8 @@ export interface Job {
   isReadingDoubted?: true
   /** its app asks for more memory than the coordinator has, and a reference run has shown that it needs it */
   isTooLargeHere?: true
+  /** two reference runs of one chunk have differed */
+  isErraticHere?: true
   /** chunks whose results wait for the app's result checker, and from when on it is called */
   readonly resultChecksDue: Map<number, number>
   /** why the last check could not be made */

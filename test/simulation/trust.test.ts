@@ -133,6 +133,21 @@ describe('a trusted worker', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
+  it.each([
+    ['is struck although a key of its own makes the app look erratic', false],
+    ['is not struck beside a stranger where the app is erratic', true]
+  ])('%s', (_, isErratic) => {
+    const net = new SimulatedNetwork(1, { trusted: ['friend'], erratic: () => isErratic })
+    const isShared = (chunk: number): boolean =>
+      net.coordinator.jobs.get(ID)?.chunks[chunk]?.attempts.some(({ worker }) => worker === 'other') === true
+    net.addWorker('friend', { taskMs: 50, lies: ({ chunk }) => isShared(chunk) })
+    net.addWorker('other', { taskMs: 10, lies: true, network: '192.0.2.1' })
+    const { record } = run(net, 30)
+    expect(record.checks.disagreements).toBeGreaterThan(0)
+    expect(net.coordinator.incidents.some(({ worker }) => worker === 'friend')).toBe(!isErratic)
+    if (isErratic) expect(record.referenceRuns).toBe(record.checks.comparisons + 1)
+  })
+
   it('that turns bad does not have honest workers struck', () => {
     const net = network(9, { friend: { taskMs: 50, lies: ({ ran }) => ran >= 20 }, w1: FAST, w2: FAST }, ['friend'])
     run(net, 100)

@@ -81,6 +81,11 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       chunk.audit = 'trusted'
       requeue(turn, job, chunk)
       return false
+    case 'repeat-reference':
+      for (const { commitment } of plan.suspects) if (commitment !== undefined) commitment.auditBy = 'trusted'
+      chunk.audit = 'trusted'
+      endUnneeded(turn, { job, chunk, attempt: plan.reference })
+      return false
     case 'strike':
       for (const attempt of plan.attempts) {
         const text = `the app's checker finds its result ${attempt.result.value.slice(0, 12)} wrong`

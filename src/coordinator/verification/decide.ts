@@ -68,6 +68,8 @@ export type Plan =
   | { readonly kind: 'run-again' }
   /** the coordinator runs the chunk itself */
   | { readonly kind: 'run-reference' }
+  /** it runs the chunk once more, to tell whether the app or these trusted peers are to blame */
+  | { readonly kind: 'repeat-reference'; readonly reference: Attempt; readonly suspects: readonly Attempt[] }
   /** the app's checker found these results wrong */
   | { readonly kind: 'strike'; readonly attempts: readonly RevealedAttempt[] }
   /** the value counts for the chunk; of the results that were compared, some may be wrong */
@@ -300,11 +302,24 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
   const { checks } = job.record
   const isAppsFault =
     disagreements === 1 || isSuspect({ checks: { ...checks, comparisons: checks.comparisons + comparisons } })
-  const wrong = compared
-    .filter(attempt => countedValue(attempt) !== value)
-    .map(attempt => ({ attempt, fault: faultOf(state, job, chunk, attempt, value, isAppsFault, now) }))
+  const differing = compared.filter(attempt => countedValue(attempt) !== value)
+  // with one more key a trusted peer can have the app look erratic, and all its lies that are not drawn would count
+  const canTell = isAppsFault && isAdaptive(job) && comparesBytes(job) && job.isErraticHere !== true
+  const reference = compared.find(({ worker }) => worker === state.self)
+  const suspects = canTell && reference !== undefined ? differing.filter(({ trusted, own }) => trusted && !own) : []
+  if (reference !== undefined && suspects.length > 0 && valuesHere(state, chunk).length < 2)
+    return { kind: 'repeat-reference', reference, suspects }
+  const wrong = differing.map(attempt => ({
+    attempt,
+    fault: faultOf(state, job, chunk, attempt, value, isAppsFault && !suspects.includes(attempt), now)
+  }))
   const risk = riskOf(state, job, without(revealedAttempts(chunk), wrong), value, now)
   return { kind: 'accept', value, risk, wrong, comparisons, disagreements }
+}
+
+/** What the reference runs of a chunk gave, also those that were repeated. */
+export function valuesHere({ self }: CoordinatorState, { attempts }: Chunk): readonly string[] {
+  return attempts.flatMap(({ worker, result }) => (worker === self ? (result?.value ?? []) : []))
 }
 
 function faultOf(

@@ -21,7 +21,7 @@ import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.t
 import type { Turn } from '../turn.ts'
 import { reviewChunk } from './apply.ts'
 import { hasResultChecker } from './checker-verdicts.ts'
-import { isAuditedHere } from './decide.ts'
+import { isAuditedHere, valuesHere } from './decide.ts'
 import { onFailed } from './failures.ts'
 import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from './votes.ts'
@@ -160,6 +160,7 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
   const { value, files } = outcome
   const attestation = signAttestation(attestationOf(self, found, { value, exitCode: 0 }), signer)
   revealAttempt(attempt, id, { value, files, attestation })
+  if (valuesHere(turn.state, chunk).some(other => other !== value)) job.isErraticHere = true
   turn.saveChunk(job, chunk)
   askForReveals(turn, job, chunk)
   reviewChunk(turn, job, chunk)
