@@ -148,6 +148,17 @@ describe('a trusted worker', () => {
     if (isErratic) expect(record.referenceRuns).toBe(record.checks.comparisons + 1)
   })
 
+  it('that turns bad has all run again that it was paid for while its first audit ran', () => {
+    const net = new SimulatedNetwork(6, { trusted: ['friend'], unchecked: true })
+    net.addWorker('friend', { taskMs: 1, slots: 8, lies: true, asksForPay: true })
+    // of a stranger the last 40 would run again
+    net.submit(simulatedJob(ID, { replicas: undefined, confidence: 50 }, 90_000_000_000n), 300)
+    net.run(2000)
+    expect(net.coordinator.incidents.map(({ worker }) => worker)).toContain('friend')
+    expect(net.coordinator.jobs.get(ID)?.record.checks.revoked).toBeGreaterThan(40)
+    expect(net.wrong(ID)).toEqual([])
+  })
+
   it('that turns bad does not have honest workers struck', () => {
     const net = network(9, { friend: { taskMs: 50, lies: ({ ran }) => ran >= 20 }, w1: FAST, w2: FAST }, ['friend'])
     run(net, 100)

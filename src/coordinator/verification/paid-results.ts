@@ -3,6 +3,7 @@ import { LEAST_AUDIT_RATE } from '../../verification/worker-reputation.ts'
 import { type Attempt, attemptsIn, become, type EndedAttempt, isPaid } from '../attempt.ts'
 import type { PaidChunk } from '../events.ts'
 import { requeue, restarted, runHereInstead } from '../scheduling/attempts.ts'
+import { isNamed } from '../scheduling/trust.ts'
 import { idOf, type Job } from '../job-state.ts'
 import { REJECTED, RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -23,7 +24,8 @@ export function doubtPaidResults(turn: Turn, job: Job, worker: string): void {
   const { record } = job
   const paid = job.paidChunks.get(worker)
   if (paid === undefined) return
-  for (const index of paid.slice(-mostDoubted(job))) job.doubtedChunks.add(index)
+  // results of a trusted peer count at once: it can make up any number while its first audit runs
+  for (const index of isNamed(turn.state, worker) ? paid : paid.slice(-mostDoubted(job))) job.doubtedChunks.add(index)
   record.doubted = [...new Set([...(record.doubted ?? []), worker])]
   turn.saveJob(job)
 }
