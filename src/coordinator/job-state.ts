@@ -130,6 +130,8 @@ export interface Batch {
   passed: number
   /** when all of them had, where it has waited for those of other batches since */
   heldSince?: number
+  /** its place among the batches of its host, see `waitsInLine`; not kept over a restart */
+  readonly line?: { readonly host: string; readonly place: number; overtakenBy: number; passedAt?: number }
   /** one of its results has changed since the batch was looked at */
   dirty: boolean
 }

@@ -202,6 +202,8 @@ it('a tick goes through the open chunks of a job no more often when batches of m
     net.submit(simulatedJob(`j-${letter.repeat(16)}`, { replicas: undefined }), 8)
     net.quiet(3000)
   }
+  // until then they wait for the earlier audits, whatever comes of these
+  net.quiet(120_000)
   const jobs = [...net.coordinator.openJobs]
   const waiting = jobs.filter(({ batches }) => [...batches.values()].some(({ heldSince }) => heldSince !== undefined))
   const looks = vi.spyOn(jobs[0]?.active ?? new Set(), Symbol.iterator)

@@ -120,7 +120,8 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
     draw,
     members: new Map(results.map(([chunk, epoch]) => [chunk, epoch])),
     passed: 0,
-    dirty: true
+    dirty: true,
+    line: { host: hostOf((committed[0] as Member).attempt), place: turn.state.batchId, overtakenBy: 0 }
   })
   saveBatch(turn, job, id, { worker, draw })
   job.record.checks.batches++
@@ -149,6 +150,7 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
     if (drawn.length === 0 && batch.passed > 0) {
+      if (batch.heldSince === undefined && waitsInLine(turn, job, batch, members.length)) continue
       const since = (batch.heldSince ??= turn.now)
       const open = contradictedIn(turn, job)
       const names = [batch.worker, ...members.map(({ attempt }) => hostOf(attempt))]
@@ -166,6 +168,28 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
     if (drawn.length === 0) drawn.push(drawNext(job, members))
     for (const member of drawn) startAudit(turn, member)
   }
+}
+
+/** Results of a host that may count while an earlier audit of it in another job is open. */
+const MOST_OVERTAKING = 20
+
+/**
+ * True while a batch that has passed waits for earlier audits of its host, in other jobs of this app and user.
+ * Accomplices answer at once: of many short jobs, all whose audits fall on them would end before any lie is caught.
+ */
+function waitsInLine({ state, now }: Turn, job: Job, { line }: Batch, results: number): boolean {
+  if (line === undefined || now - (line.passedAt ??= now) >= filesDueMs(job)) return false
+  const earlier: NonNullable<Batch['line']>[] = []
+  for (const other of state.openJobs) {
+    if (other === job || other.appClass !== job.appClass || other.record.user !== job.record.user) continue
+    for (const { line: its } of other.record.state === 'RUNNING' ? other.batches.values() : []) {
+      if (its?.host !== line.host || its.place > line.place || its.passedAt !== undefined) continue
+      if (its.overtakenBy + results > MOST_OVERTAKING) return true
+      earlier.push(its)
+    }
+  }
+  for (const its of earlier) its.overtakenBy += results
+  return false
 }
 
 /** Each tick looks at the waiting batches of many jobs, and one look goes through the open chunks of them all. */
@@ -209,7 +233,8 @@ const HELD_UP = reason(
 )
 
 export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
-  return [...job.batches.values()].some(({ heldSince = now }) => now - heldSince >= QUIET_MS) ? HELD_UP : undefined
+  const hasWaited = ({ line, heldSince }: Batch): boolean => now - (line?.passedAt ?? heldSince ?? now) >= QUIET_MS
+  return [...job.batches.values()].some(hasWaited) ? HELD_UP : undefined
 }
 
 /** What a file gets of a slow line at home that sends four at a time. */
