@@ -63,3 +63,31 @@ it('who follows a log reads it a few times a second, however often something is 
   end.abort()
   await following
 })
+
+it('the search in a log ends when its reader has gone', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const { logs } = bench.io
+  const { record } = await bench.job('j-a', 'RUNNING')
+  for (let i = 0; i < 100; i++) logs.add({ jobId: record.id, chunk: 0, epoch: 1 }, 'worker', 'stdout', 'x')
+  const gone = new AbortController()
+  const read = logs.read.bind(logs)
+  let lines = 0
+  vi.spyOn(logs, 'read').mockImplementation(async function* (...wanted) {
+    for await (const line of read(...wanted)) {
+      if (++lines === 10) gone.abort()
+      yield line
+    }
+  })
+  const search = new JobAccess(bench.io).log(record.id, { chunk: 1, follow: false }, gone.signal)
+  expect(await search[Symbol.asyncIterator]().next()).toMatchObject({ done: true })
+  expect(lines).toBe(10)
+})
+
+it('no chunks are read for a list of tasks whose reader has gone', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const { record } = await bench.job('j-a', 'RUNNING', await bench.put('a'))
+  const list = new JobAccess(bench.io).attempts(record.id, { offset: 0, limit: 1 }, AbortSignal.abort('gone'))
+  await expect(list).rejects.toBe('gone')
+})

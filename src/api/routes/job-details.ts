@@ -59,7 +59,7 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
       const id = startedJob(request)
       // what an app said at its end may be in each of them
       const text = lists.of(request.user.id, async function* () {
-        const { tasks, ...rest } = await jobs.attempts(id, { limit, offset, state })
+        const { tasks, ...rest } = await jobs.attempts(id, { limit, offset, state }, readerGone(reply))
         yield* listText(rest, 'tasks', tasks, task => JSON.stringify(task))
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))

@@ -119,6 +119,8 @@ export async function* linesOfJob(
     for (let position = 0; ;) {
       const isLast = !follow || signal.aborted || jobEnded(job.record.state)
       for await (const { line, end } of logs.read(job.record.id, position)) {
+        // it may give no line for seconds, and only then would it hear that its reader has gone
+        if (signal.aborted) return
         position = end
         if (isWanted(line)) yield line
       }

@@ -246,11 +246,13 @@ export class JobAccess {
    */
   async attempts(
     id: string,
-    { offset, limit, state }: { readonly offset: number; readonly limit: number; readonly state?: string | undefined }
+    { offset, limit, state }: { readonly offset: number; readonly limit: number; readonly state?: string | undefined },
+    signal: AbortSignal
   ): Promise<{ readonly tasks: readonly AttemptView[]; readonly total: number }> {
     const tasks: AttemptView[] = []
     let total = 0
     for await (const chunk of this.#chunks(this.#find(id))) {
+      signal.throwIfAborted()
       for (const view of attemptViews(chunk)) {
         if (state !== undefined && view.state.toLowerCase() !== state.toLowerCase()) continue
         if (total >= offset && tasks.length < limit) tasks.push(view)
