@@ -28,16 +28,24 @@ const oneAtATime = pLimit(1)
 
 /**
  * Unpacks a tar of a block's folder, gzipped or not, and gives the folder to `use`; then it is removed.
+ * @param gone aborts when its sender has gone: a small one can take minutes, and those of all users wait for it
  * @throws NS_E_BLOCK_INVALID when it is no tar, NS_E_PATH_UNSAFE, NS_E_TOO_LARGE, NS_E_DISK
  */
-export async function withBlockArchive<T>(archive: Uint8Array, use: (dir: string) => Promise<T>): Promise<T> {
-  return await oneAtATime(async () => await withFolderOf(archive, use))
+export async function withBlockArchive<T>(
+  archive: Uint8Array,
+  use: (dir: string) => Promise<T>,
+  gone?: AbortSignal
+): Promise<T> {
+  return await oneAtATime(async () => {
+    gone?.throwIfAborted()
+    return await withFolderOf(archive, use, gone)
+  })
 }
 
-async function withFolderOf<T>(archive: Uint8Array, use: (dir: string) => Promise<T>): Promise<T> {
+async function withFolderOf<T>(archive: Uint8Array, use: (dir: string) => Promise<T>, gone?: AbortSignal): Promise<T> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-block-'))
   try {
-    await unpack(archive, dir)
+    await unpack(archive, dir, gone)
     return await use(await blockFolderIn(dir))
   } finally {
     await removeFolder(dir)
@@ -59,7 +67,7 @@ function tooLarge(): NightshiftError {
   return new NightshiftError('NS_E_TOO_LARGE', 'the block has too many files or folders, or too large or deep ones')
 }
 
-async function unpack(archive: Uint8Array, dir: string): Promise<void> {
+async function unpack(archive: Uint8Array, dir: string, gone?: AbortSignal): Promise<void> {
   const isGzip = archive[0] === 0x1f && archive[1] === 0x8b
   const entries = tarReader()
   const reserve = new DiskReserve(dir, RESERVE_BYTES / 4)
@@ -70,6 +78,7 @@ async function unpack(archive: Uint8Array, dir: string): Promise<void> {
   feeding.catch(() => undefined)
   try {
     for await (const entry of entries) {
+      gone?.throwIfAborted()
       const path = entry.header.name.replace(/^(\.\/)+/, '').replace(/(?<!\/)\/+$/, '')
       if (entry.header.type === 'file' && path !== '' && !IGNORED.test(path)) {
         const { size = 0 } = entry.header

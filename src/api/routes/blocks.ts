@@ -16,7 +16,7 @@ import type { Service } from '../../service/service.ts'
 import type { Orderings } from '../../service/sorting.ts'
 import { type StoredTemplate, TEMPLATE_ORDERINGS } from '../../service/templates.ts'
 import { deadline } from '../../util/deadline.ts'
-import { takeLongBodies } from '../server.ts'
+import { readerGone, takeLongBodies } from '../server.ts'
 import { ReadQueues } from '../user-queues.ts'
 import {
   ById,
@@ -107,10 +107,13 @@ const PushedBlockSchema = Type.Object({
 export async function withFilesStored(
   content: ContentAccess,
   user: User,
-  { block: { manifest, files, paramsSchema }, credentials, open }: BlockFolder
+  { block: { manifest, files, paramsSchema }, credentials, open }: BlockFolder,
+  gone?: AbortSignal
 ): Promise<Omit<PushedBlock, 'register'>> {
-  for (const file of files)
+  for (const file of files) {
+    gone?.throwIfAborted()
     await content.upload(user.id, open(file), { maxBytes: file.size, signal: deadline(STORE_MS) })
+  }
   return {
     manifest,
     files,
@@ -166,16 +169,18 @@ function kindRoutes(
       bodyLimit: ARCHIVE_BYTES,
       schema: { summary: `Push ${one}, in place of an earlier push of its version`, body: Archive }
     },
-    async ({ user, keyId, body }) => {
-      const tag = await withBlockArchive(Buffer.from(body.data, 'base64'), async dir => {
+    async ({ user, keyId, body }, reply) => {
+      const gone = readerGone(reply)
+      const push = async (dir: string): Promise<string> => {
         const folder = await readBlock(dir)
-        const block = await withFilesStored(content, user, folder)
+        const block = await withFilesStored(content, user, folder, gone)
         const wanted = { ...block, register: true, replace: true }
         const pushed = await catalog.push(user, wanted, people.rightOf({ user, keyId }))
         if (folder.template !== undefined)
           await templates.setOfBlock(user.id, folder.template, folder.block.manifest.name)
         return pushed.tag
-      })
+      }
+      const tag = await withBlockArchive(Buffer.from(body.data, 'base64'), push, gone)
       return publishedBlock(await find(user, tag))
     }
   )
