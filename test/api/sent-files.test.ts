@@ -25,6 +25,18 @@ it('machines of others get no hidden file by a link that came with the folder', 
   expect(sent.map(({ path }) => path)).toEqual(['data/a.txt', 'data/c.txt'])
 })
 
+it('nor those of a folder that has nothing else, unless they are asked for', async () => {
+  const dir = await folder({ '.git/config': 'token', '.data': 'a' })
+  const send = async (input: string, { isElsewhere = true, withHidden = false } = {}) => {
+    const { files } = await openSource(input)
+    return (await sentFiles({ isElsewhere } as ApiClient, files, { input, trust: 'private', withHidden })).sent
+  }
+  await expect(send(dir)).rejects.toThrow('has only hidden files')
+  expect(await send(dir, { withHidden: true })).toHaveLength(2)
+  expect(await send(dir, { isElsewhere: false })).toHaveLength(2)
+  expect(await send(join(dir, '.data'))).toHaveLength(1)
+})
+
 it('nor what the name of the input leads to by such a link', async () => {
   const home = await folder({ '.ssh/id': 'key', 'letters/a.txt': 'a', 'app/.env': 'KEY=1', 'app/monday/a.txt': 'a' })
   const send = async (target: string, name: string, isElsewhere = true) => {

@@ -25,8 +25,8 @@ interface SentFiles {
 
 /**
  * The files of an input that a job gets. What a folder hides, such as keys and its history, is not meant for machines
- * of others, unless it has nothing else.
- * @throws NS_E_USAGE where others would get what a link in the name of the input leads to
+ * of others.
+ * @throws NS_E_USAGE where others would get what a link in the name of the input leads to, or nothing is left for them
  */
 export async function sentFiles(
   client: ApiClient,
@@ -36,9 +36,16 @@ export async function sentFiles(
   if (input !== '-') await checkNoLink(client, input, trust)
   const sent: SourceFile[] = []
   const leftOut: SourceFile[] = []
-  for (const file of files) (!withHidden && (await isHiddenFile(file)) ? leftOut : sent).push(file)
-  const isWhole = sent.length === 0 || leftOut.length === 0 || !(await goesToOthers(client, trust))
-  return isWhole ? { sent: files, leftOut: [] } : { sent, leftOut }
+  // a file that is named itself is meant, whatever it is called
+  for (const file of files)
+    (!withHidden && file.hostPath !== input && (await isHiddenFile(file)) ? leftOut : sent).push(file)
+  if (leftOut[0] === undefined || !(await goesToOthers(client, trust))) return { sent: files, leftOut: [] }
+  if (sent.length > 0) return { sent, leftOut }
+  throw new NightshiftError(
+    'NS_E_USAGE',
+    `${input} has only hidden files, such as ${leftOut[0].path}, and machines of others may get the input`,
+    { remedy: 'check that the data is there; --hidden sends them, as "hidden: true" does in a program' }
+  )
 }
 
 /** A link in the name may have come with the folder of a stranger. */
