@@ -156,10 +156,10 @@ function textOf({ text }: Value): string {
 
 /**
  * A file name must not look like an option. Behind "@" compilers and many others read their options from another file,
- * and vim and perl run what follows "+" and "|".
+ * and vim and perl run what follows "+" and "|", perl also behind blanks.
  */
 function safePath({ text, file }: Value): string {
-  return file !== undefined && /^[-@+|]/.test(text) ? `./${text}` : text
+  return file !== undefined && /^[-@+|\s]/.test(text) ? `./${text}` : text
 }
 
 /** The command as a line that can be pasted into a shell. */

@@ -256,7 +256,7 @@ it('a file name in quotes does not look like an option either', () => {
   expect(filled([`rm '{}' "{}" "a "{}`], args(file('-rf')))[2]).toBe(`rm './-rf' "./-rf" "a "-rf`)
 })
 
-it.each(['@9.c', '+!date', '|date'])('nor does %s, which gcc, vim or perl would obey', name => {
+it.each(['@9.c', '+!date', '|date', ' |date'])('nor does %s, which gcc, vim or perl would obey', name => {
   expect(filled(['x', '{}', '{/}'], args(file(name)))).toEqual(['x', `./${name}`, `./${name}`])
   expect(execFileSync('sh', filled(['printf %s {}'], args(file(name))).slice(1), { encoding: 'utf8' })).toBe(
     `./${name}`
