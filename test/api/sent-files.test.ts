@@ -1,10 +1,12 @@
-import { symlink } from 'node:fs/promises'
+import { realpath, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { sentBlock, sentFiles } from '../../src/api/client/sent-files.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
+import { checkResultFolder } from '../../src/cli/job/result-folder.ts'
+import { checkForOthers } from '../../src/cli/map/files.ts'
 import { provideImage } from '../../src/cli/map/manifest.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { openSource } from '../../src/sources/input-files.ts'
@@ -49,6 +51,28 @@ it('nor what the name of the input leads to by such a link', async () => {
     await expect(send(target, `data-${i}`)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect((await send('monday', 'latest')).sent).toHaveLength(1)
   expect((await send('../letters', 'mine', false)).sent).toHaveLength(1)
+})
+
+it('nor a hidden folder that the shell has entered by such a link, which gets no result either', async () => {
+  const home = await realpath(await folder({ '.ssh/id': 'key', 'set/README': '' }))
+  const [keys, photos, before] = [join(home, '.ssh'), join(home, 'set/photos'), process.cwd()]
+  await symlink('../.ssh', photos)
+  process.chdir(photos)
+  onTestFinished(() => {
+    process.chdir(before)
+    vi.unstubAllEnvs()
+  })
+  const send = async (input: string) =>
+    await sentFiles({ isElsewhere: true } as ApiClient, [], { input, trust: 'open', withHidden: false })
+  const uses = [() => send('.'), () => send('./'), () => checkResultFolder('.'), () => checkForOthers([], keys)]
+  vi.stubEnv('PWD', photos)
+  for (const use of uses) await expect(use()).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await send(keys)
+  // the second is that of a shell whose program has gone elsewhere
+  for (const shown of [keys, home]) {
+    vi.stubEnv('PWD', shown)
+    for (const use of uses) await use()
+  }
 })
 
 it.each(['app', 'partitioner'])('nor any %s of the user to which such a link leads', async type => {

@@ -5,7 +5,7 @@ import { basename, dirname, isAbsolute, join, normalize, relative, resolve, sep 
 import picomatch from 'picomatch'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
-import { hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
+import { hidesByLink, isEnteredByHidingLink, leavesByLink } from '../../util/files/folder-files.ts'
 import { OF_SHELL } from '../../util/files/other-users.ts'
 import { fileApart } from './elsewhere.ts'
 import type { Value } from './replacement.ts'
@@ -157,6 +157,10 @@ function fixedFolder(name: string): string {
  */
 export async function checkForOthers(files: readonly NamedFile[], cwd: string): Promise<void> {
   const here = await realpath(cwd)
+  if (await isEnteredByHidingLink(here))
+    throw new NightshiftError('NS_E_USAGE', `a link has led your shell to the hidden folder ${here}`, {
+      remedy: 'if machines of others may get files of it, and bring some, say "cd -P ." first'
+    })
   // links may lead anywhere in a project, but the home is none
   const isAtHome = isWithin(here, await realpath(homedir()).catch(() => sep))
   const leaving = new Map<string, boolean>()

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { dirname, join, relative, resolve, sep } from 'node:path'
+import { dirname, join, normalize, relative, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { anySpelling, checkRelativePath, comparePaths, isHidden } from '../../model/paths.ts'
 import { checkWay, folderContains, type Rights } from './other-users.ts'
@@ -101,7 +101,14 @@ export async function leavesByLink(named: string): Promise<boolean> {
 
 /** Whether a path that a user names comes to something hidden by a link. It is really at `place`. */
 export async function hidesByLink(named: string, place: string): Promise<boolean> {
+  if (['.', `.${sep}`].includes(normalize(named))) return await isEnteredByHidingLink(place)
   return isHidden(relative(await withRealStart(named), place))
+}
+
+/** Whether the shell has come to this real folder by such a link, whose name it then shows to its user. */
+export async function isEnteredByHidingLink(place: string): Promise<boolean> {
+  const shown = resolve(process.env['PWD'] ?? place)
+  return (await realpath(shown).catch(() => undefined)) === place && (await hidesByLink(shown, place))
 }
 
 /** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */
