@@ -93,6 +93,14 @@ it('nor a hidden folder to which a link in the place of its files leads', async 
   await expect(sent).rejects.toThrow('by a link')
 })
 
+it('nor a hidden file as the schema of an app', async () => {
+  const manifest = { name: 'theirs', version: '1.0', type: 'app', platform: 'python-wasm' }
+  const dir = await folder({ 'manifest.json': manifest, 'app/main.py': '', '.auth.json': { token: 'key' } })
+  await symlink('.auth.json', join(dir, 'schema.json'))
+  const sent = sentBlock({ isElsewhere: true } as ApiClient, await readBlock(dir), { trust: 'open', withHidden: false })
+  await expect(sent).rejects.toThrow('by a link')
+})
+
 it('nor an image that map makes of such a folder', async () => {
   const image = join(await folder(), 'tools')
   await symlink(await folder(), image)

@@ -71,8 +71,10 @@ export async function sentBlock(
   folder: BlockFolder,
   { trust, withHidden }: Omit<SendOptions, 'input'>
 ): Promise<{ readonly sent: BlockFolder; readonly leftOut: readonly FileRef[] }> {
+  // nearly any JSON passes for a schema, also one with keys
+  const parts = ['app', ...(folder.block.paramsSchema === undefined ? [] : ['schema.json'])]
   // workers get no engine, but a coordinator of others does
-  for (const named of [folder.dir, join(folder.dir, 'app')])
+  for (const named of [folder.dir, ...parts.map(part => join(folder.dir, part))])
     await checkNoLink(client, named, folder.block.manifest.type === 'app' ? trust : 'local')
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
