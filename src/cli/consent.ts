@@ -373,10 +373,15 @@ export async function obeyedByNightshift(folder: string): Promise<(file: string)
     return (
       [...parts.values()].some(isRun => isRun(file)) ||
       own.some(path => mayContain(path, file)) ||
-      // the settings of a worker can name a program
-      existsSync(join(dirname(file), 'identity.key'))
+      isOfNode(dirname(file), folder)
     )
   }
+}
+
+/** The settings of a worker can name a program, and a database says whose machines are this user's own. */
+function isOfNode(place: string, top: string): boolean {
+  if (existsSync(join(place, 'identity.key'))) return true
+  return place !== top && folderContains(top, place) && isOfNode(dirname(place), top)
 }
 
 /** Whether a folder or file needs no question, and what decides how long a yes to it lasts. */

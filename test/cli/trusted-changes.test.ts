@@ -64,6 +64,7 @@ it.each([
   'named/tools/deps.in',
   'nightly.json',
   'worker/owner.json',
+  'worker/state/CURRENT',
   'data/worker/owner.json',
   'data/coordinator/api.json',
   'cluster/coordinator/api.json',
