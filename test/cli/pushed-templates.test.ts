@@ -90,14 +90,14 @@ it('an engine that comes with an app takes the name of another block only from a
 it('a folder does not have the name of another app by a link that the shell has entered', async () => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   await push(await folder(block('taxes', '1.0')))
-  const dir = await folder(block('taxes', '9.0', '.x/taxes/'))
-  await symlink('.x/taxes', join(dir, 'hello'))
+  const dir = await folder(block('taxes', '9.0', 'x/taxes/'))
+  await symlink('x/taxes', join(dir, 'hello'))
   const before = process.cwd()
   onTestFinished(() => process.chdir(before))
   process.chdir(join(dir, 'hello'))
   vi.stubEnv('PWD', join(dir, 'hello'))
   expect(await push('.')).toBe(1)
-  vi.stubEnv('PWD', join(dir, '.x/taxes'))
+  vi.stubEnv('PWD', join(dir, 'x/taxes'))
   expect(await push('.')).toBe(0)
 })
 
