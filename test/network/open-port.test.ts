@@ -16,9 +16,10 @@ function coordinator() {
     getConnections: () => all.filter(({ status }) => status === 'open'),
     services: { own: { listening: () => listening } }
   })
+  const policy = new DialPolicy(false, () => ({ eth: [{ address: '11.22.33.2' }] }) as never)
   const { hostOf } = keepStrangersDirect({
     node: node as never,
-    policy: new DialPolicy(false, () => ({ eth: [{ address: '11.22.33.2' }] }) as never),
+    policy,
     isNamed: peer => peer === 'own',
     log: createLogger('silent')
   })
@@ -29,7 +30,7 @@ function coordinator() {
     node.dispatchEvent(new CustomEvent('connection:open', { detail }))
     return detail
   }
-  return { connect, listening, hostOf: (connection: object) => hostOf(connection as never) }
+  return { connect, listening, policy, hostOf: (connection: object) => hostOf(connection as never) }
 }
 
 it('strangers come through relays only until somebody has dialled from the internet', () => {
@@ -58,6 +59,20 @@ it('a stranger that the coordinator has dialled is no second host beside its oth
   expect([dialled, ...others].map(hostOf)).toEqual(['relayed', 'relayed', '11.22.33.66', '10.0.0.3'])
   expect([connect(DIRECT), connect(DIRECT, 'outbound')].map(hostOf)).toEqual(['11.22.33.66', '11.22.33.66'])
   expect(dialled.status).toBe('aborted')
+})
+
+it('nor by IPv6, where the coordinator listens on IPv4 alone', () => {
+  const { connect, hostOf, listening, policy } = coordinator()
+  const other = '/ip6/2a00:1:2:3::4/tcp/1'
+  const isDialled = (address: string): boolean => policy.takeDial(multiaddr(address), performance.now())
+  // behind a router it may need a relay there
+  expect(isDialled(other)).toBe(true)
+  const late = connect(other, 'outbound')
+  connect(DIRECT)
+  expect([other, DIRECT].map(isDialled)).toEqual([false, true])
+  expect([hostOf(late), late.status]).toEqual(['relayed', 'aborted'])
+  listening.push('/ip6/2a00:9::2/tcp/4600')
+  expect([isDialled(other), hostOf(connect(other, 'outbound'))]).toEqual([true, '2a00:1:2::/48'])
 })
 
 it('a worker that was dialled by a name counts as the host that has answered', () => {

@@ -24,6 +24,8 @@ const RELAYED_DIALS = { perSecond: 1, atOnce: 16 } as const
  * announced. It dials no names from strangers either: a name can stand for any address.
  */
 export class DialPolicy {
+  /** whether an address is of use to dial at the moment; those that the owner named always are */
+  isOfUse: (address: Multiaddr) => boolean = () => true
   readonly #local: boolean
   readonly #interfaces: typeof networkInterfaces
   readonly #owners = new Set<string>()
@@ -85,6 +87,7 @@ export class DialPolicy {
    */
   takeDial(address: Multiaddr, now: number): boolean {
     if (this.#local) return true
+    if (!this.isOfUse(address)) return false
     if (isRelayed(address)) return this.#relayedDials.of(hostAt(address), now).tryTake(now)
     return endpointOf(address) !== undefined && this.#dials.of(hostAt(address), now).tryTake(now)
   }

@@ -1,4 +1,5 @@
 import type { Connection } from '@libp2p/interface'
+import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Logger } from '../../util/logger.ts'
 import { isRelayed, publicNetwork, reachedAt, RELAYED_HOST, workerHost } from '../addresses.ts'
 import type { DialPolicy } from './dial-policy.ts'
@@ -35,6 +36,10 @@ export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit
     const now = own()
     return openAt?.every(address => now.includes(address)) === true || node.getConnections().some(isFromOutside)
   }
+  // a stranger that dials by IPv4 could have another key dialled by IPv6, and nothing ties the two together
+  const isSecondWay = (address: Multiaddr): boolean =>
+    !own().some(mine => mine.startsWith(`/${address.getComponents()[0]?.name ?? ''}/`)) && isOpen()
+  policy.isOfUse = address => !isSecondWay(address)
   const onOpen = ({ detail }: CustomEvent<Connection>): void => {
     if (isFromOutside(detail)) openAt = own()
     else if (!isRelayed(detail.remoteAddr) || !isOpen()) return
@@ -52,7 +57,9 @@ export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit
     const { direction, remotePeer } = connection
     const address = reachedAt(connection)
     const isDialled = direction === 'outbound' && publicNetwork(address) !== undefined
-    if (!isDialled || isNamed(remotePeer.toString()) || isOpen()) return workerHost(address)
+    if (!isDialled || isNamed(remotePeer.toString())) return workerHost(address)
+    if (isSecondWay(address)) connection.abort(new Error('strangers have to dial this coordinator where it listens'))
+    else if (isOpen()) return workerHost(address)
     // any stranger can have itself dialled for the DHT, and would confirm what its other keys bring through a relay
     asRelayed.add(connection)
     return RELAYED_HOST
