@@ -86,6 +86,22 @@ describe('a stranger that serves as a relay', () => {
     expect(await answer).toBeUndefined()
   })
 
+  // each link of such a chain would stay as the relay of the next, beyond all bounds on connections
+  it('is asked for no connection through another relay, although it has dialled the node as well', async () => {
+    const [peer, first, second] = [await rawPeer(), await rawPeer({ serveRelay: true }), await rawPeer()]
+    const asked = vi.fn((stream: Stream) => stream.abort(new Error('no')))
+    await second.node.handle(RELAY_V2_HOP_CODEC, asked, { runOnLimitedConnection: true })
+    await listenAt(second, first)
+    const relayed = await peer.node.dial(multiaddr(`${addressOf(first)}/p2p-circuit/p2p/${second.peerId}`))
+    // as a relay that names no limits
+    relayed.limits = undefined
+    await second.node.dial(peer.node.getMultiaddrs(), { force: true })
+    await until(() => peer.node.getConnections(second.node.peerId).length === 2)
+    const far = multiaddr(`${addressOf(second)}/p2p-circuit/p2p/${(await rawPeer()).peerId}`)
+    await expect(peer.node.dial(far)).rejects.toThrow()
+    expect(asked).not.toHaveBeenCalled()
+  })
+
   it('has no question to another relay forgotten by a late answer', async () => {
     const [peer, honest] = [await rawPeer(), await rawPeer({ serveRelay: true })]
     const asked = Promise.withResolvers<Stream>()

@@ -210,6 +210,9 @@ export class RelayTransport {
       const through = multiaddr(`${withId(remoteAddr, remotePeer)}/p2p-circuit${peer}`)
       // libp2p dials a neighbour in the DHT again as soon as it hangs up, and each time costs a handshake
       await this.#countDial(through, options)
+      // libp2p takes the oldest connection to the relay: on relayed ones a stranger could build chains without end
+      const [oldest] = components.connectionManager.getConnections(remotePeer)
+      if (oldest === undefined || isRelayed(oldest.remoteAddr)) throw new Error('the relay is behind another')
       if (isToldDial(options)) return await dial(through, options)
       return await this.#asStranger(remotePeer.toString(), async () => await dial(through, options))
     }
