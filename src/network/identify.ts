@@ -6,7 +6,7 @@ import {
   identifyPush,
   type IdentifyPushComponents
 } from '@libp2p/identify'
-import type { IdentifyResult, StreamHandler } from '@libp2p/interface'
+import type { IdentifyResult, Peer, StreamHandler } from '@libp2p/interface'
 import { TokenBucket } from '../util/token-bucket.ts'
 import { hostAt, HostRates } from './limits/host-rates.ts'
 
@@ -24,6 +24,11 @@ export function identifyService(components: IdentifyComponents): Identify {
   }
   // libp2p would keep addresses that strangers say are this node's: it would ask others to dial them, not its own
   return Object.assign(identify()(components), { maybeAddObservedAddress: () => undefined })
+}
+
+/** Only nodes that take part in the directory speak this protocol. One with `--no-dht` does not want to be found. */
+export function isListed({ protocols }: Peer): boolean {
+  return protocols.includes('/ipfs/id/push/1.0.0')
 }
 
 /** Of the nodes of one host. Each takes ten milliseconds and more, and a node has a few when it starts. */

@@ -107,6 +107,18 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     await until(() => stream.status === 'reset', 5000)
   })
 
+  it('nor learn there where a node is that keeps out of it, by asking for its id', async () => {
+    const [server, asker] = [await dhtServer(), await rawPeer()]
+    const [listed, unlisted] = [await dhtServer(), await rawPeer()]
+    const heard = new Set<string>()
+    server.node.addEventListener('peer:identify', ({ detail }) => heard.add(detail.peerId.toString()))
+    for (const { node } of [listed, unlisted]) await server.node.dial(node.getMultiaddrs())
+    await until(() => heard.size === 2)
+    const isNamed = async (peer: RawPeer): Promise<boolean> =>
+      await answerNames(await askDht(server, asker, question(FIND_NODE, peer.node.peerId.toMultihash().bytes)), peer)
+    expect([await isNamed(listed), await isNamed(unlisted)]).toEqual([true, false])
+  })
+
   it('by an answer of the DHT that names thousands of peers', async () => {
     const [node, peer] = [await dhtServer(), await rawPeer()]
     const answer = async (count: number): Promise<string | undefined> => {

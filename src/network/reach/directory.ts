@@ -1,4 +1,12 @@
-import type { Libp2p, PeerId, PeerInfo, Stream, StreamHandler } from '@libp2p/interface'
+import {
+  type Libp2p,
+  NotFoundError,
+  type Peer,
+  type PeerId,
+  type PeerInfo,
+  type Stream,
+  type StreamHandler
+} from '@libp2p/interface'
 import { type KadDHT, kadDHT, type KadDHTComponents, removePrivateAddressesMapper } from '@libp2p/kad-dht'
 import type { Datastore, Pair, Query } from 'interface-datastore'
 import { CID } from 'multiformats/cid'
@@ -8,6 +16,7 @@ import { errorMessage } from '../../model/errors.ts'
 import type { Random } from '../../model/services.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
+import { isListed } from '../identify.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
 import { isOfKey } from '../limits/library-bounds.ts'
 import { PeerFault } from '../peer-faults.ts'
@@ -233,6 +242,7 @@ interface Internals {
     _writeReadMessage: (stream: Stream, question: unknown, options: object) => Promise<Answered>
     readonly safeDispatchEvent: (name: 'peer', event: { readonly detail: PeerInfo }) => boolean
   }
+  readonly peerRouting: { getClosestPeersOffline: (...about: unknown[]) => Promise<PeerInfo[]> }
   readonly providers: {
     readonly datastore: Datastore
     loadProviders: (...about: unknown[]) => Promise<unknown>
@@ -246,7 +256,7 @@ interface Internals {
  */
 function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTComponents, local: boolean): KadDHT {
   const [questions, named] = [new HostRates(QUESTIONS, { local }), new HostRates(NAMED, { local })]
-  const { rpc, network, providers } = dht as KadDHT & Internals
+  const { rpc, network, peerRouting, providers } = dht as KadDHT & Internals
   const serve = rpc.onIncomingStream
   rpc.onIncomingStream = async (stream, connection) => {
     const now = performance.now()
@@ -306,6 +316,14 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
   // libp2p would search for each peer that a stranger makes up, and so ask that stranger for more of them without end
   const findPeer = dht.findPeer.bind(dht)
   dht.findPeer = (peer, options) => findPeer(peer, { ...options, useNetwork: false })
+  // libp2p would tell where any peer is that this node knows, also one that does not want to be found
+  const get = async (id: PeerId): Promise<Peer & PeerInfo> => {
+    const peer = await peerStore.get(id)
+    if (!isListed(peer)) throw new NotFoundError()
+    return { ...peer, multiaddrs: peer.addresses.map(({ multiaddr }) => multiaddr) }
+  }
+  const ofListed: unknown = Object.create(peerRouting, { components: { value: { peerStore: { get, getInfo: get } } } })
+  peerRouting.getClosestPeersOffline = peerRouting.getClosestPeersOffline.bind(ofListed)
   const { datastore } = providers
   // libp2p would read all of them, which takes a tenth of a second when strangers have filled the records
   const query = async function* (about: Query): AsyncGenerator<Pair> {

@@ -8,6 +8,7 @@ import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
+import { isListed } from '../identify.ts'
 import type { DialPolicy } from '../limits/dial-policy.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
 import { answerQuestions, askPeer } from '../questions.ts'
@@ -127,13 +128,10 @@ export class PeerExchange {
   }
 }
 
-/** Only nodes that take part in the directory speak this. One with `--no-dht` does not want to be found. */
-const OF_LISTED = '/ipfs/id/push/1.0.0'
-
 async function signedRecordOf({ peerStore }: Libp2p, peer: PeerId): Promise<string | undefined> {
   // it may be forgotten
   const known = await peerStore.get(peer).catch(() => undefined)
-  const record = known?.protocols.includes(OF_LISTED) === true ? known.peerRecordEnvelope : undefined
+  const record = known !== undefined && isListed(known) ? known.peerRecordEnvelope : undefined
   return record === undefined || record.length > RECORD_BYTES ? undefined : Buffer.from(record).toString('base64')
 }
 
