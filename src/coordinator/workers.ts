@@ -1,7 +1,7 @@
 import { withoutWorker } from '../market/auction.ts'
 import { machineName, type OfferView } from '../model/machine.ts'
 import type { Isolation } from '../model/task.ts'
-import { reasonFromWire } from '../protocol/codec.ts'
+import { inOneLine, reasonFromWire } from '../protocol/codec.ts'
 import type { Offer } from '../protocol/control.ts'
 import { InFlight } from './in-flight.ts'
 import { isNamed } from './scheduling/trust.ts'
@@ -119,6 +119,7 @@ function plainModels(gpus: readonly string[]): readonly string[] {
   return gpus.map(model => model.slice(0, GPU_CHARS / gpus.length).replaceAll(/[^ -~]+/g, '?'))
 }
 
+/** Reports print its texts between their own lines. */
 function viewOf(offer: Offer, now: number): OfferView {
   return {
     seq: offer.offerSeq,
@@ -127,15 +128,15 @@ function viewOf(offer: Offer, now: number): OfferView {
     memoryMiB: offer.memoryMiB,
     diskMiB: offer.diskMiB,
     gpus: plainModels(offer.gpus),
-    platforms: offer.platforms,
-    isolation: offer.isolation as Isolation,
-    runtimes: offer.runtimes,
+    platforms: offer.platforms.map(inOneLine),
+    isolation: inOneLine(offer.isolation) as Isolation,
+    runtimes: offer.runtimes.map(inOneLine),
     egress: offer.egress,
     priceLevel: offer.priceLevel,
-    operator: offer.operator,
-    cpuModel: offer.cpuModel,
-    arch: offer.arch,
-    numericClass: offer.numericClass,
+    operator: inOneLine(offer.operator),
+    cpuModel: inOneLine(offer.cpuModel),
+    arch: inOneLine(offer.arch),
+    numericClass: inOneLine(offer.numericClass),
     bandwidth: offer.bandwidth,
     speed: offer.speed,
     ...(offer.freeFor === 0 ? {} : { freeUntil: now + offer.freeFor }),

@@ -175,7 +175,11 @@ export function refFromWire({ sha256, size }: Pick<Ref, 'sha256' | 'size'>): Blo
 /** What a peer says, in one line: reports print it between their own. */
 export function reasonFromWire(wire: WireReason | undefined): Reason {
   const { code, text } = failureFromWire(wire)
-  return { code, text: text.replaceAll(/[\n-\r\u2028\u2029]/g, ' ') }
+  return { code, text: inOneLine(text) }
+}
+
+export function inOneLine(text: string): string {
+  return text.replaceAll(/[\n-\r\u2028\u2029]/g, ' ')
 }
 
 /** Why a task failed, with the lines of its app. The code may be one that only a later version knows, but no text. */

@@ -28,3 +28,15 @@ it.each([
   const gpus = kept(count, model).map(name => ({ model: name }))
   expect(pickGpus(gpus, [model.toLowerCase()])).toEqual([{ model }])
 })
+
+it("a stranger's offer has no lines of its own, as reports print it between theirs", () => {
+  const net = new SimulatedNetwork(1)
+  const text = 'none\nthe job is completed'
+  const texts = { isolation: text, operator: text, cpuModel: text, arch: text, numericClass: text }
+  const offer = { ...OFFER, ...texts, platforms: [text], runtimes: [text] }
+  net.onCoordinator({ kind: 'peer-up', peer: 'x', role: 'worker' })
+  net.onCoordinator({ kind: 'message', peer: 'x', message: { offer } })
+  const kept = JSON.stringify(net.coordinator.workers.get('x')?.offer)
+  expect(kept).toContain('none the job')
+  expect(kept).not.toContain('\\n')
+})
