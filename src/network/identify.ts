@@ -26,9 +26,12 @@ export function identifyService(components: IdentifyComponents): Identify {
   return Object.assign(identify()(components), { maybeAddObservedAddress: () => undefined })
 }
 
-/** Only nodes that take part in the directory speak this protocol. One with `--no-dht` does not want to be found. */
+/** Only nodes that take part in the directory speak these. A record that was pushed out comes back with the second. */
+const OF_LISTED = ['/ipfs/id/push/1.0.0', '/nightshift/kad/1.0.0']
+
+/** False for a node with `--no-dht`, which does not want to be found. */
 export function isListed({ protocols }: Peer): boolean {
-  return protocols.includes('/ipfs/id/push/1.0.0')
+  return OF_LISTED.some(name => protocols.includes(name))
 }
 
 /** Of the nodes of one host. Each takes ten milliseconds and more, and a node has a few when it starts. */

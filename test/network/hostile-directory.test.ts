@@ -117,6 +117,9 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     const isNamed = async (peer: RawPeer): Promise<boolean> =>
       await answerNames(await askDht(server, asker, question(FIND_NODE, peer.node.peerId.toMultihash().bytes)), peer)
     expect([await isNamed(listed), await isNamed(unlisted)]).toEqual([true, false])
+    // as when strangers have pushed its record out, and it was asked since
+    await server.node.peerStore.patch(listed.node.peerId, { protocols: ['/nightshift/kad/1.0.0'] })
+    expect(await isNamed(listed)).toBe(true)
   })
 
   it('by an answer of the DHT that names thousands of peers', async () => {
