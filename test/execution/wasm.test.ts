@@ -189,6 +189,16 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(outcome).toMatchObject({ code: 'MEMORY_EXCEEDED', usage: { wallMs: 0 } })
   })
 
+  // else another app could keep the node busy just then, and this one take gigabytes meanwhile
+  it('gives a runner that starts no task before its memory is watched', async () => {
+    const [holdTo, send] = [vi.spyOn(RunnerProcess.prototype, 'holdTo'), vi.spyOn(RunnerProcess.prototype, 'send')]
+    onTestFinished(() => void vi.restoreAllMocks())
+    const fresh = await createWasmExecutor({ slots: 1, isolation })
+    onTestFinished(async () => await fresh.close())
+    expect((await run(fresh, wasmTask(copy))).outcome).toMatchObject({ ok: true })
+    expect(holdTo).toHaveBeenCalledBefore(send)
+  })
+
   it.each(['another app', 'the same app'])('counts no memory that %s had before a task', async before => {
     const count = (most: number, body = ''): string =>
       `(local i32) (loop $l ${body} (br_if $l (i32.lt_u (local.tee 0 ` +

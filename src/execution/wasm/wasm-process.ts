@@ -42,6 +42,8 @@ export class WasmProcess {
   readonly #onFree: () => void
   readonly #onGone: (unstarted: readonly QueuedTask[], error: Error | undefined) => void
   readonly #active: Active[] = []
+  /** until the runner is seen ready: it would begin with what is in its pipe, also while no watch is on it yet */
+  readonly #unsent: (() => void)[] = []
   /** size of the bundle, once the runner has it */
   #bundleBytes: number | undefined
   /** what it had in memory after its last task, bytes */
@@ -88,11 +90,15 @@ export class WasmProcess {
     if (this.#active.length === 0) this.#runner.thaw()
     this.#active.push(active)
     void session.outcome.then(queued.resolve)
-    session.send({ header, contents }, () => {
-      active.isSent = true
+    const send = (): void => {
       this.#startFirst()
-    })
-    this.#startFirst()
+      session.send({ header, contents }, () => {
+        active.isSent = true
+        this.#startFirst()
+      })
+    }
+    if (this.#isReady) send()
+    else this.#unsent.push(send)
   }
 
   async close(): Promise<void> {
@@ -104,7 +110,7 @@ export class WasmProcess {
 
   #startFirst(): void {
     const first = this.#active[0]
-    if (first === undefined || !this.#isReady) return
+    if (first === undefined) return
     // a large input takes seconds, in which V8 goes on compiling for the task before
     first.session.watchMemory()
     if (first.isSent) first.session.start()
@@ -114,7 +120,7 @@ export class WasmProcess {
     if (!this.#isReady) {
       if (kind !== FRAME.ready) return this.#runner.kill()
       this.#isReady = true
-      this.#startFirst()
+      for (const send of this.#unsent.splice(0)) send()
       return
     }
     const first = this.#active[0]
