@@ -7,6 +7,7 @@ import type { ProgramEnd } from '../../src/execution/programs/program-outcome.ts
 import { runProgram } from '../../src/execution/programs/program-run.ts'
 import { createPythonWasmExecutor } from '../../src/execution/python/python-executor.ts'
 import { RunClock } from '../../src/execution/run-watch.ts'
+import { RunnerProcess } from '../../src/execution/sandbox/runner-process.ts'
 import type { Executor, RunGate } from '../../src/model/task.ts'
 import { createWasmExecutor } from '../../src/execution/wasm/wasm-executor.ts'
 import { cacheDir, MIB, pythonTask, run as runTask, wasmTask } from './support/tasks.ts'
@@ -250,6 +251,18 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
     } finally {
       await executor.close()
     }
+  })
+
+  it('end where they have taken much memory until then, as a busy node stops them late', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    onTestFinished(async () => await executor.close())
+    onTestFinished(() => void vi.restoreAllMocks())
+    vi.spyOn(RunnerProcess.prototype, 'freeze').mockImplementation(() => {
+      vi.spyOn(RunnerProcess.prototype, 'residentBytes').mockReturnValue(2048 * MIB)
+      return true
+    })
+    await executor.selfTest(new AbortController().signal)
+    await vi.waitFor(() => expect(runners('wasm-runner')).toEqual([]), { timeout: 5000 })
   })
 
   it('keep little memory together, as no task is charged for it', async () => {

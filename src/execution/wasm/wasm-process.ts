@@ -127,16 +127,28 @@ export class WasmProcess {
     if (first === undefined) return this.#runner.kill()
     if (!first.session.onFrame(kind, payload) || this.#runner.isKilled) return
     this.#active.shift()
-    this.memoryBytes = this.#runner.residentBytes() ?? 0
-    this.#isRetired = this.memoryBytes > MOST_LEFT_BYTES + (this.#bundleBytes ?? 0)
-    if (this.#isRetired) this.#runner.kill()
-    // V8 goes on compiling when a task has ended, and a small module can have that take all memory, with no watch on it
-    else if (this.#active.length === 0) this.#idle = setTimeout(() => this.#runner.freeze(), IDLE_MS)
-    else this.#startFirst()
+    this.#retireIfLarge()
+    if (!this.#isRetired) {
+      if (this.#active.length === 0) this.#idle = setTimeout(() => this.#rest(), IDLE_MS)
+      else this.#startFirst()
+    }
     void first.session.finish().then(({ usage }) => {
       this.#averageMs = Number.isFinite(this.#averageMs) ? this.#averageMs * 0.8 + usage.wallMs * 0.2 : usage.wallMs
       this.#onFree()
     })
+  }
+
+  /** V8 goes on compiling when a task has ended, and a small module can have that take all memory. */
+  #rest(): void {
+    this.#runner.freeze()
+    // a busy node comes here seconds late, and what was taken until then would stay
+    this.#retireIfLarge()
+  }
+
+  #retireIfLarge(): void {
+    this.memoryBytes = this.#runner.residentBytes() ?? 0
+    this.#isRetired ||= this.memoryBytes > MOST_LEFT_BYTES + (this.#bundleBytes ?? 0)
+    if (this.#isRetired) this.#runner.kill()
   }
 
   #onExit(exit: RunnerExit): void {
