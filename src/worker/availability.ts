@@ -1,7 +1,7 @@
 import { StoredValue } from '../kernel/collection.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import { countsOf } from '../util/counts.ts'
-import { type FinishedAttempt, isFinished, type LeasedTask, localKey, removeAttempt } from './attempts.ts'
+import { cancelTask, type FinishedAttempt, isFinished, type LeasedTask, localKey, removeAttempt } from './attempts.ts'
 import { sendOffers } from './bidding.ts'
 import { greetAfterRejection, rejectCoordinator } from './coordinator-session.ts'
 import { countLoss } from './credit.ts'
@@ -53,6 +53,7 @@ function freeDisk(turn: WorkerTurn): void {
   if (owner.rules === undefined) return
   const room = owner.rules.diskGib * 1024 ** 3
   if (room - owner.seen.diskBytes >= room * LAST_PART) return
+  giveUpContent(turn, owner.seen.diskBytes >= room ? 0 : OLD_MS)
   const results = [...attempts.values()]
     .filter(isFinished)
     .filter(it => it.charged !== it.coordinator && turn.now - it.finishedAtMs >= OLD_MS)
@@ -68,6 +69,22 @@ function freeDisk(turn: WorkerTurn): void {
     kept -= bytesOf(result)
     countLoss(turn, result)
     removeAttempt(turn, localKey(result.coordinator, result.id), result)
+  }
+}
+
+/**
+ * Gives tasks of strangers back whose content has been on its way for so long. The shares of several hosts can add up
+ * to more than there is, and their last byte may never come. Containers go on: an image takes room twice meanwhile.
+ */
+function giveUpContent(turn: WorkerTurn, afterMs: number): void {
+  for (const [key, attempt] of turn.state.attempts.unfinished) {
+    const { coordinator, charged, announced, id } = attempt
+    if (charged === coordinator || announced.platform === 'docker' || attempt.state !== 'RUNNING') continue
+    if (attempt.awaitsContent !== true || turn.now - attempt.begunAtMs < afterMs) continue
+    cancelTask(turn, key, attempt)
+    removeAttempt(turn, key, attempt)
+    const why = reason('BUSY', 'the disk space here is used up, and its content has not come yet')
+    turn.send(coordinator, { decline: { attempt: id, reason: why } })
   }
 }
 

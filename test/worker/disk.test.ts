@@ -1,5 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { boundsOf } from '../../src/worker/leases.ts'
+import { NOTHING_SEEN } from '../../src/worker/owner/allowance.ts'
+import { rulesOf } from '../../src/worker/owner/settings.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
 describe('the disk a worker lends', () => {
@@ -28,6 +30,28 @@ describe('the disk a worker lends', () => {
       bytes += outputBytes
     }
     expect(bytes / 1024 ** 2).toBeLessThan(2 * diskMiB)
+  })
+})
+
+describe('content whose last byte does not come', () => {
+  it.each([
+    ['goes at once when the disk space is used up', 10, 0, 1],
+    ['stays for a while when it is nearly used up', 9, 590_000, 3],
+    ['goes after ten minutes then', 9, 600_000, 1],
+    ['stays while there is room', 8, 600_000, 3]
+  ])('of strangers %s', (_, gib, afterMs, left) => {
+    const bench = new Bench()
+    for (const host of [undefined, '192.0.2.1', '192.0.2.2']) {
+      bench.peer = host === undefined ? 'no stranger' : `at ${host}`
+      bench.meet(0, '', host)
+      expect(bench.lease(0, 1n, 3000 * 1024 ** 2)?.decline).toBeUndefined()
+      bench.turn({ kind: 'content-late', key: `${bench.peer}/${JOB}/0/1`, isLate: true })
+    }
+    bench.now += afterMs
+    const seen = { ...NOTHING_SEEN, diskBytes: gib * 1024 ** 3 }
+    bench.turn({ kind: 'owner', news: { rules: rulesOf({ profile: 'always' }), seen } })
+    expect([bench.state.attempts.size, bench.state.cancelled.size]).toEqual([left, 3 - left])
+    expect(bench.state.attempts.has(`no stranger/${JOB}/0/1`)).toBe(true)
   })
 })
 
