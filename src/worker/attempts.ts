@@ -35,6 +35,8 @@ export interface LeasedTask {
   readonly isExtra?: true
   /** what the job was announced to need: its task may use nothing else */
   readonly announced: Announced
+  /** the name under which its app was announced */
+  readonly app?: string
   /** whom its machine time is charged to, see `chargedFor` */
   readonly charged: string
   /** the coordinator believes this worker: the result goes there without a commitment before */
@@ -56,7 +58,7 @@ export interface StartedAttempt extends LeasedTask {
 }
 
 /** It has a result, which is kept until the coordinator pays or rejects it. An accepted one waits for its receipt. */
-export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'announced' | 'showAtOnce'> {
+export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'announced' | 'app' | 'showAtOnce'> {
   /** pay for the time it took; once it is accepted, what the coordinator owes for it */
   price: bigint
   state: 'COMMITTED' | 'REVEALED' | 'ACCEPTED'

@@ -168,10 +168,8 @@ function applyCoordinatorLists(turn: WorkerTurn): void {
     else if (why === undefined && view.rejection?.code === 'OWNER_DENIES') greetAfterRejection(turn, view)
   }
   // also those of a coordinator that is away, and those of an app that is denied now
-  const whyNot = ({ coordinator, id }: LeasedTask): Reason | undefined => {
-    const app = turn.state.coordinators.get(coordinator)?.bids.get(id.jobId)?.announce.appName
-    return coordinatorDenied(turn.state, coordinator) ?? (app === undefined ? undefined : appDenied(turn.state, app))
-  }
+  const whyNot = ({ coordinator, app }: LeasedTask): Reason | undefined =>
+    coordinatorDenied(turn.state, coordinator) ?? (app === undefined ? undefined : appDenied(turn.state, app))
   giveBackQueued(turn, whyNot)
   withdrawWaiting(turn, whyNot)
 }

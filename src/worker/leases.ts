@@ -59,6 +59,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       ...(member === undefined ? {} : { member }),
       ...(isExtra ? { isExtra } : {}),
       announced: announcedNeeds(state, peer, id.jobId),
+      ...(bid === undefined ? {} : { app: bid.announce.appName }),
       charged,
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),
       state: 'QUEUED'

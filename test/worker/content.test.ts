@@ -378,6 +378,21 @@ describe('tasks that a sandbox has in advance', () => {
     expect([...state.attempts.values()].map(({ id }) => id.chunk)).toEqual([0, 1])
   })
 
+  it('are given back when their app is denied and the bid for it is gone', async () => {
+    const worker = await busyWorker()
+    const { stores, state } = worker
+    for (const chunk of [0, 1, 2]) {
+      await worker.turn(leaseOf(await stores.attempt(chunk, await stores.spec())))
+      await vi.waitFor(() => expect(stores.tasks).toHaveLength(chunk + 1))
+    }
+    const withdraw = vi.spyOn(stores.runner, 'withdraw')
+    await worker.turn({ kind: 'peer-down', peer: PEER })
+    await worker.turn({ kind: 'owner', news: { rules: rules({ apps: { deny: ['*'] } }) } })
+    expect(withdraw).toHaveBeenCalled()
+    await worker.taskDone()
+    expect(state.attempts.size).toBe(2)
+  })
+
   it('do not begin for a coordinator that has kept their input back until it was denied', async () => {
     const worker = await busyWorker()
     const { stores } = worker
