@@ -28,6 +28,11 @@ const LOOKS = { input: 2, battery: 10, disk: 60 } as const
  * lent, and by this part of that at least.
  */
 const DISK_STEP = 1 / 8
+/**
+ * While a measuring takes more looks than this, all that the disk has lost since the last one counts as this node's. A
+ * stranger can draw it out for minutes by many files and a full line, and fill the disk meanwhile.
+ */
+const PATIENT_LOOKS = 3
 
 export interface OwnerOptions {
   /** settings; default `owner.json` in the data folder. It need not exist */
@@ -132,6 +137,9 @@ export class OwnerWatch {
   #lentBytes = Infinity
   /** when the last measuring began */
   #freeBytes = 0
+  #beganAtLook = 0
+  /** when the last measuring began that has ended; 0 before the first */
+  #countedFreeBytes = 0
 
   private constructor(watched: Watched, traffic: TrafficBook) {
     this.#watched = watched
@@ -199,7 +207,7 @@ export class OwnerWatch {
     this.#traffic.count(this.#watched.traffic(), now)
     const inputIdleMs = look % LOOKS.input === 0 ? await this.#inputIdle(now) : before
     const step = Math.max(this.#lentBytes - this.#seen.diskBytes, this.#lentBytes * DISK_STEP)
-    if (look % LOOKS.disk === 0 || Math.abs(free - this.#freeBytes) > step) this.#measure(free)
+    if (look % LOOKS.disk === 0 || Math.abs(free - this.#freeBytes) > step) this.#measure(free, look)
     this.#seen = {
       ...(inputIdleMs === undefined ? {} : { inputIdleMs }),
       otherLoad: this.#cpu.otherLoad(),
@@ -208,16 +216,20 @@ export class OwnerWatch {
       // read last: a measuring may have ended meanwhile
       diskBytes: this.#seen.diskBytes
     }
-    this.#watched.post({ seen: { ...this.#seen, ...(await this.#simulated()) } })
+    const isLate = this.#measuring !== undefined && look - this.#beganAtLook >= PATIENT_LOOKS
+    const diskBytes = this.#seen.diskBytes + (isLate ? Math.max(0, this.#countedFreeBytes - free) : 0)
+    this.#watched.post({ seen: { ...this.#seen, diskBytes, ...(await this.#simulated()) } })
   }
 
   /** Walking through all files takes a while; the last figure counts meanwhile. */
-  #measure(free: number): void {
+  #measure(free: number, look: number): void {
     if (this.#measuring !== undefined) return
     const { dataDir } = this.#watched
     this.#freeBytes = free
+    this.#beganAtLook = look
     this.#measuring = folderSize(dataDir, foldersOfStrangers(dataDir), this.#stop.signal)
       .then(bytes => {
+        this.#countedFreeBytes = free
         this.#seen = { ...this.#seen, diskBytes: bytes + this.#watched.containersBytes() }
       })
       .catch((error: unknown) => {

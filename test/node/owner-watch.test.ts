@@ -1,8 +1,11 @@
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { mkdir, readFile, rmdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
+import * as usage from '../../src/hardware/usage.ts'
 import { ownerFile, OwnerWatch, readOwnerSettings, writeOwnerSettings } from '../../src/node/owner-watch.ts'
+import * as disk from '../../src/util/files/disk-reserve.ts'
 import { folder } from '../support/folder.ts'
 
 test('traffic is kept again after a write of it has failed, as on a full disk', async () => {
@@ -43,3 +46,25 @@ test('the disk is measured before its minute is over when more was written than 
   await writeFile(join(dataDir, 'result'), randomBytes(40_000_000), { flush: true })
   await vi.waitFor(() => expect(diskBytes).toBeGreaterThan(110_000_000), 20_000)
 })
+
+test('what the disk loses counts while its measuring is drawn out', async () => {
+  const dataDir = await folder()
+  const free = vi.spyOn(disk, 'freeBytes').mockResolvedValue(100e9)
+  vi.spyOn(usage, 'folderSize')
+    .mockResolvedValueOnce(1e9)
+    .mockImplementation(async (_, __, signal) => await once(signal, 'abort').then(() => 0))
+  onTestFinished(() => void vi.restoreAllMocks())
+  let diskBytes = 0
+  const watch = await OwnerWatch.start({
+    dataDir,
+    settings: await readOwnerSettings(dataDir, {}),
+    traffic: () => 0,
+    containersBytes: () => 0,
+    containersCpuMs: () => 0,
+    log: { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() },
+    post: ({ seen }) => void (diskBytes = seen?.diskBytes ?? diskBytes)
+  })
+  onTestFinished(async () => await watch.close())
+  free.mockResolvedValue(80e9)
+  await vi.waitFor(() => expect(diskBytes).toBe(21e9), 20_000)
+}, 30_000)
