@@ -213,6 +213,9 @@ export class Attempts extends Map<string, WorkerAttempt> {
   readonly #awaited = new Map<string, number>()
   /** those whose result was shown by the hash of what they made, by coordinator */
   readonly #shown = new Map<string, Map<string, number>>()
+  /** finished ones by whom they are charged to and by their input, and the bytes of these inputs for each of those */
+  readonly #inputs = new Map<string, number>()
+  readonly #inputBytes = new Map<string, number>()
 
   override set(key: string, attempt: WorkerAttempt): this {
     this.#count(attempt, 1)
@@ -257,11 +260,27 @@ export class Attempts extends Map<string, WorkerAttempt> {
     return this.#shown.get(coordinator)?.has(sha256) === true
   }
 
+  /** Bytes of the inputs that stay for results which are charged alike, each once. */
+  keptInputBytes(charged: string): number {
+    return this.#inputBytes.get(charged) ?? 0
+  }
+
+  #countInput({ charged, input }: FinishedAttempt, by: 1 | -1): void {
+    const key = `${charged} ${sizedKey(input)}`
+    const wasKept = this.#inputs.has(key)
+    add(this.#inputs, [input], by, () => key)
+    if (wasKept === this.#inputs.has(key)) return
+    const bytes = this.keptInputBytes(charged) + by * input.size
+    if (bytes > 0) this.#inputBytes.set(charged, bytes)
+    else this.#inputBytes.delete(charged)
+  }
+
   #count(attempt: WorkerAttempt | undefined, by: 1 | -1): void {
     if (attempt === undefined) return
     this.#sum(attempt, by)
     if (!isFinished(attempt)) return add(this.#awaited, contentOf(attempt), by, sizedKey)
     add(this.#needed, contentOf(attempt), by)
+    this.#countInput(attempt, by)
     if (attempt.shown !== undefined) this.#countShown(attempt, by)
   }
 

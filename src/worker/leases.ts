@@ -189,7 +189,9 @@ export function crowds({ state, tally }: WorkerTurn, coordinator: string): boole
   return (
     (!isOwn(state, coordinator) && share(MOST_USERS, part => Number(part.results > 0)) > 1 / 2) ||
     share(LIST_BYTES, part => part.listBytes) > CROWDED ||
-    share(boundsOf(state).diskMiB * MIB, part => part.resultBytes) > CROWDED
+    share(boundsOf(state).diskMiB * MIB, part => part.resultBytes) > CROWDED ||
+    (parts.length > 0 &&
+      state.attempts.keptInputBytes(chargedFor(state, coordinator)) > lentDiskMiB(state) * MIB * CROWDED)
   )
 }
 
@@ -244,9 +246,10 @@ function newLeaseProblem(
 /** Results that a stranger never decides on would keep the disk full, and all others out, for a day. */
 function resultsProblem({ state, tally }: WorkerTurn, { coordinator, charged }: Whose): Reason | undefined {
   if (charged === coordinator) return undefined
-  const bytes = tally.parts.reduce((sum, part) => sum + (part.charged === charged ? part.resultBytes : 0), 0)
+  const inputBytes = state.attempts.keptInputBytes(charged)
+  const bytes = tally.parts.reduce((sum, part) => sum + (part.charged === charged ? part.resultBytes : 0), inputBytes)
   return bytes > lentDiskMiB(state) * MIB
-    ? reason('BUSY', `its results take ${bytes} bytes here until it has decided on them, and others need room`)
+    ? reason('BUSY', `its results and their inputs take ${bytes} bytes here until it decides; others need room`)
     : undefined
 }
 

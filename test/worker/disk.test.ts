@@ -18,6 +18,19 @@ describe('the disk a worker lends', () => {
     expect(bench.lease(3, 1n, inputBytes)?.decline).toBeUndefined()
   })
 
+  it.each([
+    ['is not filled by the inputs of results that a stranger never decides on', 1, 4],
+    ['counts an input once that many results are made of', 0, 20]
+  ])('%s', (_, step, taken) => {
+    const bench = new Bench()
+    bench.meet(0, '', '8.8.8.8')
+    for (let chunk = 0; chunk < 20; chunk++) {
+      bench.lease(chunk, 1n, 3000 * 1024 ** 2, { inputHash: new Uint8Array(32).fill(chunk * step) })
+      bench.finish(chunk)
+    }
+    expect(bench.state.attempts.size).toBe(taken)
+  })
+
   it('is not filled many times over by the results of leases that came at once', () => {
     const bench = new Bench()
     bench.meet(0, '', '8.8.8.8')
