@@ -3,6 +3,7 @@ import type { FileRef } from '../model/files.ts'
 import type { BlobRef } from '../model/services.ts'
 import { type AttemptId, attemptKey, type Ran, type Usage } from '../model/task.ts'
 import type { Requirements } from '../protocol/control.ts'
+import type { Reason } from '../model/reasons.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
 /** The part of an announcement that a worker holds its coordinator to. */
@@ -115,6 +116,13 @@ export function localKey(coordinator: string, id: AttemptId): string {
 
 export function isFinished(attempt: WorkerAttempt): attempt is FinishedAttempt {
   return attempt.state !== 'QUEUED' && attempt.state !== 'RUNNING'
+}
+
+/** Declines a lease that was taken, so that another worker gets it. Its task ends if it has begun. */
+export function giveBackLease(turn: WorkerTurn, key: string, attempt: WorkerAttempt, why: Reason): void {
+  cancelTask(turn, key, attempt)
+  removeAttempt(turn, key, attempt)
+  turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: why } })
 }
 
 /** Ends a task that is not wanted any more. Its time is charged when the sandbox has said how long it ran. */

@@ -1,7 +1,14 @@
 import { StoredValue } from '../kernel/collection.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import { countsOf } from '../util/counts.ts'
-import { cancelTask, type FinishedAttempt, isFinished, type LeasedTask, localKey, removeAttempt } from './attempts.ts'
+import {
+  type FinishedAttempt,
+  giveBackLease,
+  isFinished,
+  type LeasedTask,
+  localKey,
+  removeAttempt
+} from './attempts.ts'
 import { sendOffers } from './bidding.ts'
 import { greetAfterRejection, rejectCoordinator } from './coordinator-session.ts'
 import { countLoss } from './credit.ts'
@@ -78,13 +85,11 @@ function freeDisk(turn: WorkerTurn): void {
  */
 function giveUpContent(turn: WorkerTurn, afterMs: number): void {
   for (const [key, attempt] of turn.state.attempts.unfinished) {
-    const { coordinator, charged, announced, id } = attempt
+    const { coordinator, charged, announced } = attempt
     if (charged === coordinator || announced.platform === 'docker' || attempt.state !== 'RUNNING') continue
     if (attempt.awaitsContent !== true || turn.now - attempt.begunAtMs < afterMs) continue
-    cancelTask(turn, key, attempt)
-    removeAttempt(turn, key, attempt)
     const why = reason('BUSY', 'the disk space here is used up, and its content has not come yet')
-    turn.send(coordinator, { decline: { attempt: id, reason: why } })
+    giveBackLease(turn, key, attempt, why)
   }
 }
 
@@ -143,9 +148,7 @@ function isSame(a: Allowance, b: Allowance): boolean {
 function giveBackQueued(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason | undefined): void {
   for (const [key, attempt] of turn.state.attempts) {
     const why = attempt.state === 'QUEUED' ? whyNot(attempt) : undefined
-    if (why === undefined) continue
-    removeAttempt(turn, key, attempt)
-    turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: why } })
+    if (why !== undefined) giveBackLease(turn, key, attempt, why)
   }
 }
 

@@ -7,14 +7,7 @@ import type { AttemptId, TaskSpec } from '../model/task.ts'
 import { refFromWire } from '../protocol/codec.ts'
 import type { Lease } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
-import {
-  type Announced,
-  cancelTask,
-  type LeasedTask,
-  localKey,
-  removeAttempt,
-  type StartedAttempt
-} from './attempts.ts'
+import { type Announced, giveBackLease, type LeasedTask, localKey, type StartedAttempt } from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
 import { creditProblem, expectedPay, isNew, isOwn, lendsExtraRun } from './credit.ts'
@@ -95,9 +88,7 @@ export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: n
       taken = withIt
       continue
     }
-    cancelTask(turn, key, attempt)
-    removeAttempt(turn, key, attempt)
-    turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: why } })
+    giveBackLease(turn, key, attempt, why)
   }
 }
 
