@@ -26,8 +26,11 @@ export function identifyService(components: IdentifyComponents): Identify {
   return Object.assign(identify()(components), { maybeAddObservedAddress: () => undefined })
 }
 
+/** What the nodes of the directory speak. */
+export const DHT_PROTOCOL = '/nightshift/kad/1.0.0'
+
 /** Only nodes that take part in the directory speak these. A record that was pushed out comes back with the second. */
-const OF_LISTED = ['/ipfs/id/push/1.0.0', '/nightshift/kad/1.0.0']
+const OF_LISTED = ['/ipfs/id/push/1.0.0', DHT_PROTOCOL]
 
 /** False for a node with `--no-dht`, which does not want to be found. */
 export function isListed({ protocols }: Peer): boolean {

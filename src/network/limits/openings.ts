@@ -3,6 +3,7 @@ import { noise } from '@chainsafe/libp2p-noise'
 import type { MessageStream, Stream } from '@libp2p/interface'
 import type { Libp2pOptions } from 'libp2p'
 import type { Uint8ArrayList } from 'uint8arraylist'
+import { DHT_PROTOCOL } from '../identify.ts'
 import type { Protector } from '../network-key.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { drainTruly, writeWholePackets } from '../stream-io.ts'
@@ -102,14 +103,13 @@ function opened(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8
 /** Names that a peer may try on one stream. */
 const MOST_NAMES = 8
 const LENGTH_BYTES = 4
-const DHT = '/nightshift/kad/1.0.0'
 /** Of a message. From a relay libp2p would take megabytes, and look at every address. The DHT has its own limits. */
 const MOST_BYTES = 16 * 1024
 /** Protocols of libp2p itself, with how many messages are read in its way. Ours read theirs themselves. */
 const MESSAGES: Readonly<Record<string, number>> = {
   '/ipfs/id/1.0.0': Infinity,
   '/ipfs/id/push/1.0.0': Infinity,
-  [DHT]: Infinity,
+  [DHT_PROTOCOL]: Infinity,
   '/libp2p/circuit/relay/0.2.0/hop': 1,
   '/libp2p/circuit/relay/0.2.0/stop': 1
 }
@@ -149,7 +149,7 @@ function endInTime(stream: Stream & Receiver): void {
   let bytes = 0
   stream.onData = data => {
     bytes += data.byteLength
-    const most = stream.protocol === DHT ? STREAM_BYTES.dht : STREAM_BYTES.other
+    const most = stream.protocol === DHT_PROTOCOL ? STREAM_BYTES.dht : STREAM_BYTES.other
     if (bytes <= most || !isBounded()) take(data)
     else stream.abort(new PeerFault('FRAME_TOO_LARGE', `a stream is over the limit of ${most} bytes`))
   }
@@ -188,7 +188,7 @@ export function checkMessages(stream: Stream, onBytes: (count: number) => void, 
           }
         }
         at = lengths.read(piece, at)
-        if (lengths.left > MOST_BYTES && protocol !== DHT)
+        if (lengths.left > MOST_BYTES && protocol !== DHT_PROTOCOL)
           return stream.abort(new PeerFault('FRAME_TOO_LARGE', `a message is over the limit of ${MOST_BYTES} bytes`))
       }
     }

@@ -16,7 +16,7 @@ import { errorMessage } from '../../model/errors.ts'
 import type { Random } from '../../model/services.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
-import { isListed } from '../identify.ts'
+import { DHT_PROTOCOL, isListed } from '../identify.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
 import { isOfKey } from '../limits/library-bounds.ts'
 import { PeerFault } from '../peer-faults.ts'
@@ -170,7 +170,7 @@ const KEPT_RECORDS = 4096
  */
 export function directoryService(local: boolean): (components: KadDHTComponents) => KadDHT {
   const create = kadDHT({
-    protocol: '/nightshift/kad/1.0.0',
+    protocol: DHT_PROTOCOL,
     clientMode: true,
     kBucketSize: 8,
     alpha: 3,
