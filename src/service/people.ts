@@ -224,8 +224,9 @@ export class People {
    * @throws NS_E_UNAUTHORIZED
    */
   async authenticate(credential: string): Promise<{ user: User; keyId: string; tokenId: string | undefined }> {
-    const token = credential.startsWith(KEY_PREFIX) ? undefined : await this.#tokenOf(credential)
-    const key = credential.startsWith(KEY_PREFIX) ? this.#keyOf(credential) : token?.key
+    const isKey = credential.startsWith(KEY_PREFIX)
+    const token = isKey ? undefined : await this.#tokenOf(credential)
+    const key = isKey ? this.#keyOf(credential) : token?.key
     const user = this.#users.get(key?.userId ?? '')
     if (key !== undefined && user !== undefined && user.disabled !== true)
       return { user, keyId: key.id, tokenId: token?.id }
