@@ -5,13 +5,19 @@ import type { User } from '../../src/service/people.ts'
 import type { Service } from '../../src/service/service.ts'
 import { Bench } from '../coordinator/support.ts'
 
-it('a page hears of its job although that of another page is removed in the same moment', async () => {
+/** A coordinator, and what ends the pages that read from it; both end with the test. */
+async function benchOfTest(): Promise<{ readonly bench: Bench; readonly end: AbortController }> {
   const bench = await Bench.open()
   const end = new AbortController()
   onTestFinished(async () => {
     end.abort()
     await bench.close()
   })
+  return { bench, end }
+}
+
+it('a page hears of its job although that of another page is removed in the same moment', async () => {
+  const { bench, end } = await benchOfTest()
   const [kept, removed] = ['j-aaaaaaaaaaaaaaaa', 'j-bbbbbbbbbbbbbbbb']
   for (const id of [kept, removed]) await bench.job(id, 'FAILED')
   // each look at chunks waits for the store
@@ -34,12 +40,7 @@ it('a page hears of its job although that of another page is removed in the same
 })
 
 it('pages of different jobs have the same events in memory', async () => {
-  const bench = await Bench.open()
-  const end = new AbortController()
-  onTestFinished(async () => {
-    end.abort()
-    await bench.close()
-  })
+  const { bench, end } = await benchOfTest()
   const [changing, ...opened] = ['c', 'a', 'b'].map(letter => `j-${letter.repeat(16)}`) as [string, string, string]
   for (const id of [changing, ...opened]) await bench.job(id, 'FAILED')
   const coordinator = new CoordinatorAccess(bench.io)
@@ -67,12 +68,7 @@ it('pages of different jobs have the same events in memory', async () => {
 })
 
 it('a page of a draft that was deleted hears nothing of the chunks of another user with that id', async () => {
-  const bench = await Bench.open()
-  const end = new AbortController()
-  onTestFinished(async () => {
-    end.abort()
-    await bench.close()
-  })
+  const { bench, end } = await benchOfTest()
   const id = 'j-aaaaaaaaaaaaaaaa'
   await bench.job(id, 'FAILED')
   const jobList = { onChange: () => () => undefined, isVisible: () => false }

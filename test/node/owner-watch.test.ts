@@ -28,23 +28,29 @@ test('traffic is kept again after a write of it has failed, as on a full disk', 
   expect(await readFile(join(dataDir, 'traffic.json'), 'utf8')).toContain(',1234]')
 })
 
-test('the disk is measured before its minute is over when more was written than was left', async () => {
-  const dataDir = await folder()
-  await writeOwnerSettings(ownerFile(dataDir), { diskGib: 0.1 })
+/** Watches a folder until the test ends; gives the disk space that was last told. */
+async function watchedDisk(dataDir: string, containersBytes: number): Promise<() => number> {
   let diskBytes = 0
   const watch = await OwnerWatch.start({
     dataDir,
     settings: await readOwnerSettings(dataDir, {}),
     traffic: () => 0,
-    containersBytes: () => 100_000_000,
+    containersBytes: () => containersBytes,
     containersCpuMs: () => 0,
     log: { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() },
     post: ({ seen }) => void (diskBytes = seen?.diskBytes ?? diskBytes)
   })
   onTestFinished(async () => await watch.close())
-  await vi.waitUntil(() => diskBytes > 0, 20_000)
+  return () => diskBytes
+}
+
+test('the disk is measured before its minute is over when more was written than was left', async () => {
+  const dataDir = await folder()
+  await writeOwnerSettings(ownerFile(dataDir), { diskGib: 0.1 })
+  const diskBytes = await watchedDisk(dataDir, 100_000_000)
+  await vi.waitUntil(() => diskBytes() > 0, 20_000)
   await writeFile(join(dataDir, 'result'), randomBytes(40_000_000), { flush: true })
-  await vi.waitFor(() => expect(diskBytes).toBeGreaterThan(110_000_000), 20_000)
+  await vi.waitFor(() => expect(diskBytes()).toBeGreaterThan(110_000_000), 20_000)
 })
 
 test('what the disk loses counts while its measuring is drawn out', async () => {
@@ -54,17 +60,7 @@ test('what the disk loses counts while its measuring is drawn out', async () => 
     .mockResolvedValueOnce(1e9)
     .mockImplementation(async (_, __, signal) => await once(signal, 'abort').then(() => 0))
   onTestFinished(() => void vi.restoreAllMocks())
-  let diskBytes = 0
-  const watch = await OwnerWatch.start({
-    dataDir,
-    settings: await readOwnerSettings(dataDir, {}),
-    traffic: () => 0,
-    containersBytes: () => 0,
-    containersCpuMs: () => 0,
-    log: { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() },
-    post: ({ seen }) => void (diskBytes = seen?.diskBytes ?? diskBytes)
-  })
-  onTestFinished(async () => await watch.close())
+  const diskBytes = await watchedDisk(dataDir, 0)
   free.mockResolvedValue(80e9)
-  await vi.waitFor(() => expect(diskBytes).toBe(21e9), 20_000)
+  await vi.waitFor(() => expect(diskBytes()).toBe(21e9), 20_000)
 }, 30_000)

@@ -12,6 +12,15 @@ function meetAfterTasks(bench: Bench, peer: string, accepted: number, amount = 1
   bench.state.earnings.set(peer, { amount, accepted, rejected: 0, ranMs: 3_600_000 })
 }
 
+/** Twenty keys for which nothing was done each leave a receipt for so many results. */
+function comeWithNewKeys(bench: Bench, results: number): void {
+  for (let key = 0; key < 20; key++) {
+    meetAfterTasks(bench, `stranger-${key}`, 0, 0n)
+    pay(bench, results)
+    leave(bench)
+  }
+}
+
 /** Sends the next receipt of the present coordinator, or another one of the last number. */
 function pay(bench: Bench, holds: number, { isAgain = false, units = 1n } = {}): void {
   const payer = bench.peer
@@ -100,11 +109,7 @@ describe('the receipts that a worker keeps', () => {
     pay(bench, 50, { units })
     pay(bench, 200, { units: 0n, isAgain })
     leave(bench)
-    for (let key = 0; key < 20; key++) {
-      meetAfterTasks(bench, `stranger-${key}`, 0, 0n)
-      pay(bench, 200)
-      leave(bench)
-    }
+    comeWithNewKeys(bench, 200)
     expect(recordOf(bench.state, 'debtor').channel.cumulative).toBe(units)
     expect(bench.state.earnings.get('debtor')?.amount).toBe(units)
     expect([...bench.stored.keys()].some(key => key.startsWith('receipt/debtor/'))).toBe(true)
@@ -116,11 +121,7 @@ describe('the receipts that a worker keeps', () => {
     meetAfterTasks(bench, 'debtor', 1, units)
     pay(bench, 3, { units })
     leave(bench)
-    for (let key = 0; key < 20; key++) {
-      meetAfterTasks(bench, `stranger-${key}`, 0, 0n)
-      pay(bench, 1)
-      leave(bench)
-    }
+    comeWithNewKeys(bench, 1)
     expect(recordOf(bench.state, 'debtor').channel.cumulative).toBe(units)
     expect(bench.state.records.has('stranger-0')).toBe(false)
   })
