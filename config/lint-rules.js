@@ -46,7 +46,20 @@ const noClock = {
   })
 }
 
+const OWN_MODULES = ['vi.hoisted(() => vi.resetModules())', 'afterAll(() => void vi.resetModules())']
+
+/** Test files share the modules that they load. Without a reset, the order of the files decides if a mock holds. */
+const ownModules = {
+  create: context => ({
+    MemberExpression(node) {
+      if (node.object.name !== 'vi' || node.property.name !== 'mock') return
+      if (OWN_MODULES.every(line => context.sourceCode.lines.includes(line))) return
+      context.report({ node, message: `a file with a mock needs these lines: ${OWN_MODULES.join('; ')}` })
+    }
+  })
+}
+
 export default {
   meta: { name: 'nightshift' },
-  rules: { 'comment-width': commentWidth, 'line-width': lineWidth, 'no-clock': noClock }
+  rules: { 'comment-width': commentWidth, 'line-width': lineWidth, 'no-clock': noClock, 'own-modules': ownModules }
 }

@@ -1,8 +1,12 @@
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
 import { WalletFile } from '../../src/node/wallet-file.ts'
 import { replaceFile } from '../../src/util/files/replace-file.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { Bench } from '../worker/bench.ts'
+
+// test files share the modules that they load, and these are for this one alone
+vi.hoisted(() => vi.resetModules())
+afterAll(() => void vi.resetModules())
 
 vi.mock('../../src/util/files/replace-file.ts')
 
