@@ -80,17 +80,22 @@ function freeDisk(turn: WorkerTurn): void {
 }
 
 /**
- * Gives tasks of strangers back whose content has been on its way for so long. The shares of several hosts can add up
- * to more than there is, and their last byte may never come. Containers go on: an image takes room twice meanwhile.
+ * Gives tasks of strangers back whose content is late. The shares of several hosts can add up to more than there is,
+ * their last byte may never come, and new leases can take the place of old ones. So only the host that expects least
+ * goes on, which cannot fill the disk alone.
+ * @param afterMs how long that one may go on
  */
 function giveUpContent(turn: WorkerTurn, afterMs: number): void {
-  for (const [key, attempt] of turn.state.attempts.unfinished) {
-    const { coordinator, charged, announced } = attempt
-    if (charged === coordinator || announced.platform === 'docker' || attempt.state !== 'RUNNING') continue
-    if (attempt.awaitsContent !== true || turn.now - attempt.begunAtMs < afterMs) continue
-    const why = reason('BUSY', 'the disk space here is used up, and its content has not come yet')
-    giveBackLease(turn, key, attempt, why)
-  }
+  const late = [...turn.state.attempts.unfinished.values()]
+    .filter(it => it.state === 'RUNNING')
+    .filter(it => it.awaitsContent === true && it.charged !== it.coordinator)
+  const expected = new Shares()
+  for (const { charged, input } of late) expected.add(charged, input.size)
+  const [least] = late.sort((a, b) => expected.of(a.charged) - expected.of(b.charged))
+  const why = reason('BUSY', 'the disk space here is used up, and its content has not come yet')
+  for (const attempt of late)
+    if (attempt.charged !== least?.charged || turn.now - attempt.begunAtMs >= afterMs)
+      giveBackLease(turn, localKey(attempt.coordinator, attempt.id), attempt, why)
 }
 
 /**

@@ -46,25 +46,32 @@ describe('the disk a worker lends', () => {
   })
 })
 
-describe('content whose last byte does not come', () => {
+describe.each(['wasm', 'docker'])('content for %s whose last byte does not come', platform => {
   it.each([
-    ['goes at once when the disk space is used up', 10, 0, 1],
-    ['stays for a while when it is nearly used up', 9, 590_000, 3],
-    ['goes after ten minutes then', 9, 600_000, 1],
-    ['stays while there is room', 8, 600_000, 3]
+    ['goes at once when the disk space is used up', 10, 0, ['own']],
+    ['stays for the host that expects least when it is nearly used up', 9, 590_000, ['own', 'small']],
+    ['goes after ten minutes then', 9, 600_000, ['own']],
+    ['stays while there is room', 8, 600_000, ['own', 'large', 'small']]
   ])('of strangers %s', (_, gib, afterMs, left) => {
     const bench = new Bench()
-    for (const host of [undefined, '192.0.2.1', '192.0.2.2']) {
-      bench.peer = host === undefined ? 'no stranger' : `at ${host}`
+    bench.state.offered = { ...bench.state.offered, platforms: [platform] }
+    const usual = announceOf(JOB, 2)
+    for (const [peer, host, mib] of [
+      ['own', undefined, 3000],
+      ['large', '192.0.2.1', 3000],
+      ['small', '192.0.2.2', 2000]
+    ] as const) {
+      bench.peer = peer
       bench.meet(0, '', host)
-      expect(bench.lease(0, 1n, 3000 * 1024 ** 2)?.decline).toBeUndefined()
-      bench.turn({ kind: 'content-late', key: `${bench.peer}/${JOB}/0/1`, isLate: true })
+      bench.say({ announce: { ...usual, requirements: usual.requirements && { ...usual.requirements, platform } } })
+      expect(bench.lease(0, 1n, mib * 1024 ** 2)?.decline).toBeUndefined()
+      bench.turn({ kind: 'content-late', key: `${peer}/${JOB}/0/1`, isLate: true })
     }
     bench.now += afterMs
     const seen = { ...NOTHING_SEEN, diskBytes: gib * 1024 ** 3 }
     bench.turn({ kind: 'owner', news: { rules: rulesOf({ profile: 'always' }), seen } })
-    expect([bench.state.attempts.size, bench.state.cancelled.size]).toEqual([left, 3 - left])
-    expect(bench.state.attempts.has(`no stranger/${JOB}/0/1`)).toBe(true)
+    expect([...bench.state.attempts.values()].map(({ coordinator }) => coordinator)).toEqual(left)
+    expect(bench.state.cancelled.size).toBe(3 - left.length)
   })
 })
 

@@ -27,7 +27,7 @@ export interface Admitted {
 const MOST_SUSPENDED_MS = 60_000
 /** In pauses for these only the processor is wanted: an image of gigabytes would have to come again from its start. */
 const CONTENT_COMES: readonly (string | undefined)[] = ['MACHINE_IN_USE', 'OTHER_LOAD']
-/** Content on its way is not given up for these: an image takes room twice while it comes, and would never get here. */
+/** Content on its way goes on at these, or a large image would never get here. See `giveUpContent` for strangers. */
 const QUOTAS: readonly string[] = ['DISK_QUOTA', 'TRAFFIC_QUOTA']
 /** The parts of all tasks need not add up to the last bit, cores. */
 const ROUNDING = 1e-6
