@@ -19,6 +19,7 @@ import {
   fixedReplicas,
   independentAmong,
   isAdaptive,
+  isProven,
   reachableCredibility,
   runsHere
 } from './scheduling/trust.ts'
@@ -140,7 +141,9 @@ function tooFewToAgree(
 ): Reason | undefined {
   if (isAdaptive(job)) {
     const credible = reachableCredibility(state, job, fitting, now)
-    if (credible < 1 - job.policy.epsilon) return notCredible(job, fitting, credible)
+    const isForClass = byNumericClass(job, fitting).size > 1 || fitting.some(it => isProven(state, job, it.peer, now))
+    if (credible < 1 - job.policy.epsilon)
+      return isForClass ? classesDiffer(job, fitting) : notCredible(job, fitting, credible)
   }
   const needed = fixedReplicas(job) ?? 1
   const classes = [...byNumericClass(job, fitting).values()]
@@ -235,7 +238,6 @@ function classesDiffer(job: Job, fitting: readonly WorkerView[]): Reason {
 }
 
 function notCredible(job: Job, fitting: readonly WorkerView[], credible: number): Reason {
-  if (byNumericClass(job, fitting).size > 1) return classesDiffer(job, fitting)
   const percent = (share: number): string => `${Math.floor(share * 1000) / 10} %`
   return reason(
     'TOO_FEW_WORKERS',
@@ -349,8 +351,10 @@ function letNeighboursTry(turn: Turn, job: Job): boolean {
 /** A chunk whose class has died out starts again in another, if there is one that can decide it. */
 function restartStuckChunk(turn: Turn, job: Job): boolean {
   const chunk = firstStuck(turn.state, job)
-  if (chunk === undefined || decisiveClasses(turn, job).size === 0) return false
+  if (chunk === undefined) return false
   const begun = chunkNumericClass(chunk) ?? ''
+  // the same workers would disagree again, unpaid and without end
+  if ([...decisiveClasses(turn, job)].every(numericClass => numericClass === begun)) return false
   for (const attempt of openAttempts(chunk)) {
     endAttempt(
       turn,

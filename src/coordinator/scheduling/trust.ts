@@ -17,7 +17,7 @@ import {
 import { type Attempt, countedValue } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
-import { byNumericClass, coordinatorClass } from './comparability.ts'
+import { byNumericClass, comparesByClass, coordinatorClass } from './comparability.ts'
 
 export function reputationOf(state: CoordinatorState, worker: string): WorkerReputation {
   return state.reputations.get(worker) ?? newWorkerReputation(worker)
@@ -238,11 +238,10 @@ export function reachableCredibilityIn(
   workers: readonly WorkerView[],
   now: number
 ): number {
-  if (
-    workers.length > 0 &&
-    (canRunReference(state, job, numericClass) || workers.some(({ peer }) => isProven(state, job, peer, now)))
-  )
-    return 1
+  // no other host could audit a proven worker that is alone in its class
+  const isAlone = comparesByClass(job) && independentAmong(workers) < 2
+  const isEnough = ({ peer }: WorkerView): boolean => (isAlone ? decidesAlone : isProven)(state, job, peer, now)
+  if (workers.length > 0 && (canRunReference(state, job, numericClass) || workers.some(isEnough))) return 1
   const votes = onePerNetwork(workers).map(worker => ({
     value: '',
     bad: badChance(passesFor(state, job, worker.peer, now))
