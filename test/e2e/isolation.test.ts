@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { cacheFolder } from '../../src/util/paths.ts'
 import { Api, startNode } from '../support/nodes.ts'
 import { FULL, SLOW } from '../support/full.ts'
@@ -64,6 +64,18 @@ describe('a machine without bubblewrap and without a container engine', () => {
       for (let n = 0; n < 20; n++) await api.call('GET', '/v1/computing/status')
       expect(node.log()).not.toContain('Debugger listening')
     } finally {
+      await node.stop()
+    }
+  })
+
+  it.runIf(SLOW)('does not let Ctrl-Z suspend a node, whose apps would run on unwatched', async () => {
+    const node = await startNode('coordinator', join(dir, 'suspended'), ['--no-containers'])
+    try {
+      await (await Api.of(node.dataDir)).call('GET', '/v1/computing/status')
+      node.process.kill('SIGTSTP')
+      await vi.waitFor(() => expect(node.log()).toContain('has to watch its apps'), 30_000)
+    } finally {
+      node.process.kill('SIGCONT')
       await node.stop()
     }
   })

@@ -209,6 +209,10 @@ interface RunningNode {
 export async function serveUntilStopped(command: NodeCommand, node: RunningNode): Promise<void> {
   const hurry = new AbortController()
   outliveStrayErrors()
+  // sandboxes do not get the signal, and would run on without their limits
+  process.on('SIGTSTP', () =>
+    say('the node goes on, as it has to watch its apps: Ctrl-C stops it, and "nightshift node pause" pauses a worker')
+  )
   const end = await Promise.race([stopSignal(hurry), node.failed])
   if (end === undefined) say(node.stopping)
   await node.close(hurry.signal)
