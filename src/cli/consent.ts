@@ -357,8 +357,11 @@ async function runFor(part: string): Promise<(file: string) => boolean> {
     isOfRecipe(file)
 }
 
-/** Tells files below a folder that commands and nodes obey without a question. All paths are real ones. */
-export async function obeyedByNightshift(folder: string): Promise<(file: string) => Promise<boolean>> {
+/**
+ * Tells files below a folder that commands and nodes obey without a question. All paths are real ones.
+ * @param top the highest folder that may be that of a node
+ */
+export async function obeyedByNightshift(folder: string, top: string): Promise<(file: string) => Promise<boolean>> {
   const named = await namedPlaces()
   const parts = new Map<string, (file: string) => boolean>()
   for (const part of await trustedParts(folder, named)) parts.set(part, await runFor(part))
@@ -373,7 +376,7 @@ export async function obeyedByNightshift(folder: string): Promise<(file: string)
     return (
       [...parts.values()].some(isRun => isRun(file)) ||
       own.some(path => mayContain(path, file)) ||
-      isOfNode(dirname(file), folder)
+      isOfNode(dirname(file), top)
     )
   }
 }

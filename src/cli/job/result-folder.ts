@@ -10,7 +10,7 @@ import { anySpelling, checkRelativePath, isObeyed, keptName } from '../../model/
 import { counted } from '../../model/words.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { existingPart, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
+import { existingPart, folderAround, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
 import {
   checkOwner,
   fileBytes,
@@ -231,11 +231,13 @@ export async function obeyedIn(folder: string): Promise<(path: string) => Promis
   const [home, place] = [await realPlace(homedir()), await realPlace(resolve(folder))]
   const named = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute)
   const searched = await Promise.all(named.map(async path => anySpelling(await realPlace(path).catch(() => path))))
-  const isObeyedByUs = await obeyedByNightshift(place)
+  // its own name may be a link into such a place, which its user has not seen
+  const top = await folderAround(folder, place)
+  const isObeyedByUs = await obeyedByNightshift(place, top)
   return async given => {
     // a link may lead to such a place under a plain name
     const parent = await realPlace(join(place, dirname(given)))
-    const paths = [given, relative(place, join(parent, basename(given)))].map(anySpelling)
+    const paths = [given, relative(top, join(parent, basename(given)))].map(anySpelling)
     return (
       paths.some(path => isObeyed(path) || LIBRARIES.test(path) || (place === home && PROGRAMS_AT_HOME.test(path))) ||
       searched.includes(anySpelling(parent)) ||

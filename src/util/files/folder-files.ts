@@ -119,6 +119,14 @@ export async function placeBehindLink(named: string): Promise<string | undefined
   return !isPlain || (await hidesByLink(named, place)) || (await leavesByLink(named)) ? place : undefined
 }
 
+/** The nearest real folder that has both a name and the place where it leads: without a link, that place itself. */
+export async function folderAround(named: string, place: string): Promise<string> {
+  const path = await withRealStart(named)
+  let folder = place
+  while (!folderContains(folder, path) && folder !== dirname(folder)) folder = dirname(folder)
+  return folder
+}
+
 /** As `folderContains`, where a stranger has spelled the place. */
 export function mayContain(folder: string, place: string): boolean {
   return folderContains(anySpelling(folder), anySpelling(place))
