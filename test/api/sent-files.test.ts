@@ -64,7 +64,7 @@ it('nor a hidden folder that the shell has entered by such a link, which gets no
   })
   const send = async (input: string) =>
     await sentFiles({ isElsewhere: true } as ApiClient, [], { input, trust: 'open', withHidden: false })
-  const uses = [() => send('.'), () => send('./'), () => checkResultFolder('.'), () => checkForOthers([], keys)]
+  const uses = [() => send('.'), () => send('id'), () => checkResultFolder('./'), () => checkForOthers([], keys)]
   vi.stubEnv('PWD', photos)
   for (const use of uses) await expect(use()).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   await send(keys)

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { dirname, join, normalize, relative, resolve, sep } from 'node:path'
+import { dirname, isAbsolute, join, normalize, relative, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { anySpelling, checkRelativePath, comparePaths, isHidden } from '../../model/paths.ts'
 import { checkWay, folderContains, type Rights } from './other-users.ts'
@@ -114,6 +114,7 @@ export async function isEnteredByHidingLink(place: string): Promise<boolean> {
 /** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */
 export async function placeBehindLink(named: string): Promise<string | undefined> {
   const place = await realpath(named)
+  if (!isAbsolute(named) && (await isEnteredByHidingLink(process.cwd()))) return place
   // with ".." behind a link, another place is read than the name says
   const isPlain = place === (await realpath(resolve(named)).catch(() => undefined))
   return !isPlain || (await hidesByLink(named, place)) || (await leavesByLink(named)) ? place : undefined
