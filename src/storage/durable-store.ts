@@ -4,6 +4,7 @@ import type { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Store, Write } from '../model/services.ts'
 import { DiskReserve, RESERVE_BYTES } from '../util/files/disk-reserve.ts'
+import { lossOf } from '../util/files/same-owners.ts'
 import { Database, type ShortageOptions } from './database.ts'
 import { accessError, entriesOf, GroupCommit, openLevel, syncError } from './leveldb.ts'
 import { batchesAfter, type Position } from './mirror-files.ts'
@@ -91,6 +92,7 @@ class DurableStore implements Store {
   readonly #options: DurableStoreOptions
   readonly #reserve: DiskReserve
   readonly #commits = new GroupCommit<readonly Write[]>(async batches => await this.#commit(batches))
+  readonly #loss: () => string | undefined
   #mirror: Mirror
   #head: Position
   #snapshotting: Promise<void> | undefined
@@ -108,6 +110,7 @@ class DurableStore implements Store {
     this.#mirror = mirror
     this.#head = head
     this.#options = options
+    this.#loss = lossOf(options.dir)
     this.#reserve = options.reserve ?? new DiskReserve(options.mirrorDir, RESERVE_BYTES / 4)
   }
 
@@ -183,6 +186,9 @@ class DurableStore implements Store {
     // after a failed write it is not known what is on disk, so the store promises nothing more
     if (this.#failed !== undefined) throw this.#failed
     try {
+      // its files are open still, and the node would go on among the content and links of another user
+      const loss = this.#loss()
+      if (loss !== undefined) throw new Error(loss)
       await this.#write(batches)
     } catch (error) {
       throw (this.#failed ??= syncError(error, this.#options.dir))

@@ -6,6 +6,7 @@ import { type MachineTools, missingTools } from '../../model/machine-tools.ts'
 import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cacheFolder, foldersByVariable } from '../../util/paths.ts'
 import { removeTree } from '../../util/files/remove-tree.ts'
+import { lossOf } from '../../util/files/same-owners.ts'
 import { HOST_TAG } from '../../util/files/work-folder.ts'
 import { appFailure, cancelledFailure, type Failure, sandboxFailure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
@@ -71,6 +72,7 @@ class MachineExecutor implements Executor {
   readonly isolation: RunnerIsolation
   readonly #options: HostExecutorOptions
   readonly #dir: string
+  readonly #loss: () => string | undefined
   readonly #groups: ControlGroups | undefined
   readonly #slots: Slots
   readonly #tasks = new RunningTasks()
@@ -83,6 +85,7 @@ class MachineExecutor implements Executor {
     this.#options = options
     this.isolation = options.isolation
     this.#dir = dir
+    this.#loss = lossOf(dir)
     this.#groups = groups
     this.#slots = new Slots(options.slots)
     this.#apps = new AppFolders(join(dir, 'apps'))
@@ -114,7 +117,7 @@ class MachineExecutor implements Executor {
 
   async close(): Promise<void> {
     await this.#tasks.close()
-    await removeTree(this.#dir)
+    if (this.#loss() === undefined) await removeTree(this.#dir)
   }
 
   async #run(task: Task, io: TaskIo): Promise<TaskOutcome> {
@@ -125,6 +128,8 @@ class MachineExecutor implements Executor {
     if ('failureClass' in start) return withoutRun(start)
     const others = await Promise.all(host.programs.map(async name => await this.#programs.find(name)))
     const programs = [start.program, ...others.filter(found => found !== undefined)]
+    const loss = this.#loss()
+    if (loss !== undefined) return withoutRun(sandboxFailure(loss))
     const folders = await taskFolders(
       task,
       {

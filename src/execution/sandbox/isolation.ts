@@ -83,6 +83,7 @@ export interface SandboxCommand {
   readonly inNamespaces: boolean
   /** whether the system ends the runner when this process dies, even while it is stopped */
   readonly diesWithParent: boolean
+  readonly loss?: Runtime['loss']
   /** scheduling priority of the next runner, 0 to 19; default 0 */
   readonly niceness?: () => number
 }
@@ -101,9 +102,8 @@ interface SandboxOptions {
 export async function sandboxCommand(options: SandboxOptions): Promise<SandboxCommand> {
   const runtime = await runtimeOf(options.kind, options.log ?? (() => undefined))
   const files = options.files ?? []
-  return options.isolation === 'namespaces'
-    ? await inNamespaces(options, runtime, files)
-    : await asProcess(options, runtime, files)
+  const command = await (options.isolation === 'namespaces' ? inNamespaces : asProcess)(options, runtime, files)
+  return { ...command, loss: runtime.loss }
 }
 
 async function inNamespaces(

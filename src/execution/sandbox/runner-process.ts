@@ -17,6 +17,7 @@ const MOST_STDERR_CHARS = 1024 * 1024
 const READ_BYTES = 256 * 1024
 /** Node has some 20 and 11. With many an app could have the kernel work on watches, where nothing can end it. */
 const [MOST_DESCRIPTORS, MOST_THREADS] = [64, 64]
+const FAIL_WITH = ['/bin/sh', '-c', 'echo "$0" >&2; exit 1']
 
 export interface RunnerExit {
   readonly code: number | null
@@ -56,7 +57,10 @@ export class RunnerProcess {
     this.#niceness = command.niceness?.() ?? 0
     const stdio: StdioOptions = ['pipe', 'pipe', 'pipe', ...(command.inNamespaces ? (['pipe', 'pipe'] as const) : [])]
     const limits = command.inNamespaces ? `${GIVE_WAY}; ulimit -n ${MOST_DESCRIPTORS}` : GIVE_WAY
-    const shell = ['/bin/sh', '-c', `${limits}; exec "$@"`, 'sh', command.file, ...command.args]
+    const loss = command.loss?.()
+    // so it ends like any other that cannot start
+    const words = loss === undefined ? [command.file, ...command.args] : [...FAIL_WITH, loss]
+    const shell = ['/bin/sh', '-c', `${limits}; exec "$@"`, 'sh', ...words]
     const [file = '', ...args] = command.inNamespaces ? withDescriptors(stdio.length, shell) : shell
     this.#child = spawn(file, args, { stdio, env: { ...command.env }, cwd: '/', detached: command.inNamespaces })
     // without free descriptors there is no process and there are no pipes; `error` follows

@@ -4,6 +4,7 @@ import { cp, mkdir, readdir, readFile, rename, rm, stat, utimes, writeFile } fro
 import { createRequire } from 'node:module'
 import { basename, dirname, join } from 'node:path'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { lossOf } from '../../util/files/same-owners.ts'
 import { cacheFolder } from '../../util/paths.ts'
 import { builtProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
 
@@ -17,6 +18,8 @@ export interface Runtime {
   readonly entry: string
   /** the package.json that says the built files are ES modules */
   readonly manifest: string
+  /** why it must not start any more: with programs and links of another user, it would show them any file */
+  readonly loss?: () => string | undefined
 }
 
 const kept = new Map<RunnerKind, Promise<Runtime>>()
@@ -68,7 +71,8 @@ function runtimeIn(base: string, kind: RunnerKind, parts: readonly Part[]): Runt
     base,
     folders: parts.map(({ to }) => join(base, to)),
     entry: join(base, 'runner', `${kind}.js`),
-    manifest: join(base, 'package.json')
+    manifest: join(base, 'package.json'),
+    loss: lossOf(base)
   }
 }
 
