@@ -384,6 +384,8 @@ export async function obeyedByNightshift(folder: string, top: string): Promise<(
 /** The settings of a worker can name a program, and a database says whose machines are this user's own. */
 function isOfNode(place: string, top: string): boolean {
   if (existsSync(join(place, 'identity.key'))) return true
+  // a cluster has the key of its nodes, and the folders of those to come. Data may have either name alone
+  if (existsSync(clusterFile(place)) && existsSync(join(place, 'network.key'))) return true
   return place !== top && folderContains(top, place) && isOfNode(dirname(place), top)
 }
 

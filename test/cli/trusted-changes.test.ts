@@ -26,7 +26,9 @@ beforeEach(async () => {
     'shared.txt': '',
     'other/manifest.json': {},
     'nightly.json': {},
-    'worker/identity.key': ''
+    'worker/identity.key': '',
+    'lab/cluster.json': {},
+    'lab/network.key': ''
   })
   vi.stubEnv('NIGHTSHIFT_CONFIG', join(project, 'config'))
   vi.stubEnv('NIGHTSHIFT_DATA', join(project, 'data'))
@@ -65,6 +67,7 @@ it.each([
   'nightly.json',
   'worker/owner.json',
   'worker/state/CURRENT',
+  'lab/worker-4/owner.json',
   'data/worker/owner.json',
   'data/coordinator/api.json',
   'cluster/coordinator/api.json',
