@@ -54,7 +54,8 @@ export class RestingExecutor implements Executor {
 
   /** For the machine's owner: until it may work again, no sandbox is made ready. */
   async setResting(resting: boolean): Promise<void> {
-    if (this.#isToldToRest === resting) return
+    // less may be lent than before
+    if (this.#isToldToRest === resting) return this.#isResting ? undefined : await this.#inner.setResting?.(false)
     this.#isToldToRest = resting
     clearTimeout(this.#timer)
     if (!resting && this.#running === 0) this.#restLater()

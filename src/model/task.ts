@@ -208,7 +208,7 @@ export interface Executor {
   tools?: () => Promise<MachineTools>
   /** Starts one sandbox for an app, unless there is one: a task is likely to come soon. The hash is only a hint. */
   expectTask?: (appHash: string) => Promise<void>
-  /** Releases what it keeps ready for the next tasks (`true`), or prepares it again. */
+  /** Releases what it keeps ready for the next tasks (`true`), or keeps as much of that as is lent now. */
   setResting?: (resting: boolean) => Promise<void>
   /** Ends all tasks and releases everything. */
   close: () => Promise<void>

@@ -30,7 +30,7 @@ import { isNew } from '../worker/credit.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../worker/effect-runner.ts'
 import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
-import { hasNoTrafficLeft, imageDenied, type OwnerCommand, runShareOf } from '../worker/owner/allowance.ts'
+import { hasNoTrafficLeft, imageDenied, lentSlots, type OwnerCommand, runShareOf } from '../worker/owner/allowance.ts'
 import {
   type CoordinatorAccount,
   coordinatorAccounts,
@@ -162,7 +162,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
           (await openExecutors({
             isolation,
             slots,
-            ready: slots,
+            lentSlots: () => lentSlots(state.owner.allowance),
             niceness,
             cores: cores < 1 ? 1 : cores,
             scratchDir: join(dataDir, 'host'),

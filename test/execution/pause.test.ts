@@ -265,8 +265,8 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
     await vi.waitFor(() => expect(runners('wasm-runner')).toEqual([]), { timeout: 5000 })
   })
 
-  it('keep little memory together, as no task is charged for it', async () => {
-    const executor = await createWasmExecutor({ slots: 1 })
+  it('keep little memory together for each slot that is lent, as no task is charged for it', async () => {
+    const executor = await createWasmExecutor({ slots: 16, lentSlots: () => 1 })
     try {
       for (const app of ['one', 'another', 'a third']) {
         const large = wasmTask(Buffer.alloc(150 * MIB, app))
@@ -315,6 +315,24 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
 })
 
 describe('an executor that rests', () => {
+  it.runIf(process.platform === 'linux')(
+    'keeps no more interpreters ready than slots are lent',
+    async () => {
+      let lent = 2
+      const executor = await createPythonWasmExecutor({ cacheDir, slots: 4, lentSlots: () => lent })
+      onTestFinished(async () => await executor.close())
+      const children = (): string[] => read(`self/task/${process.pid}`, 'children').trim().split(' ')
+      const before = children()
+      const started = (): string[] => children().filter(pid => !before.includes(pid))
+      await executor.selfTest(new AbortController().signal)
+      expect(started()).toHaveLength(2)
+      lent = 1
+      await executor.setResting?.(false)
+      await vi.waitFor(() => expect(started()).toHaveLength(1), 30_000)
+    },
+    120_000
+  )
+
   it.runIf(SLOW)(
     'keeps no interpreter ready, and has them ready again after its next task; they step back behind other programs',
     async () => {

@@ -77,6 +77,12 @@ describe('an executor without work', () => {
     expect(told.at(-1)).toBe('rest')
   })
 
+  it('hears of each change of what is lent while it keeps sandboxes ready', async () => {
+    await runOnce()
+    await executor.setResting(false)
+    expect(told).toEqual(['ready', 'run', 'ready'])
+  })
+
   it('is made ready for a task that is expected, and rests again when none comes', async () => {
     await executor.expectTask('app')
     await vi.advanceTimersByTimeAsync(1000)

@@ -14,7 +14,7 @@ const HEAP_MIB = 160
 const RUN_BEFORE_OPTIMIZED_BYTES = 100_000_000
 
 export async function openInterpreterPool(
-  { cacheDir, slots, ready = slots, niceness, log = () => undefined }: PythonExecutorOptions,
+  { cacheDir, slots, ready = slots, lentSlots = () => ready, niceness, log = () => undefined }: PythonExecutorOptions,
   isolation: RunnerIsolation,
   signal: AbortSignal
 ): Promise<InterpreterPool> {
@@ -34,7 +34,8 @@ export async function openInterpreterPool(
     log
   })
   signal.throwIfAborted()
-  return new InterpreterPool({ ...command, ...(niceness === undefined ? {} : { niceness }) }, ready, log)
+  const size = (): number => Math.min(ready, lentSlots())
+  return new InterpreterPool({ ...command, ...(niceness === undefined ? {} : { niceness }) }, size, log)
 }
 
 /** After this many failed starts in a row, interpreters start only when a task needs one. */
@@ -46,7 +47,7 @@ const MAX_FAILURES = 3
  */
 export class InterpreterPool {
   readonly #command: SandboxCommand
-  readonly #size: number
+  readonly #size: () => number
   readonly #log: (message: string) => void
   readonly #ready: Promise<RunnerProcess>[] = []
   readonly #alive = new Set<RunnerProcess>()
@@ -54,7 +55,7 @@ export class InterpreterPool {
   #isClosed = false
   #isResting = false
 
-  constructor(command: SandboxCommand, size: number, log: (message: string) => void) {
+  constructor(command: SandboxCommand, size: () => number, log: (message: string) => void) {
     this.#command = command
     this.#size = size
     this.#log = log
@@ -72,14 +73,13 @@ export class InterpreterPool {
 
   /** One only: several that start together would all be late. */
   startOne(): void {
-    this.#refill(Math.min(1, this.#size))
+    this.#refill(Math.min(1, this.#size()))
   }
 
-  /** Ends the interpreters that wait for a task. After a rest they are ready again from the next task on. */
+  /** Ends those that wait for a task and are too many, for a rest all. They are ready again from the next task on. */
   setResting(resting: boolean): void {
     this.#isResting = resting
-    if (!resting) return
-    for (const started of this.#ready.splice(0))
+    for (const started of this.#ready.splice(resting ? 0 : this.#size()))
       void started.then(
         runner => runner.kill(),
         () => undefined
@@ -97,7 +97,7 @@ export class InterpreterPool {
     )
   }
 
-  #refill(size = this.#size): void {
+  #refill(size = this.#size()): void {
     while (!this.#isClosed && !this.#isResting && this.#failures < MAX_FAILURES && this.#ready.length < size)
       this.#add()
   }

@@ -19,6 +19,8 @@ export interface SandboxedOptions {
   readonly isolation?: RunnerIsolation
   /** tasks that run at the same time */
   readonly slots: number
+  /** those that the machine's owner lends at the moment: no more sandboxes wait for a task; default: all */
+  readonly lentSlots?: () => number
   /** scheduling priority of apps that start, 0 to 19; default 0 */
   readonly niceness?: () => number
   readonly log?: (message: string) => void

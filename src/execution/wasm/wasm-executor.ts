@@ -19,7 +19,7 @@ const HEAP_MIB = 128
 const MOST_IDLE = 4
 
 /**
- * Memory for those that wait, bytes for each slot, beside the one with the latest task. No task is charged for it.
+ * Memory for those that wait, bytes for each lent slot, beside the one with the latest task. No task is charged for it.
  */
 const MOST_IDLE_BYTES = 128 * 1024 * 1024
 
@@ -53,6 +53,7 @@ class WasmExecutor implements Executor {
   readonly isolation: RunnerIsolation
   readonly #command: SandboxCommand
   readonly #slots: number
+  readonly #lentSlots: () => number
   readonly #log: (message: string) => void
   readonly #closing = new AbortController()
   readonly #processes = new Set<WasmProcess>()
@@ -66,6 +67,7 @@ class WasmExecutor implements Executor {
     this.isolation = isolation
     this.#command = command
     this.#slots = options.slots
+    this.#lentSlots = options.lentSlots ?? (() => options.slots)
     this.#log = options.log ?? (() => undefined)
   }
 
@@ -93,7 +95,7 @@ class WasmExecutor implements Executor {
 
   /** Ends the runners without a task. They start again with the next task. */
   async setResting(resting: boolean): Promise<void> {
-    if (!resting) return
+    if (!resting) return this.#endLargest()
     await Promise.all(
       [...this.#processes].filter(process => process.load === 0).map(async process => await process.close())
     )
@@ -171,11 +173,11 @@ class WasmExecutor implements Executor {
   }
 
   /** Ends runners without a task, the largest first, until the others take little. */
-  #endLargest(latest: WasmProcess): void {
+  #endLargest(latest?: WasmProcess): void {
     const idle = [...this.#processes].filter(process => process !== latest && process.load === 0 && process.hasRoom)
     let bytes = idle.reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)
     for (const process of idle.sort((a, b) => b.memoryBytes - a.memoryBytes)) {
-      if (bytes <= MOST_IDLE_BYTES * this.#slots) return
+      if (bytes <= MOST_IDLE_BYTES * this.#lentSlots()) return
       bytes -= process.memoryBytes
       void process.close()
     }

@@ -1,5 +1,6 @@
 import { nameRefusal, type OwnerRules, patternMatches } from '../../model/owner-rules.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
+import { LEAST_MEMORY_MIB } from '../../model/task.ts'
 import type { WorkerState } from '../state.ts'
 import { scheduleAt } from './settings.ts'
 
@@ -148,6 +149,11 @@ function lessThanOne(cores: number, capacity: Capacity): string {
 export function runShareOf({ owner: { allowance }, machine }: Pick<WorkerState, 'owner' | 'machine'>): number {
   const { cores, tasks } = allowance
   return cores >= 1 ? 1 : Math.min(1, cores / tasks / Math.min(1, machine.hardware.cores))
+}
+
+/** The most tasks that run at a time, however little memory they ask for. */
+export function lentSlots({ tasks, memoryMiB }: Allowance): number {
+  return Math.min(tasks, Math.ceil(memoryMiB / LEAST_MEMORY_MIB))
 }
 
 function isInUse(rules: OwnerRules, seen: Conditions): boolean {
