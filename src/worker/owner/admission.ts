@@ -52,6 +52,8 @@ interface Entry extends RunGate {
   begun: boolean
   /** and not only waited for a sandbox: it keeps its memory while it is suspended */
   hadSlot: boolean
+  /** its sandbox has told of its processor time, so that is more than a guess */
+  hasRun: boolean
   /** its gate is shut for an older task, and not by the owner */
   isDisplaced: boolean
   /** total time of its earlier suspensions */
@@ -124,11 +126,15 @@ export class Admission {
     this.#decide()
     const gate = bothGates(entry, this.#partTime)
     const time = RUNNERS.includes(needs.platform) ? this.#runnerTime : this.#containerTime
+    const meter = time.meter()
     return {
       // programs of the machine are the owner's own, and tell no time
       gate: needs.platform === 'host' ? gate : bothGates(gate, time),
       cores: () => this.#coresOf(needs),
-      onCpu: time.meter(),
+      onCpu: ms => {
+        this.#noteRun(entry)
+        meter(ms)
+      },
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
       withdraw: why => this.#withdraw(entry, why),
@@ -165,6 +171,7 @@ export class Admission {
       isOpen: true,
       begun: false,
       hadSlot: false,
+      hasRun: false,
       isDisplaced: false,
       suspendedMs: 0,
       suspendedSinceMs: undefined,
@@ -208,6 +215,15 @@ export class Admission {
     // the others may be waiting for its GPU
     const withGpu = open.find(({ needs }) => needs?.hasGpus === true)
     this.#inSlots = open.filter(entry => entry.needs?.hasGpus !== true || entry === withGpu).slice(0, this.#slots)
+  }
+
+  /** Older tasks can wait in a runner behind a long one. They must not pass for those that run, nor end them. */
+  #noteRun(entry: Entry): void {
+    entry.hasRun = true
+    if (entry.hadSlot || !entry.isOpen) return
+    const overtaken = [...this.#entries].find(({ hadSlot, hasRun }) => hadSlot && !hasRun)
+    if (overtaken !== undefined) overtaken.hadSlot = false
+    entry.hadSlot = true
   }
 
   #setGates(isByOwner: boolean): void {

@@ -74,6 +74,18 @@ describe('what an owner admits', () => {
     waiting?.leave()
   })
 
+  it('neither suspends nor withdraws a task that runs while an older one waits behind a long one', () => {
+    const admission = new Admission(2, { ...ALL, tasks: 2 })
+    const passes = [512, 512, 512].map(memory => admission.enter(wasm(memory)))
+    const [long, , young] = passes
+    for (const pass of [long, young]) pass?.onCpu(1)
+    admission.enter({ platform: 'python-wasm', memoryMiB: 512 })
+    expect(passes.map(({ gate }) => gate.isOpen)).toEqual([true, false, true])
+    for (const { withdraw } of passes) withdraw(reason('DISK_QUOTA', ''))
+    expect(passes.map(({ givesUp }) => givesUp.aborted)).toEqual([false, true, false])
+    for (const { leave } of passes) leave()
+  })
+
   it('gives back at once what needs more memory than is lent: it would keep its place from others without end', () => {
     const admission = new Admission(4, { ...ALL, memoryMiB: 1500 })
     const [tooLarge, other] = [admission.enter(wasm(1600)), admission.enter(wasm(1000))]
