@@ -48,6 +48,13 @@ const lost = (): Message[] => [{ resume: { live: [] } }]
 const declined = (leases: Attempt[]): Message[] =>
   leases.map(attempt => ({ decline: { attempt, reason: { code: 'NO', text: '' } } }))
 
+const ZEROS = new Uint8Array(32)
+const shownFalsely = (leases: Attempt[]): Message[] =>
+  leases.flatMap(attempt => [
+    { commit: { attempt, commitment: ZEROS } },
+    { reveal: { attempt, resultHash: ZEROS, nonce: ZEROS, exitCode: 0, files: [], attestation: new Uint8Array() } }
+  ])
+
 describe('leases that come to nothing, and stay in the journal for good,', () => {
   it.each([
     ['declines', declined],
@@ -68,4 +75,31 @@ describe('leases that come to nothing, and stay in the journal for good,', () =>
     net.run(40_000)
     expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
   })
+})
+
+describe('new keys that show no true result, and are banned with their other leases,', () => {
+  it('do not make the record of a chunk grow, which is written whole each time', () => {
+    const net = waitingJob(3)
+    expect(takeInVain(net, 30, shownFalsely)).toBeGreaterThan(80)
+    expect(net.coordinator.jobs.get(ID)?.chunks.map(({ attempts }) => attempts.length)).toEqual([8, 8, 8])
+  })
+
+  it('count for what their host leaves in memory', () => {
+    const net = waitingJob(3)
+    takeInVain(net, 1, shownFalsely)
+    net.quiet(500)
+    expect(net.coordinator.leftovers.get(`${HOST} job ${ID}`)).toBe(3)
+  })
+})
+
+it('new keys whose files never come do not make the record of a chunk grow', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  net.submit(simulatedJob(ID, { replicas: 1 }), 1)
+  for (let i = 0; i < 30; i++) {
+    net.addWorker(`x${i}`, { taskMs: 1, withholds: true, network: HOST, diesAt: net.now + 3900 })
+    net.quiet(4000)
+  }
+  const chunk = net.coordinator.jobs.get(ID)?.chunks[0]
+  expect(chunk?.epoch).toBeGreaterThan(20)
+  expect(chunk?.attempts.length).toBeLessThanOrEqual(12)
 })

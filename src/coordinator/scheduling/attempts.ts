@@ -83,7 +83,7 @@ export function endAttempt(
       }
     })
   if (to === 'FAILED' || to === 'DECLINED' || to === 'EXPIRED') noteMissed(found, why)
-  forgetDeclined(chunk)
+  forgetIdle(chunk)
   if (wasLive || to === 'REJECTED') requeue(turn, job, chunk)
   turn.saveChunk(job, chunk)
 }
@@ -104,16 +104,28 @@ export function freePlace(turn: Turn, found: Found): void {
   }
 }
 
-/** Attempts that were declined, or that their worker came back without, kept in the record of a chunk. */
-const MOST_DECLINED = 8
+/** Attempts that say nothing of their chunk, kept in its record. */
+const MOST_IDLE = 8
+/** Besides declining: to come back without it, to show no result or one that cannot be had, to be sent away. */
+const IDLE: readonly ReasonCode[] = [
+  'LEASE_LOST',
+  'BAD_REVEAL',
+  'RESULT_UNAVAILABLE',
+  'BANNED',
+  'NUMERIC_CLASS_DIFFERS'
+]
 
-/** Both cost a stranger with new keys nothing. They must not let the record of a chunk grow, nor wear the chunk out. */
-function forgetDeclined(chunk: Chunk): void {
-  const declined = attemptsIn(chunk, 'DECLINED', 'EXPIRED').filter(
-    ({ state, reason }) => state === 'DECLINED' || reason.code === 'LEASE_LOST'
+/**
+ * These cost a stranger with new keys nothing. They must not let the record of a chunk grow, which is written whole at
+ * each change, nor wear the chunk out.
+ */
+function forgetIdle(chunk: Chunk): void {
+  // `retryLater` counts those with a time to retry, and a host has few
+  const idle = attemptsIn(chunk, 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED').filter(
+    ({ state, reason, retryAtMs }) => state === 'DECLINED' || (IDLE.includes(reason.code) && retryAtMs === undefined)
   )
-  if (declined.length <= MOST_DECLINED) return
-  const forgotten = new Set<Attempt>(declined.slice(0, -MOST_DECLINED))
+  if (idle.length <= MOST_IDLE) return
+  const forgotten = new Set<Attempt>(idle.slice(0, -MOST_IDLE))
   chunk.attempts = chunk.attempts.filter(attempt => !forgotten.has(attempt))
 }
 

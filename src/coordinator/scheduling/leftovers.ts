@@ -8,6 +8,7 @@ import { isNamed } from './trust.ts'
 
 /** Of one host. Users count apart, as the app of one can make all hosts fail. */
 const MOST = { inJob: 512, forUser: 4096 } as const
+const LEFT_OVER = ['FAILED', 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED'] as const
 /** Stands for a host that is not known, or not any more: its attempts count for all. */
 const ANY = ''
 
@@ -16,7 +17,7 @@ export function countLeftovers({ openJobs, leftovers }: CoordinatorState): void 
   leftovers.clear()
   for (const job of openJobs)
     for (const chunk of chunksAt(job, triedChunks(job)))
-      for (const { network = ANY, trusted } of attemptsIn(chunk, 'FAILED', 'DECLINED', 'EXPIRED'))
+      for (const { network = ANY, trusted } of attemptsIn(chunk, ...LEFT_OVER))
         for (const key of trusted ? [] : [`${network} job ${job.record.id}`, `${network} user ${job.record.user}`])
           leftovers.set(key, (leftovers.get(key) ?? 0) + 1)
 }
