@@ -7,7 +7,7 @@ import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } fr
 import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
 import { heldBack, workersThere } from '../scheduling/credit.ts'
 import { mayRun, participants } from '../scheduling/eligibility.ts'
-import { checksForOne, restsOnFew } from '../scheduling/left-out.ts'
+import { checksForOne, leftOut, restsOnFew } from '../scheduling/left-out.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, independentAmong, isAdaptive, isProven, weighedVote } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
@@ -44,12 +44,24 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   const first = voters.filter(voter => voter.isCheck !== true && countedValue(voter) === value).length
   const byLot = hasManyTries(job, voters) ? checksByLot(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first) : 0
   const needed = Math.max(checksOfNewcomers(job, hosts.size), byLot)
-  if (checks >= needed && outvotes(state, job, chunk, value, now)) return true
+  const isChecked = checks >= needed || (voters.length >= NEWCOMERS && areAllButFew(state, job, voters, value))
+  if (isChecked && outvotes(state, job, chunk, value, now)) return true
   // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
   const mayAnswer = (peer: string): boolean => mayStillAnswer(job, chunk, state.workers.get(peer))
   return !unheard.some(mayAnswer) && !othersMayCome(state, job, chunk, now)
+}
+
+/**
+ * True when the hosts that do not agree may all cheat together, so that none of them is waited for. A stranger that
+ * holds its result back has copies go to all others, which are no checks, and could seem about to give one for good.
+ */
+function areAllButFew(state: CoordinatorState, job: Job, voters: readonly Attempt[], value: string): boolean {
+  const all = [...workersThere(state, job), ...pausedWorkers(state, job), ...leftOut(state, job), ...voters]
+  const hosts = Math.max(new Set(all.map(hostOf)).size, job.record.mostHosts ?? 0)
+  const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
+  return hosts - agreeing.size <= COALITION * hosts
 }
 
 function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
