@@ -1,5 +1,6 @@
 import { Collection, withBigints } from '../kernel/collection.ts'
 import type { FileRef } from '../model/files.ts'
+import { LIMITS } from '../model/limits.ts'
 import type { BlobRef } from '../model/services.ts'
 import { type AttemptId, attemptKey, type Ran, type Usage } from '../model/task.ts'
 import type { Requirements } from '../protocol/control.ts'
@@ -164,6 +165,14 @@ function contentOf(attempt: WorkerAttempt): readonly BlobRef[] {
   return attempt.input.size === 0 ? resultContent(attempt) : [attempt.input, ...resultContent(attempt)]
 }
 
+/**
+ * A stranger can have leases wait for good, and send their inputs in other ways. So these keep only what has come
+ * inside of them.
+ */
+function keepsNothing({ state, charged, coordinator, input }: WorkerAttempt): boolean {
+  return state === 'QUEUED' && charged !== coordinator && input.size > LIMITS.inlineBytes
+}
+
 function resultContent(attempt: WorkerAttempt): readonly BlobRef[] {
   if (!isFinished(attempt)) return []
   const { files, fileList } = attempt.outcome
@@ -286,6 +295,7 @@ export class Attempts extends Map<string, WorkerAttempt> {
   #count(attempt: WorkerAttempt | undefined, by: 1 | -1): void {
     if (attempt === undefined) return
     this.#sum(attempt, by)
+    if (keepsNothing(attempt)) return
     if (!isFinished(attempt)) return add(this.#awaited, contentOf(attempt), by, sizedKey)
     add(this.#needed, contentOf(attempt), by)
     this.#countInput(attempt, by)

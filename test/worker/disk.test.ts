@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { LIMITS } from '../../src/model/limits.ts'
 import { boundsOf } from '../../src/worker/leases.ts'
 import { NOTHING_SEEN } from '../../src/worker/owner/allowance.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
@@ -29,6 +30,23 @@ describe('the disk a worker lends', () => {
       bench.finish(chunk)
     }
     expect(bench.state.attempts.size).toBe(taken)
+  })
+
+  it.each([
+    ['no large input for a lease of a stranger that waits', '8.8.8.8', 1024 ** 2, false],
+    ['one that can have come inside of the lease', '8.8.8.8', LIMITS.inlineBytes, true],
+    ["any for its owner's", undefined, 1024 ** 2, true]
+  ])('keeps %s', (_, host, size, isKept) => {
+    const bench = new Bench()
+    bench.meet(0, '', host)
+    // the second has no room beside the first
+    bench.say({ announce: announceOf(JOB, 2, 9000) })
+    bench.lease(0, 1n)
+    bench.lease(1, 1n, size, { inputHash: new Uint8Array(32).fill(0x11) })
+    const needs = (): boolean => bench.state.attempts.need('1'.repeat(64), size)
+    expect(needs()).toBe(isKept)
+    bench.finish(0)
+    expect(needs()).toBe(true)
   })
 
   it('is not filled many times over by the results of leases that came at once', () => {
