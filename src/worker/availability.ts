@@ -12,6 +12,7 @@ import {
 import { sendOffers } from './bidding.ts'
 import { greetAfterRejection, rejectCoordinator } from './coordinator-session.ts'
 import { countLoss } from './credit.ts'
+import { isNearlyFull, LAST_PART } from './eligibility.ts'
 import { Shares } from './leases.ts'
 import {
   type Allowance,
@@ -46,8 +47,6 @@ export function onOwnerNews(turn: WorkerTurn, { rules, seen, command }: OwnerNew
   if (rules !== undefined) applyCoordinatorLists(turn)
 }
 
-/** With less than this part of its disk space left, a worker keeps no more than that of old results for strangers. */
-const LAST_PART = 1 / 8
 /** Until then an honest coordinator may be about to ask for a result, milliseconds. */
 const OLD_MS = 600_000
 
@@ -57,9 +56,8 @@ const OLD_MS = 600_000
  */
 function freeDisk(turn: WorkerTurn): void {
   const { attempts, owner } = turn.state
-  if (owner.rules === undefined) return
+  if (owner.rules === undefined || !isNearlyFull(turn.state)) return
   const room = owner.rules.diskGib * 1024 ** 3
-  if (room - owner.seen.diskBytes >= room * LAST_PART) return
   giveUpContent(turn, owner.seen.diskBytes >= room ? 0 : OLD_MS)
   const results = [...attempts.values()]
     .filter(isFinished)
@@ -82,7 +80,7 @@ function freeDisk(turn: WorkerTurn): void {
 /**
  * Gives tasks of strangers back whose content is late. The shares of several hosts can add up to more than there is,
  * their last byte may never come, and new leases can take the place of old ones. So only the host that expects least
- * goes on, which cannot fill the disk alone.
+ * goes on, which cannot fill the disk alone but by an image.
  * @param afterMs how long that one may go on
  */
 function giveUpContent(turn: WorkerTurn, afterMs: number): void {

@@ -110,3 +110,10 @@ export function lentDiskMiB({ machine, owner: { rules, seen } }: Pick<WorkerStat
   const allowed = rules === undefined ? Infinity : rules.diskGib * 1024 - seen.diskBytes / MIB
   return Math.max(0, Math.floor(Math.min(machine.hardware.diskFreeMiB, allowed)))
 }
+
+/** With less than this part of its disk space left, a worker keeps no more than that of old results for strangers. */
+export const LAST_PART = 1 / 8
+
+export function isNearlyFull({ owner: { rules, seen } }: Pick<WorkerState, 'owner'>): boolean {
+  return rules !== undefined && seen.diskBytes > rules.diskGib * 1024 * MIB * (1 - LAST_PART)
+}

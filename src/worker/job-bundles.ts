@@ -78,9 +78,11 @@ export class JobBundles {
     const key = `${task.coordinator}/${task.spec.sha256}`
     const known = this.#kept.get(key)
     const kept = known === undefined || known.load.abandoned ? this.#startLoad(key, task) : known
-    // alone it has fitted, and has made the room smaller since
-    const isTakenUp = kept === known && kept.users === 0 && this.#usedBeside(kept) > 0
-    if (isTakenUp && kept.charged !== task.coordinator && this.#isBeyondPart(kept)) throw noRoom()
+    if (kept === known && kept.charged !== task.coordinator) {
+      // alone it has fitted, and has made the room smaller since
+      const isTakenUp = kept.users === 0 && this.#usedBeside(kept) > 0
+      if ((isTakenUp && this.#isBeyondPart(kept)) || this.#isOneOfTooMany(kept)) throw noRoom()
+    }
     kept.users++
     try {
       return await run(await this.#loaded(key, kept, signal))
@@ -156,6 +158,18 @@ export class JobBundles {
 
   #isBeyondPart(kept: Kept): boolean {
     return kept.bytes + this.#usedBeside(kept) > this.#bounds().diskMiB * MIB * PART_OF_HOST
+  }
+
+  /**
+   * The parts of four hosts are the whole disk, and tasks that overlap would keep their apps for good. A host answers
+   * for no more of another than it uses itself, so that small apps go on.
+   */
+  #isOneOfTooMany(kept: Kept): boolean {
+    const own = kept.bytes + this.#usedBeside(kept)
+    const others = new Map<string, number>()
+    for (const { charged, bytes, users } of this.#kept.values())
+      if (users > 0 && charged !== kept.charged) others.set(charged, Math.min(own, (others.get(charged) ?? 0) + bytes))
+    return [...others.values()].reduce((sum, bytes) => sum + bytes, 0) > this.#bounds().diskMiB * MIB
   }
 
   /** Bytes of the other apps of its host that tasks use. */

@@ -12,7 +12,7 @@ import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
 import { creditProblem, expectedPay, isNew, isOwn, lendsExtraRun } from './credit.ts'
 import { unfairTo } from './coordinator-fairness.ts'
-import { lentDiskMiB, partsOfMachine } from './eligibility.ts'
+import { isNearlyFull, lentDiskMiB, partsOfMachine } from './eligibility.ts'
 import { whyNoNewWork } from './owner/allowance.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
@@ -307,6 +307,8 @@ export interface TaskBounds {
   readonly diskMiB: number
   /** for its results: what all tasks that run may write fits the disk twice, as results stay until they are paid */
   readonly outputBytes: number
+  /** of the disk space that its owner gives; default: no */
+  readonly isNearlyFull?: boolean
 }
 
 export function boundsOf(state: Pick<WorkerState, 'machine' | 'owner' | 'config'>): TaskBounds {
@@ -314,7 +316,8 @@ export function boundsOf(state: Pick<WorkerState, 'machine' | 'owner' | 'config'
   return {
     memoryMiB: state.machine.memoryMiB,
     diskMiB,
-    outputBytes: Math.floor((diskMiB * MIB) / (2 * state.config.slots))
+    outputBytes: Math.floor((diskMiB * MIB) / (2 * state.config.slots)),
+    isNearlyFull: isNearlyFull(state)
   }
 }
 

@@ -25,6 +25,7 @@ import type { GivenContent } from '../storage/given-content.ts'
 import { Watchdog } from '../util/deadline.ts'
 import { hex } from '../util/hex.ts'
 import type { Logger } from '../util/logger.ts'
+import { Turns } from '../util/waiting-line.ts'
 import { isBrief, type LeasedTask } from './attempts.ts'
 import { GatheredLog } from './gathered-log.ts'
 import { type JobBundle, JobBundles } from './job-bundles.ts'
@@ -78,6 +79,8 @@ export class TaskRunner {
   readonly #bundles: JobBundles
   /** the latest of each task, by its key */
   readonly #passes = new Map<string, Pick<Pass, 'withdraw'>>()
+  /** of hosts, to wait for an image */
+  readonly #turns = new Turns()
   #imageParts = 0
 
   constructor(services: TaskServices) {
@@ -194,16 +197,24 @@ export class TaskRunner {
     { spec: { platform, container } }: JobBundle,
     signal: AbortSignal
   ): Promise<TaskResult | { readonly letGo: () => void }> {
-    const { executors, unwanted } = this.#services
+    const { executors, unwanted, bounds } = this.#services
     if (container === undefined) return { letGo: () => undefined }
     const { image } = container
     const refusal = unwanted(image.reference)
     if (refusal !== undefined)
       return { ...failureOutsideSandbox(new Error(refusal.text), true), code: 'IMAGE_REFUSED' } as TaskResult
     const imagePart: TaskIo['imagePart'] = async (part, until) => await this.#openImagePart(coordinator, part, until)
-    const fetched = await executors.get(platform)?.fetchImage?.(image, charged, { imagePart, signal }, coordinator)
-    if (typeof fetched === 'object') return { ...failedResult(fetched, fetched.usage), image: image.reference }
-    return { letGo: fetched ?? (() => undefined) }
+    // a transfer ends with the last task that waits for it: by leases that overlap, one could fill the disk for good
+    const takesTurn = charged !== coordinator && bounds().isNearlyFull === true
+    const endTurn = takesTurn ? await this.#turns.take(charged, signal) : undefined
+    try {
+      signal.throwIfAborted()
+      const fetched = await executors.get(platform)?.fetchImage?.(image, charged, { imagePart, signal }, coordinator)
+      if (typeof fetched === 'object') return { ...failedResult(fetched, fetched.usage), image: image.reference }
+      return { letGo: fetched ?? (() => undefined) }
+    } finally {
+      endTurn?.()
+    }
   }
 
   /** Runs a task only while the machine's owner allows it. Gives the chunk back when it is suspended for too long. */

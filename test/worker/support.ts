@@ -41,6 +41,7 @@ export class TwoStores {
   roomBytes = 100_000
   /** room on the worker's disk */
   diskMiB = 100
+  isNearlyFull = false
   /** what the sandbox says in the end; default: that all went well */
   outcome: TaskOutcome = { ok: true, usage: USAGE, logs: { stdout: '', stderr: '', truncated: false } }
   hook: TaskHook = {}
@@ -75,7 +76,12 @@ export class TwoStores {
         afterRun: async (usage, signal) => (await this.hook.afterRun?.(usage, signal)) ?? usage,
         changeResult: async (result, blobs, signal) => (await this.hook.changeResult?.(result, blobs, signal)) ?? result
       },
-      bounds: () => ({ memoryMiB: 1024, diskMiB: this.diskMiB, outputBytes: this.roomBytes }),
+      bounds: () => ({
+        memoryMiB: 1024,
+        diskMiB: this.diskMiB,
+        outputBytes: this.roomBytes,
+        isNearlyFull: this.isNearlyFull
+      }),
       admission: this.admission,
       unwanted: () => undefined,
       isOwn: coordinator => coordinator === this.own,
