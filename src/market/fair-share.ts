@@ -87,6 +87,11 @@ export class FairQueue {
     account.runMs = account.runMs === undefined ? ranMs : account.runMs + SMOOTHING * (ranMs - account.runMs)
   }
 
+  /** Charges time that is of no run. */
+  charge(key: string, ms: number): void {
+    if (ms > 0) this.#account(key).served += ms
+  }
+
   /** Expected length of its next run; before its first one has ended, the average of the others. */
   runMs(key: string): number {
     const own = this.#accounts.get(key)?.runMs

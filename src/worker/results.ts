@@ -39,7 +39,7 @@ const FILE_BYTES = 150
 /** A task has ended, by itself or because it was cancelled. */
 export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, content: readonly string[]): void {
   const { attempts, cancelled } = turn.state
-  const { slotMs = 0, waitedMs = 0 } = result.held ?? {}
+  const { slotMs = 0, waitedMs = 0, idleMs = 0 } = result.held ?? {}
   const ranMs = Math.max(result.usage.wallMs, slotMs)
   const attempt = attempts.get(key)
   const task = attempt ?? cancelled.get(key)
@@ -51,6 +51,8 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   // a cancelled task gets nothing of its charge back, or recalling work would be a way to get more than a share
   const isCharged = attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs
   const tookMs = isCharged ? ranMs : endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
+  // else tasks that end just before their content is late would keep all slots empty, for next to nothing
+  turn.state.queue.charge(task.charged, Math.max(0, ranMs + idleMs - tookMs))
   if (attempt !== undefined) keepResult(turn, key, task, result, content)
   // a task can also fail after a long wait for its content
   giveBackWaiting(turn, task, result.ok ? ranMs : tookMs)

@@ -30,7 +30,7 @@ import { isBrief, type LeasedTask } from './attempts.ts'
 import { GatheredLog } from './gathered-log.ts'
 import { type JobBundle, JobBundles } from './job-bundles.ts'
 import { beyondAnnounced, type TaskBounds } from './leases.ts'
-import { type Admission, type Held, opened, type Pass } from './owner/admission.ts'
+import { type Admission, type Held, LATE_MS, opened, type Pass } from './owner/admission.ts'
 import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, givenBack } from './task-failures.ts'
 
@@ -116,6 +116,10 @@ export class TaskRunner {
     this.#passes.set(key, pass)
     const until = AbortSignal.any([signal, pass.givesUp])
     const times: { held?: Held } = {}
+    const withTimes = (result: TaskResult): TaskResult => {
+      pass.leave()
+      return { ...result, held: { slotMs: 0, waitedMs: 0, ...times.held, idleMs: pass.idleMs() } }
+    }
     try {
       const result = await this.#bundles.use(task, until, async bundle => {
         const lie = beyondAnnounced(bundle.spec, task.announced)
@@ -139,12 +143,11 @@ export class TaskRunner {
       })
       log.debug({ task: taskId(task.id), chunk: task.id.chunk, ok: result.ok }, 'the app has run')
       const changed = (await hook.changeResult?.(result, blobs, signal)) ?? result
-      return { ...(await this.#makeDurable(key, task, changed, signal)), ...times }
+      return withTimes(await this.#makeDurable(key, task, changed, signal))
     } catch (error) {
-      return { ...(givenBack(pass) ?? failureOutsideSandbox(error, signal.aborted)), ...times }
+      return withTimes(givenBack(pass) ?? failureOutsideSandbox(error, signal.aborted))
     } finally {
       content.came()
-      pass.leave()
       this.#passes.delete(key)
     }
   }
@@ -369,9 +372,6 @@ export class TaskRunner {
       })
   }
 }
-
-/** After this time without all of its content a task counts as late, milliseconds. */
-const LATE_MS = 2000
 
 /** What a task waits for before it can run. */
 class Awaited {

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { JobBundles } from '../../src/worker/job-bundles.ts'
 import { TwoStores } from './support.ts'
 
@@ -30,6 +30,23 @@ describe('a worker whose tasks of strangers overlap', () => {
     }
     const apps = [1_000_000, 1_000_000, 1_000_000, 1000]
     await apps.reduce((inner, size, i) => async () => await use(i + 1, size, inner), whileAllRun)()
+  })
+
+  it('knows for how long slots stood empty while they waited for content', async () => {
+    let now = 0
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
+    onTestFinished(() => clock.mockRestore())
+    const [spec, recall] = [await stores.spec(), new AbortController()]
+    const attempts = await Promise.all([0, 1, 2, 3].map(async chunk => await stores.attempt(chunk, spec)))
+    stores.onFetch = async (_, signal) => {
+      if (!signal.aborted) await once(signal, 'abort')
+      signal.throwIfAborted()
+    }
+    const results = attempts.map(async attempt => await stores.run(attempt, recall.signal))
+    now += 1000
+    recall.abort()
+    // there are two slots
+    expect((await Promise.all(results)).map(({ held }) => held?.idleMs)).toEqual([500, 500, 500, 500])
   })
 
   it.each([

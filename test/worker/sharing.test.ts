@@ -62,6 +62,34 @@ describe('machine time of a worker', () => {
     expect(running('honest').length).toBeLessThan(40)
   })
 
+  it('is not kept from others by leases that are recalled just before their content is late', () => {
+    const bench = new Bench()
+    const running = (peer: string) =>
+      [...bench.state.attempts].filter(([, { coordinator, state }]) => coordinator === peer && state === 'RUNNING')
+    bench.meet(0, '', HOST)
+    bench.lease(0, 1n)
+    bench.finish(0, 1)
+    for (let chunk = 1; chunk < 400; chunk++) bench.lease(chunk, 1n)
+    bench.peer = 'honest'
+    bench.meet(0, '', '198.51.100.0/24')
+    let done = 0
+    for (let round = 0; round < 5; round++) {
+      for (let i = 0; i < 4; i++) bench.lease(4 * round + i, 1n)
+      bench.now += 1900
+      const taken = running('c')
+      const held = { slotMs: 0, waitedMs: 0, idleMs: (4 * 1900) / taken.length }
+      const result = { ...failure('transport'), usage: { wallMs: 0, cpuMs: 0, peakMemoryBytes: 0 }, held }
+      bench.turn(
+        ...taken.map(([, { id }]) => ({ kind: 'message', peer: 'c', message: { recall: { attempt: id } } }) as const),
+        ...taken.map(([key]) => ({ kind: 'task-done', key, result, content: [] }) as const)
+      )
+      const own = running('honest')
+      for (const [, { id }] of own) bench.finish(id.chunk, 1900)
+      done += own.length
+    }
+    expect(done).toBeGreaterThanOrEqual(12)
+  })
+
   describe.each(['are recalled', 'fail', 'hide their time', 'are recalled and hide their time'])(
     'where a stranger has short tasks, and then long ones that %s,',
     end => {

@@ -29,6 +29,8 @@ const MOST_SUSPENDED_MS = 60_000
 const CONTENT_COMES: readonly (string | undefined)[] = ['MACHINE_IN_USE', 'OTHER_LOAD']
 /** Content on its way goes on at these, or a large image would never get here. See `giveUpContent` for strangers. */
 const QUOTAS: readonly string[] = ['DISK_QUOTA', 'TRAFFIC_QUOTA']
+/** After this time without all of its content a task counts as late, and keeps no other waiting, milliseconds. */
+export const LATE_MS = 2000
 /** The parts of all tasks need not add up to the last bit, cores. */
 const ROUNDING = 1e-6
 
@@ -47,6 +49,7 @@ interface Needs {
 interface Entry extends RunGate {
   /** undefined while its content is on its way */
   readonly needs: Needs | undefined
+  readonly cameAtMs: number
   isOpen: boolean
   /** it has run at some time */
   begun: boolean
@@ -70,6 +73,8 @@ interface Entry extends RunGate {
 export interface Held {
   readonly slotMs: number
   readonly waitedMs: number
+  /** its part of the time in which slots stood empty while its content was on its way; default 0 */
+  readonly idleMs?: number
 }
 
 /** What a task gets when it enters: a gate that suspends it, and a signal that ends it. */
@@ -102,6 +107,9 @@ export class Admission {
   readonly #containerTime = new CoreTime(() => this.#lentCores)
   #admitted: Admitted
   #inSlots: readonly Entry[] = []
+  /** those that empty slots wait for, and the part of a slot that each counts as */
+  #awaited: readonly Entry[] = []
+  #idlePart = 0
   #countedAtMs = 0
 
   /**
@@ -122,7 +130,6 @@ export class Admission {
 
   enter(needs: Needs): Pass {
     const entry = this.#add(needs)
-    const cameAtMs = performance.now()
     this.#decide()
     const gate = bothGates(entry, this.#partTime)
     const time = RUNNERS.includes(needs.platform) ? this.#runnerTime : this.#containerTime
@@ -138,7 +145,7 @@ export class Admission {
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
       withdraw: why => this.#withdraw(entry, why),
-      held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - cameAtMs - entry.slotMs }),
+      held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - entry.cameAtMs - entry.slotMs }),
       leave: () => {
         clearTimeout(entry.timer)
         if (this.#entries.delete(entry)) this.#decide()
@@ -150,16 +157,18 @@ export class Admission {
    * For a task whose content is on its way: it takes nothing of the machine, and is given up while nothing may run for
    * long. Else a coordinator could go on sending as long as its owner wants the line.
    */
-  prepare(): Pick<Pass, 'givesUp' | 'why' | 'withdraw' | 'leave'> {
+  prepare(): Pick<Pass, 'givesUp' | 'why' | 'withdraw' | 'leave'> & { readonly idleMs: () => number } {
     const entry = this.#add(undefined)
+    this.#countSlotTime()
     this.#setOpen(entry, this.#takesContent)
     return {
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
       withdraw: why => this.#withdraw(entry, why),
+      idleMs: () => Math.min(LATE_MS, entry.slotMs),
       leave: () => {
         clearTimeout(entry.timer)
-        this.#entries.delete(entry)
+        if (this.#entries.delete(entry)) this.#countSlotTime()
       }
     }
   }
@@ -168,6 +177,7 @@ export class Admission {
     const listeners = new Set<() => void>()
     const entry: Entry = {
       needs,
+      cameAtMs: performance.now(),
       isOpen: true,
       begun: false,
       hadSlot: false,
@@ -207,8 +217,14 @@ export class Admission {
   #countSlotTime(): void {
     const now = performance.now()
     for (const entry of this.#inSlots) entry.slotMs += now - this.#countedAtMs
+    for (const entry of this.#awaited) entry.slotMs += (now - this.#countedAtMs) * this.#idlePart
     this.#countedAtMs = now
-    const open = [...this.#entries]
+    const all = [...this.#entries]
+    const empty = Math.min(this.#slots, this.#admitted.tasks) - all.filter(({ needs }) => needs !== undefined).length
+    this.#awaited =
+      empty > 0 ? all.filter(({ needs, cameAtMs }) => needs === undefined && now - cameAtMs < LATE_MS) : []
+    this.#idlePart = Math.min(1, empty / this.#awaited.length)
+    const open = all
       .filter(({ needs, isOpen }) => needs !== undefined && isOpen)
       .sort((a, b) => Number(b.hadSlot) - Number(a.hadSlot))
     for (const entry of open.slice(0, this.#slots)) entry.hadSlot = true
