@@ -52,6 +52,9 @@ const CONNECTION_ERRORS: Readonly<Record<string, readonly [status: string, why: 
   HPE_HEADER_OVERFLOW: ['431 Request Header Fields Too Large', 'its headers are too long']
 }
 
+/** Time for a client to read why its request is broken, milliseconds. */
+const LINGER_MS = 2000
+
 /** Bytes that are no HTTP request never reach the framework, so the answer is written by hand. */
 export function answerBrokenRequest(error: Error & { readonly code?: string }, socket: Socket): void {
   // without a handshake the answer would wait for good, and the connection with it
@@ -72,4 +75,7 @@ export function answerBrokenRequest(error: Error & { readonly code?: string }, s
     `HTTP/1.1 ${status}\r\ncontent-type: application/json\r\ncontent-length: ` +
       `${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`
   )
+  // where nothing is read any more, nobody would see the client go
+  const linger = setTimeout(() => socket.destroy(), LINGER_MS)
+  socket.once('close', () => clearTimeout(linger))
 }

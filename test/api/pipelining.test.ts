@@ -1,6 +1,6 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
-import { type AddressInfo, connect } from 'node:net'
+import { type AddressInfo, connect, type Socket } from 'node:net'
 import type { FastifyInstance } from 'fastify'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { createServer } from '../../src/api/server.ts'
@@ -45,4 +45,12 @@ describe('requests that are sent without waiting for an answer', () => {
     }
     next.destroy()
   })
+
+  it('do not keep a connection whose client has gone after a broken one', async () => {
+    const socket = open().resume()
+    const [taken] = (await once(server.server, 'connection')) as [Socket]
+    const broken = 'PUT / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n'
+    socket.write(`${USUAL.replace('/', '/slow')}${broken}4e20\r\n${'a'.repeat(20_000)}\r\nzz`)
+    await once(taken, 'close')
+  }, 20_000)
 })
