@@ -39,7 +39,8 @@ async function create(name: string, { data, output, user, expires }: CreateComma
     { id, key: apiKey, url: client.url },
     apiKey,
     `  keep it now, it is not shown again; "nightshift key revoke ${id}" ends it`,
-    `  use it so: curl -H "Authorization: KEY" ${client.url}/v1/computing/jobs`
+    // other users of a machine see the words of a program, and echo is none
+    `  use it so: echo "Authorization: KEY" | curl -H @- ${client.url}/v1/computing/jobs`
   )
 }
 
