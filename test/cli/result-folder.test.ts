@@ -237,6 +237,12 @@ it("a result leaves by no link that came with a stranger's folder", async () => 
   expect((await readdir(home, { recursive: true })).sort()).toEqual(['.config', '.config/x', '.profile', 'notes.txt'])
 })
 
+it('a hash that is made up has no unfinished download of another program removed', async () => {
+  await writeFile(join(dir, 'film.mp4.part'), 'mine')
+  await expect(saveFiles(client, 'monday', [{ path: 'film', size: 0, sha256: 'mp4' }], dir)).rejects.toThrow('hash')
+  expect(await readFile(join(dir, 'film.mp4.part'), 'utf8')).toBe('mine')
+})
+
 it("a record that came with a stranger's folder makes no file there a result", async () => {
   const record = { files: [{ path: '.git/config', modifiedMs: 1 }] }
   const clone = await folder({ '.git/config': 'mine', '.nightshift-result.json': record })

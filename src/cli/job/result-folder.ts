@@ -292,7 +292,9 @@ export async function downloadFiles(
 
 /** Where a file is kept until it is whole. The coordinator, who may be a stranger, makes up the hash. */
 export function unfinishedName(target: string, { sha256 }: FileRef): string {
-  return `${target}.${sha256.replace(/\W/g, '').slice(0, 12)}.part`
+  // always so many digits, or it could name a file of the user, such as film.mp4.part
+  const mark = /^[\da-f]{12}/.exec(sha256)?.[0] ?? '0'.repeat(12)
+  return `${target}.${mark}.part`
 }
 
 async function downloadFile(
