@@ -316,7 +316,7 @@ it('a link makes no folder of libraries beside an earlier result', async () => {
   const project = await folder()
   await saveResult(client, 'monday', project)
   await symlink(project, join(dir, 'out'))
-  await expect(saveResult(client, 'tuesday', join(dir, 'out/node_modules/a'))).rejects.toThrow('among other files')
+  await expect(saveResult(client, 'tuesday', join(dir, 'out/node_modules/a'))).rejects.toThrow('may obey')
 })
 
 it('several at once go to a disk behind a link, once a script has named a folder there itself', async () => {

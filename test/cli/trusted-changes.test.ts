@@ -117,8 +117,8 @@ it.each(['node/state', 'venv/lib/site-packages', 'node_modules/tool'])(
   async place => {
     const around = await folder({ 'node/identity.key': '', [`${place}/mine`]: '', 'runs/mine': '' })
     for (const [link, to] of Object.entries({ result: place, last: 'runs' })) await symlink(to, join(around, link))
-    project = join(around, 'result')
-    await expect(bring('theirs')).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    for (project of [join(around, 'result'), join(around, 'result/new')])
+      await expect(bring('theirs')).rejects.toMatchObject({ code: 'NS_E_USAGE' })
     project = join(around, 'last')
     await bring('theirs')
   }

@@ -140,7 +140,7 @@ async function replaceResult(
 /**
  * A link may have come with the folder of a stranger, and lead to one whose files start by themselves. Many are
  * empty, and nothing tells them from a new disk: so a link leads away only to a folder that its user chose for results.
- * @throws NS_E_USAGE where it leads to a hidden folder, or away to one that is not for results
+ * @throws NS_E_USAGE where it leads to a hidden or obeyed folder, or away to one that is not for results
  */
 export async function checkResultFolder(dir: string): Promise<void> {
   const place = await realPlace(resolve(dir))
@@ -149,6 +149,9 @@ export async function checkResultFolder(dir: string): Promise<void> {
   if (await hidesByLink(dir, place)) throw refusal(`the hidden folder ${place}`)
   const there = existingPart(resolve(dir))
   if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
+  // also a new or empty folder there, which Python would take for a package
+  if ((await folderAround(dir, place)) !== place && (await (await obeyedIn(dir))('file')))
+    throw refusal(`${place}, whose files other programs may obey`)
   if (!(await leavesByLink(dir))) return
   const chosen = await chosenForResults(place)
   // it gets no folder that a result in the chosen one could not have
