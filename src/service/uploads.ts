@@ -7,17 +7,18 @@ import { JOB_ID_PATTERN } from '../model/task.ts'
 import type { RemoteStore } from '../sources/remote-stores.ts'
 import { LIMITS } from '../model/limits.ts'
 import { DiskReserve } from '../util/files/disk-reserve.ts'
+import { whileOwn } from '../util/files/same-owners.ts'
 import { Turns } from '../util/waiting-line.ts'
 
 /** Files that users upload for jobs that have not started yet. An upload that broke off goes on where it stopped. */
 export class Uploads {
-  readonly #dir: string
+  readonly #dir: () => string
   readonly #reserve: DiskReserve
   /** by id: a file that is made after its removal would be that of the next job with this id, which users choose */
   readonly #turns = new Turns()
 
   constructor(dir: string) {
-    this.#dir = dir
+    this.#dir = whileOwn(dir)
     this.#reserve = new DiskReserve(dir)
   }
 
@@ -55,7 +56,7 @@ export class Uploads {
       throw new NightshiftError('NS_E_USAGE', `the upload has ${size} bytes so far, so it cannot go on at ${from}`, {
         remedy: `go on at byte ${size}`
       })
-    await mkdir(this.#dir, { recursive: true, mode: 0o700 })
+    await mkdir(this.#dir(), { recursive: true, mode: 0o700 })
     return await open(this.#file(jobId), from === 0 ? 'w' : 'a', 0o600)
   }
 
@@ -85,12 +86,12 @@ export class Uploads {
 
   /** Removes the files of jobs that need none any more. */
   async keepOnly(isNeeded: (jobId: string) => boolean): Promise<void> {
-    const there = await readdir(this.#dir).catch(() => [])
-    for (const jobId of there) if (!isNeeded(jobId)) await rm(join(this.#dir, jobId), { force: true })
+    const there = await readdir(this.#dir()).catch(() => [])
+    for (const jobId of there) if (!isNeeded(jobId)) await rm(join(this.#dir(), jobId), { force: true })
   }
 
   #file(jobId: string): string {
     if (!JOB_ID_PATTERN.test(jobId)) throw new NightshiftError('NS_E_JOB_UNKNOWN', 'this is no id of a job')
-    return join(this.#dir, jobId)
+    return join(this.#dir(), jobId)
   }
 }

@@ -7,6 +7,7 @@ import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../mode
 import { ByteQueue } from '../util/byte-queue.ts'
 import { DiskReserve, noSpace } from '../util/files/disk-reserve.ts'
 import { flushFolder, moveByLink } from '../util/files/replace-file.ts'
+import { whileOwn } from '../util/files/same-owners.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 
@@ -220,29 +221,29 @@ const ALL_WRITE_BYTES = 64 * WRITE_BYTES
 /** The system takes no more of them in one call. */
 const WRITE_PARTS = 1024
 
+const INCOMING = 'incoming'
+
 const pathOfLarge = (dir: string, key: string): string => join(dir, key.slice(0, 2), key)
 
 /** Blobs as files `large/ab/abcd…`, complete or absent. They are never written to again. */
 class LargeBlobs {
-  readonly #dir: string
-  readonly #temporary: string
+  readonly #dir: () => string
   readonly #incoming = new Set<IncomingBlob>()
 
-  private constructor(dir: string, temporary: string) {
-    this.#dir = dir
-    this.#temporary = temporary
+  private constructor(dir: string) {
+    this.#dir = whileOwn(dir)
   }
 
   /** Opens the folder and removes what an earlier process left half-written. */
   static async open(dir: string): Promise<LargeBlobs> {
-    const temporary = join(dir, 'incoming')
+    const temporary = join(dir, INCOMING)
     await rm(temporary, { recursive: true, force: true })
     await mkdir(temporary, { recursive: true, mode: 0o700 })
-    return new LargeBlobs(dir, temporary)
+    return new LargeBlobs(dir)
   }
 
   path(key: string): string {
-    return pathOfLarge(this.#dir, key)
+    return pathOfLarge(this.#dir(), key)
   }
 
   async size(key: string): Promise<number | undefined> {
@@ -255,7 +256,7 @@ class LargeBlobs {
   }
 
   async keys(): Promise<readonly string[]> {
-    return (await readdir(this.#dir, { recursive: true }))
+    return (await readdir(this.#dir(), { recursive: true }))
       .map(path => basename(path))
       .filter(name => BLOB_KEY.test(name))
   }
@@ -291,7 +292,7 @@ class LargeBlobs {
 
   /** A file that has no name yet; the caller must commit or discard it. */
   async create(): Promise<IncomingBlob> {
-    const path = join(this.#temporary, randomUUID())
+    const path = join(this.#dir(), INCOMING, randomUUID())
     return new IncomingBlob(await open(path, 'wx', 0o600), path, key => this.path(key), this.#incoming)
   }
 }

@@ -1,9 +1,14 @@
 import { chmod, chown, cp, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { JobLogs } from '../../src/coordinator/io/job-logs.ts'
 import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
 import { sandboxCommand } from '../../src/execution/sandbox/isolation.ts'
 import { startRunner } from '../../src/execution/sandbox/runner-process.ts'
+import { Uploads } from '../../src/service/uploads.ts'
+import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { lossOf } from '../../src/util/files/same-owners.ts'
 import { folder } from '../support/folder.ts'
@@ -43,6 +48,22 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     expect((await run(executor, hostTask('true'))).outcome).toMatchObject({ ok: true })
     await replace()
     expect((await run(executor, hostTask('true'))).outcome).toMatchObject({ code: 'SANDBOX_UNAVAILABLE' })
+  })
+
+  it('has no content, upload or log, as their links could lead to any file', async () => {
+    const blobs = await openBlobStore(join(dir, 'blobs'))
+    onTestFinished(async () => await blobs.close())
+    const [uploads, logs] = [new Uploads(join(dir, 'uploads')), new JobLogs(join(dir, 'logs'), () => {})]
+    const { sha256 } = await blobs.put(Buffer.alloc(50_000))
+    const job = 'j-kudt72fq4yejx2bs'
+    const uses = [
+      async () => await buffer(blobs.open(sha256)),
+      async () => await uploads.write(job, 0, Readable.from([Buffer.from('x')]), new AbortController().signal),
+      async () => await logs.read(job).next()
+    ]
+    for (const use of uses) await use()
+    await replace()
+    for (const use of uses) await expect(use()).rejects.toThrow('was removed')
   })
 
   it('ends the writes of a database, and so its node', async () => {

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { LIMITS } from '../../model/limits.ts'
 import type { AttemptId } from '../../model/task.ts'
 import { DiskReserve } from '../../util/files/disk-reserve.ts'
+import { whileOwn } from '../../util/files/same-owners.ts'
 
 /** Longest log of a job, with what is kept beside each text; later lines are dropped. */
 const JOB_LOG_CHARS = 256 * 1024 * 1024
@@ -22,7 +23,7 @@ export interface LogLine {
  * flushing.
  */
 export class JobLogs {
-  readonly #dir: string
+  readonly #dir: () => string
   readonly #onError: (error: unknown) => void
   readonly #mostChars: number
   readonly #reserve: DiskReserve
@@ -45,7 +46,7 @@ export class JobLogs {
     mostChars = JOB_LOG_CHARS,
     reserve = new DiskReserve(dir)
   ) {
-    this.#dir = dir
+    this.#dir = whileOwn(dir)
     this.#mostChars = mostChars
     this.#reserve = reserve
     this.#onError = onError
@@ -97,7 +98,7 @@ export class JobLogs {
   async #flush(jobId: string): Promise<void> {
     const lines = this.#pending.get(jobId) ?? []
     this.#pending.delete(jobId)
-    await mkdir(this.#dir, { recursive: true })
+    await mkdir(this.#dir(), { recursive: true })
     // the first line break ends a line that a killed coordinator left unfinished
     const text = `\n${lines.join('\n')}\n`
     await this.#reserve.admit(text.length)
@@ -143,7 +144,7 @@ export class JobLogs {
   }
 
   #file(jobId: string): string {
-    return join(this.#dir, `${jobId}.ndjson`)
+    return join(this.#dir(), `${jobId}.ndjson`)
   }
 }
 
