@@ -159,7 +159,10 @@ export async function openBlockRunner(
       },
       { signal, imagePart, onLog: given.onLog, collect: given.collect }
     )
-  return { image: container?.image, run, close }
+  // the sandbox does not get the signal, and would run on without its limits
+  const goOn = (): void => say('the command goes on, as it has to watch its app: Ctrl-C stops it')
+  process.on('SIGTSTP', goOn)
+  return { image: container?.image, run, close: async () => await close().finally(() => process.off('SIGTSTP', goOn)) }
 }
 
 function testChunk(kind: BlockKind): NonNullable<SandboxRun['chunk']> {
