@@ -2,7 +2,8 @@ import { chmod, chown, cp, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { CommandRecord } from '../../src/cli/map/record.ts'
 import { JobLogs } from '../../src/coordinator/io/job-logs.ts'
 import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
 import { sandboxCommand } from '../../src/execution/sandbox/isolation.ts'
@@ -64,6 +65,13 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     for (const use of uses) await use()
     await replace()
     for (const use of uses) await expect(use()).rejects.toThrow('was removed')
+  })
+
+  it('gets no notes of a map that runs', async () => {
+    vi.stubEnv('NIGHTSHIFT_DATA', dir)
+    const record = await CommandRecord.open('/', []).finally(() => vi.unstubAllEnvs())
+    await replace()
+    expect(() => record.commandEnded('a', 0)).toThrow('was removed')
   })
 
   it('ends the writes of a database, and so its node', async () => {

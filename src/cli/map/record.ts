@@ -3,6 +3,7 @@ import { appendFileSync, existsSync } from 'node:fs'
 import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { mapRecords } from '../../util/paths.ts'
+import { whileOwn } from '../../util/files/same-owners.ts'
 import { textLines } from '../../util/files/text-lines.ts'
 import type { CommandRun } from './chunks.ts'
 
@@ -11,10 +12,11 @@ const KEPT_MS = 30 * 86_400_000
 
 /** A file of notes, a line for each. */
 class Notes<T extends object> {
-  readonly #path: string
+  readonly #path: () => string
 
-  private constructor(path: string) {
-    this.#path = path
+  private constructor(folder: string, name: string) {
+    const own = whileOwn(folder)
+    this.#path = () => join(own(), name)
   }
 
   /** @param about what the notes are about: equal for calls that share them */
@@ -26,13 +28,13 @@ class Notes<T extends object> {
       const info = await stat(join(folder, name)).catch(() => undefined)
       if (info !== undefined && Date.now() - info.mtimeMs > KEPT_MS) await rm(join(folder, name), { force: true })
     }
-    return new Notes(join(folder, `${shortHash(about)}.jsonl`))
+    return new Notes(folder, `${shortHash(about)}.jsonl`)
   }
 
   async read(): Promise<readonly T[]> {
     const notes: T[] = []
-    if (!existsSync(this.#path)) return notes
-    for await (const line of textLines(this.#path))
+    if (!existsSync(this.#path())) return notes
+    for await (const line of textLines(this.#path()))
       try {
         notes.push(JSON.parse(line) as T)
       } catch {
@@ -43,11 +45,11 @@ class Notes<T extends object> {
 
   /** At once, so that a kill right after it loses nothing. */
   add(note: T): void {
-    appendFileSync(this.#path, `${JSON.stringify(note)}\n`, { mode: 0o600 })
+    appendFileSync(this.#path(), `${JSON.stringify(note)}\n`, { mode: 0o600 })
   }
 
   async replace(notes: readonly T[]): Promise<void> {
-    await writeFile(this.#path, notes.map(note => `${JSON.stringify(note)}\n`).join(''), { mode: 0o600 })
+    await writeFile(this.#path(), notes.map(note => `${JSON.stringify(note)}\n`).join(''), { mode: 0o600 })
   }
 }
 

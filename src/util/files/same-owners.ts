@@ -16,7 +16,7 @@ export function lossOf(folder: string): () => string | undefined {
 }
 
 /**
- * The same for a folder of a node that is used without a write to its database. It need not be there yet.
+ * The same for data that is used without a write to a database. It need not be there yet.
  * @returns what gives its name, and throws NS_E_PATH_UNSAFE once the links of another user may be in it
  */
 export function whileOwn(folder: string): () => string {
@@ -26,7 +26,7 @@ export function whileOwn(folder: string): () => string {
     .map(lossOf)
   return () => {
     if (losses.every(loss => loss() === undefined)) return folder
-    throw new NightshiftError('NS_E_PATH_UNSAFE', 'the data of this node was removed', { remedy: 'start it again' })
+    throw new NightshiftError('NS_E_PATH_UNSAFE', 'the folder for data was removed', { remedy: 'start again' })
   }
 }
 
