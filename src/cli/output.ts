@@ -211,6 +211,9 @@ function wantsColours(): boolean {
 
 /** As `saveNamed`, but "-" is standard output. */
 export async function saveOrPrint(out: string, read: () => Promise<AsyncIterable<Uint8Array>>): Promise<void> {
-  if (out === '-') await pipeline(await read(), process.stdout)
-  else await saveNamed(out, read)
+  if (out !== '-') return await saveNamed(out, read)
+  if (!process.stdout.isTTY) return await pipeline(await read(), process.stdout)
+  // it may be what a stranger's coordinator says
+  const decoder = new TextDecoder()
+  for await (const part of await read()) process.stdout.write(escapeControls(decoder.decode(part, { stream: true })))
 }
