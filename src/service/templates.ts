@@ -38,8 +38,8 @@ export class Templates {
   readonly #store: Store
   readonly #clock: Clock
   readonly #places: Pick<Places, 'sealedIn'>
-  /** read once, until one changes: many requests at a time have the same ones in memory */
-  #stored: Promise<readonly StoredTemplate[]> | undefined
+  /** read once: after each change, a request would have its own copy of those of all users in memory */
+  #stored: Promise<Map<string, StoredTemplate>> | undefined
 
   constructor(store: Store, clock: Clock, places: Pick<Places, 'sealedIn'>) {
     this.#store = store
@@ -56,8 +56,9 @@ export class Templates {
     // clients send null for what a template lacks
     const filled = Object.fromEntries(Object.entries(rest).filter(([, value]) => value !== null))
     const template = this.#places.sealedIn(userId, normaliseTemplate(filled, 'the template'))
-    const earlier = await TEMPLATES.get(this.#store, [userId, template.id])
-    const others = (await this.list(userId)).filter(({ owner, id }) => owner === userId && id !== template.id)
+    const [all, key] = [await this.#byKey(), keyOf(userId, template.id)]
+    const earlier = all.get(key)
+    const others = [...all.values()].filter(other => other.owner === userId && other !== earlier)
     if (others.length >= MAX_TEMPLATES || memoryOf([template, ...others]) > MAX_BYTES)
       throw new NightshiftError(
         'NS_E_TOO_LARGE',
@@ -74,8 +75,8 @@ export class Templates {
       createdAt: earlier?.createdAt ?? now,
       updatedAt: now
     }
-    await this.#store.batch([TEMPLATES.put([userId, template.id], stored)])
-    this.#stored = undefined
+    await this.#store.batch([TEMPLATES.put(key, stored)])
+    all.set(key, stored)
     return stored
   }
 
@@ -93,7 +94,11 @@ export class Templates {
 
   /** Those of all users. */
   async all(): Promise<readonly StoredTemplate[]> {
-    return await (this.#stored ??= allOf(TEMPLATES.values(this.#store)).catch((error: unknown) => {
+    return [...(await this.#byKey())].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, template]) => template)
+  }
+
+  async #byKey(): Promise<Map<string, StoredTemplate>> {
+    return await (this.#stored ??= templatesIn(this.#store).catch((error: unknown) => {
       this.#stored = undefined
       throw error
     }))
@@ -130,10 +135,10 @@ export class Templates {
   }
 
   async delete(userId: string, id: string): Promise<void> {
-    if ((await TEMPLATES.get(this.#store, [userId, id])) === undefined)
-      throw new NightshiftError('NS_E_TEMPLATE_INVALID', `${userId} has no template ${id}`)
-    await this.#store.batch([TEMPLATES.delete([userId, id])])
-    this.#stored = undefined
+    const [all, key] = [await this.#byKey(), keyOf(userId, id)]
+    if (!all.has(key)) throw new NightshiftError('NS_E_TEMPLATE_INVALID', `${userId} has no template ${id}`)
+    await this.#store.batch([TEMPLATES.delete(key)])
+    all.delete(key)
   }
 }
 
@@ -153,8 +158,11 @@ function harmless({ dataSource: _, dataDestination: __, config, ...rest }: Store
   return { ...rest, config: withoutMoney(config) }
 }
 
-async function allOf<T>(items: AsyncIterable<T>): Promise<readonly T[]> {
-  const all: T[] = []
-  for await (const item of items) all.push(item)
+/** As the database gives it back, which has no halves of characters. */
+const keyOf = (userId: string, id: string): string => `${userId}/${id}`.toWellFormed()
+
+async function templatesIn(store: Store): Promise<Map<string, StoredTemplate>> {
+  const all = new Map<string, StoredTemplate>()
+  for await (const [key, template] of TEMPLATES.entries(store)) all.set(key, template)
   return all
 }

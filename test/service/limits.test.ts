@@ -98,6 +98,17 @@ it('a template that was kept private does not take the place of one that others 
   expect(await templates.get('zoe', 'words')).toMatchObject({ owner: 'ida' })
 })
 
+it('a change makes no new copy of the other templates, of which each request would have its own', async () => {
+  const store = await openStore()
+  const templates = new Templates(store, clock, { sealedIn: (_, template) => template })
+  for (const id of ['d', 'b\ud800', 'c']) await templates.set('eve', { id, app: 'words' })
+  const before = await templates.get('eve', 'd')
+  await templates.delete('eve', 'c')
+  await templates.set('eve', { id: 'b\ud801', app: 'words' })
+  expect(await templates.get('eve', 'd')).toBe(before)
+  expect(await templates.all()).toEqual(await new Templates(store, clock, { sealedIn: (_, same) => same }).all())
+})
+
 it('reads the templates again after a read that failed', async () => {
   const store = await openStore()
   const templates = new Templates(store, clock, { sealedIn: (_, template) => template })

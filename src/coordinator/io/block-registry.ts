@@ -38,8 +38,8 @@ export class BlockRegistry {
   readonly #blobs: BlobStore
   readonly #credentials: ImageCredentials
   readonly #reserve: DiskReserve
-  /** kept until a tag changes, so that many requests at a time have one list in memory */
-  #listed: Promise<readonly RegisteredBlock[]> | undefined
+  /** by tag, read once: after each change, a request would have its own copy of those of all users in memory */
+  #registered: Promise<Map<string, RegisteredBlock>> | undefined
   /** no block may go while it gets a tag: one tag without its block would make every list fail */
   readonly #oneByOne = pLimit(1)
 
@@ -106,10 +106,9 @@ export class BlockRegistry {
     notes: readonly Write[] = []
   ): Promise<void> {
     await this.#oneByOne(async () => {
-      await this.#byHash(hash)
+      const block = await this.#byHash(hash)
       if (!replace) await this.#checkFree(tag, hash)
-      await this.#store.batch([TAGS.put(tag, { hash, active: true }), ...notes])
-      this.#listed = undefined
+      await this.#save({ tag, active: true, block }, notes)
     })
   }
 
@@ -142,17 +141,26 @@ export class BlockRegistry {
   }
 
   async list(): Promise<readonly RegisteredBlock[]> {
-    const listed = (this.#listed ??= this.#readAll())
-    listed.catch(() => {
-      this.#listed = undefined
-    })
-    return await listed
+    return [...(await this.#byTag()).values()].sort((a, b) => (a.tag < b.tag ? -1 : 1))
   }
 
-  async #readAll(): Promise<readonly RegisteredBlock[]> {
-    const found: RegisteredBlock[] = []
+  async #byTag(): Promise<Map<string, RegisteredBlock>> {
+    return await (this.#registered ??= this.#readAll().catch((error: unknown) => {
+      this.#registered = undefined
+      throw error
+    }))
+  }
+
+  async #save({ tag, active, block }: RegisteredBlock, notes: readonly Write[] = []): Promise<void> {
+    const all = await this.#byTag()
+    await this.#store.batch([TAGS.put(tag, { hash: block.hash, active }), ...notes])
+    all.set(tag, { tag, active, block })
+  }
+
+  async #readAll(): Promise<Map<string, RegisteredBlock>> {
+    const found = new Map<string, RegisteredBlock>()
     for await (const [tag, { hash, active }] of TAGS.entries(this.#store))
-      found.push({ tag, active, block: await this.#byHash(hash) })
+      found.set(tag, { tag, active, block: await this.#byHash(hash) })
     return found
   }
 
@@ -171,16 +179,16 @@ export class BlockRegistry {
 
   /** Allows jobs to use a registered block, or no longer allows it. */
   async setActive(name: string, active: boolean): Promise<RegisteredBlock> {
-    const found = await this.get(name)
-    await this.#store.batch([TAGS.put(found.tag, { hash: found.block.hash, active })])
-    this.#listed = undefined
-    return { ...found, active }
+    const changed = { ...(await this.get(name)), active }
+    await this.#save(changed)
+    return changed
   }
 
   /** Forgets a tag. Jobs that have begun keep their block. */
   async remove(tag: string, notes: readonly Write[] = []): Promise<void> {
+    const all = await this.#byTag()
     await this.#store.batch([TAGS.delete(tag), ...notes])
-    this.#listed = undefined
+    all.delete(tag)
   }
 
   /** Other code under the same version would change what later jobs of the same command run. */

@@ -1,0 +1,19 @@
+import { expect, it, onTestFinished } from 'vitest'
+import { simulatedJob } from '../simulation/jobs.ts'
+import { Bench } from './support.ts'
+
+it('a change of a tag makes no new copy of the blocks, of which each request would have its own', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => {
+    await bench.close()
+  })
+  const { blocks } = bench.io
+  const file = await bench.put('pass')
+  const manifest = { ...simulatedJob('j-any').spec.app.manifest, entrypoint: file.path }
+  const { tag } = await blocks.push({ manifest, files: [file], register: true })
+  const [before] = await blocks.list()
+  await blocks.setActive(tag, false)
+  const [after] = await blocks.list()
+  expect(after?.active).toBe(false)
+  expect(after?.block).toBe(before?.block)
+})
