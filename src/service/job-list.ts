@@ -1,4 +1,5 @@
 import type { JobAccess, RunningTask } from '../coordinator/access/jobs.ts'
+import { requireShare, SHARED_BYTES } from '../coordinator/io/job-room.ts'
 import type { JobRecord } from '../coordinator/job-state.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { memoryOf } from '../util/json-memory.ts'
@@ -129,16 +130,20 @@ export class JobList {
   }
 
   /** @throws NS_E_TOO_LARGE when this order is more than its user may have besides the others */
-  requireRoom(order: Order): void {
+  requireRoom(order: Order, sharedBytes = SHARED_BYTES): void {
     if (order.user === OWNER) return
     if (JSON.stringify({ ...order, files: [] }).length > MAX_JOB_CHARS) {
       throw new NightshiftError('NS_E_TOO_LARGE', `a job may have ${MAX_JOB_CHARS / 1024 ** 2} MiB besides its files`, {
         remedy: 'send long parameters as a file'
       })
     }
-    let [jobs, bytes, jobBytes] = [1, this.#sizeOf(order), 0]
+    let [jobs, bytes, jobBytes, ofOthers] = [1, this.#sizeOf(order), 0, 0]
     for (const other of this.#orders.values()) {
-      if (other.user !== order.user || other.id === order.id) continue
+      if (other.user === OWNER || other.id === order.id) continue
+      if (other.user !== order.user) {
+        ofOthers += this.#sizeOf(other) + (other.jobBytes ?? 0)
+        continue
+      }
       jobs++
       bytes += this.#sizeOf(other)
       jobBytes += other.jobBytes ?? 0
@@ -148,7 +153,8 @@ export class JobList {
         remedy: 'delete those that are no longer needed'
       })
     }
-    if (bytes <= MAX_BYTES && bytes + jobBytes <= MAX_JOB_BYTES) return
+    if (bytes <= MAX_BYTES && bytes + jobBytes <= MAX_JOB_BYTES)
+      return requireShare(bytes + jobBytes, ofOthers, sharedBytes)
     throw new NightshiftError('NS_E_TOO_LARGE', `the jobs of a user may have ${MAX_BYTES / 1024 ** 2} MiB together`, {
       remedy: 'delete some, or send long parameters as a file'
     })

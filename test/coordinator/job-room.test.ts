@@ -1,6 +1,9 @@
 import { expect, it, onTestFinished } from 'vitest'
-import { requireRoom } from '../../src/coordinator/io/job-room.ts'
+import { requireRoom as requireRoomIn } from '../../src/coordinator/io/job-room.ts'
 import { Bench } from './support.ts'
+
+const requireRoom: typeof requireRoomIn = (state, job, parts, sharedBytes = Infinity) =>
+  requireRoomIn(state, job, parts, sharedBytes)
 
 it('the jobs of a user have a bounded number of chunks, and those of the owner as many as they need', async () => {
   const bench = await Bench.open()
@@ -17,6 +20,9 @@ it('the jobs of a user have a bounded number of chunks, and those of the owner a
     requireRoom(state, ofUser('eve'), 500_001)
   }).toThrow(expect.objectContaining({ code: 'NS_E_TOO_LARGE' }))
   requireRoom(state, ofUser('zoe'), 1_000_000)
+  // beside the 450 MB of eve
+  requireRoom(state, ofUser('zoe'), 250_000, 600e6)
+  expect(() => requireRoom(state, ofUser('zoe'), 250_001, 600e6)).toThrow('no memory left')
   // long paths take as much as several files
   const file = { path: 'a'.repeat(1000), size: 1, sha256: '' }
   const spec = { ...first.record.spec, source: Array<typeof file>(10_000).fill(file) }

@@ -145,6 +145,19 @@ it('jobs that have ended count, too, until they are deleted', () => {
   jobs.requireRoom(order(10_000, 'zoe'))
 })
 
+it('the jobs of all members together leave memory, for the coordinator and for the next member', () => {
+  const jobs = new JobList({ has: () => false } as unknown as JobAccess)
+  const order = (id: string, user: string, jobBytes = 0) => ({ id, user, jobBytes }) as unknown as Order
+  jobs.put(order('a', 'local', 900e6))
+  jobs.put(order('b', 'eve', 400e6))
+  jobs.put(order('c', 'ida', 250e6))
+  jobs.put(order('d', 'zoe', 200e6))
+  expect(() => jobs.requireRoom(order('e', 'zoe'), 1e9)).toThrow('no memory left')
+  jobs.requireRoom(order('e', 'ana'), 850e6)
+  jobs.remove('b')
+  jobs.requireRoom(order('e', 'zoe'), 1e9)
+})
+
 it('many small things in a job count by the memory that they take, not by their text', () => {
   const jobs = new JobList({ get: () => undefined, has: () => false, record: () => undefined } as unknown as JobAccess)
   const order = (i: number) => {
@@ -154,7 +167,7 @@ it('many small things in a job count by the memory that they take, not by their 
   const before = process.memoryUsage().heapUsed
   expect(() => {
     for (let i = 0; i < 90; i++) {
-      jobs.requireRoom(order(i))
+      jobs.requireRoom(order(i), Infinity)
       jobs.put(order(i))
     }
   }).toThrow('128 MiB')
