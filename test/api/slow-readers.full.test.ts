@@ -95,6 +95,17 @@ it('results of chunks that wait keep no removed job', async () => {
   await endAndRemove(id, async () => await leaveUnread(`/computing/jobs/${id}/chunk-results`))
 })
 
+it('results of chunks that are not read keep no removed job', async () => {
+  const id = await runJob()
+  const { jobs } = service.coordinator
+  const results = vi.spyOn(jobs, 'results').mockImplementation(async function* () {
+    const record = jobs.record(id)
+    for (;;) yield { chunk: record?.chunkCount ?? 0, files: [{ path: LONG.slice(0, 2 ** 20), size: 0, sha256: '' }] }
+  })
+  onTestFinished(() => results.mockRestore())
+  await endAndRemove(id, async () => await leaveUnread(`/computing/jobs/${id}/chunk-results`))
+})
+
 it('a log that is not read keeps no removed job', async () => {
   const id = await runJob()
   const line = { chunk: 0, epoch: 1, at: 0, worker: 'w', stream: 'stdout', text: LONG.slice(0, 64 * 1024) }

@@ -28,6 +28,16 @@ describe('a job that is removed', () => {
     expect(() => checkBalances(ledger.accounts(), ledger.holds())).not.toThrow()
   })
 
+  it('keeps no chunks where it has failed, as requests that wait may have it for long', () => {
+    const network = new SimulatedNetwork(54)
+    network.submit(simulatedJob(ID), 3)
+    network.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_DISK', message: 'full' } })
+    const job = network.coordinator.jobs.get(ID)
+    expect(job?.chunks).toHaveLength(3)
+    network.onCoordinator({ kind: 'remove', jobId: ID })
+    expect(job?.chunks).toEqual([])
+  })
+
   it('leaves its id to no other: a worker would take the pay for that one for what it had before', async () => {
     const network = new SimulatedNetwork(53)
     network.addWorker('w1', { taskMs: 100 })

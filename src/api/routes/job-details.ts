@@ -104,6 +104,7 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
     },
     async (request, reply) => {
       const id = startedJob(request)
+      endWithJob(id, reply)
       const results = readings.of(request.user.id, () => jobs.results(id, readerGone(reply)))
       return await sendLasting(reply, 'lines', results)
     }
