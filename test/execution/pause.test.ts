@@ -265,6 +265,24 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
     await vi.waitFor(() => expect(runners('wasm-runner')).toEqual([]), { timeout: 5000 })
   })
 
+  it('stand still in a pause while the input of the next is on its way', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    onTestFinished(async () => await executor.close())
+    const [gate, stop] = [new Gate(), new AbortController()]
+    const content = vi.fn(async () => await new Promise<Uint8Array>(() => undefined))
+    const task = wasmTask(new Uint8Array(), {
+      input: { directory: 'TASK_DIR', files: [{ path: 'data.bin', size: 1, content }] }
+    })
+    const ended = executor.run(task, { signal: stop.signal, gate, collect: async () => undefined })
+    await vi.waitFor(() => expect(content).toHaveBeenCalled(), 30_000)
+    for (const isOpen of [false, true]) {
+      gate.turn(isOpen)
+      await vi.waitFor(() => expect(stopped()).toBe(isOpen ? 0 : 1), 10_000)
+    }
+    stop.abort()
+    expect(await ended).toMatchObject({ code: 'CANCELLED', usage: { wallMs: 0 } })
+  })
+
   it('keep little memory together for each slot that is lent, as no task is charged for it', async () => {
     const executor = await createWasmExecutor({ slots: 16, lentSlots: () => 1 })
     try {

@@ -104,19 +104,19 @@ export class TaskSession {
     if (this.#ended || this.#isStarted) return
     this.#isStarted = true
     this.#clock.restart(this.task.limits.wallMs)
-    this.watchMemory()
-    this.#leaveGate = this.#io.gate?.onChange(() => this.#followPauses()) ?? this.#leaveGate
-    if (this.#io.gate?.isOpen === false) this.#followPauses()
+    this.watch()
   }
 
-  /** From now on all memory of the runner counts as this task's. `start` does this at the latest. */
-  watchMemory(): void {
-    if (this.#ended) return
+  /** From now on the runner rests with this task, and its memory counts for it. `start` does this at the latest. */
+  watch(): void {
+    if (this.#ended || this.#watch !== undefined) return
     this.#runner.holdTo(this.#mostBytes)
-    this.#watch ??= setInterval(() => {
+    this.#watch = setInterval(() => {
       this.#tellCpu()
       this.#checkMemory()
     }, WATCH_MS)
+    this.#leaveGate = this.#io.gate?.onChange(() => this.#followPauses()) ?? this.#leaveGate
+    if (this.#io.gate?.isOpen === false) this.#followPauses()
   }
 
   /** Returns true for the last frame of the task. */

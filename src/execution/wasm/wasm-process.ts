@@ -112,7 +112,7 @@ export class WasmProcess {
     const first = this.#active[0]
     if (first === undefined) return
     // a large input takes seconds, in which V8 goes on compiling for the task before
-    first.session.watchMemory()
+    first.session.watch()
     if (first.isSent) first.session.start()
   }
 
