@@ -31,7 +31,7 @@ export const DEFAULT_IMAGE_RULES: ImageRules = {
  * @param id `sha256:` and the hash of its config; an image without one may be any that the owner allows by id
  */
 export function nameRefusal(reference: string, { allow, deny }: OwnerRules['images'], id?: string): string | undefined {
-  const denied = deny.find(pattern => matches(pattern, reference))
+  const denied = deny.find(pattern => pattern === id || matches(pattern, reference))
   if (denied !== undefined) return `the image ${reference} is on this machine's deny list (${denied})`
   const allows = (pattern: string): boolean =>
     pattern.startsWith('sha256:') ? id === undefined || pattern === id : matches(pattern, reference)

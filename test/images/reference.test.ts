@@ -67,6 +67,11 @@ it('a name with a line break does not get past a list that denies all', () => {
   expect(patternMatches('*', 'a\nb')).toBe(true)
 })
 
+it('an image is denied by its id too, whatever its name', () => {
+  const id = `sha256:${'a'.repeat(64)}`
+  expect(nameRefusal('docker.io/library/any:1', { allow: [], deny: [id] }, id)).toMatch(/deny list/)
+})
+
 it('the parts of a pattern do not overlap', () => {
   expect(['aba', 'abba', 'ab-ba'].map(name => patternMatches('ab*ba', name))).toEqual([false, true, true])
   expect(['ab', 'abb', 'abbc'].map(name => patternMatches('a*b*b', name))).toEqual([false, true, false])
