@@ -133,6 +133,12 @@ export function cancelTask(turn: WorkerTurn, key: string, attempt: WorkerAttempt
   turn.state.cancelled.set(key, attempt)
 }
 
+/** Writes a result to the database. From then on `removeAttempt` deletes it there too. */
+export function storeResult(turn: WorkerTurn, attempt: FinishedAttempt): void {
+  delete attempt.isUnstored
+  turn.write(ATTEMPTS.put(localKey(attempt.coordinator, attempt.id), attempt))
+}
+
 /** Forgets an attempt and the content that only it needed. The app stays until `JobBundles` lets it go. */
 export function removeAttempt(turn: WorkerTurn, key: string, attempt: WorkerAttempt): void {
   const { attempts, ended } = turn.state

@@ -15,7 +15,6 @@ import { merkleRoot } from '../util/merkle-tree.ts'
 import { commitment, signAttestation } from '../verification/commitment.ts'
 import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/evidence.ts'
 import {
-  ATTEMPTS,
   cancelTask,
   type FinishedAttempt,
   isBrief,
@@ -23,7 +22,8 @@ import {
   type LeasedTask,
   localKey,
   removeAttempt,
-  type StartedAttempt
+  type StartedAttempt,
+  storeResult
 } from './attempts.ts'
 import { recordOf } from './coordinator-records.ts'
 import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
@@ -105,7 +105,7 @@ function keepResult(
   countUnpaidTime(turn, attempt, usage)
   attempts.set(key, finished)
   if (attempt.showAtOnce === true && isBrief(usage)) finished.isUnstored = true
-  else turn.write(ATTEMPTS.put(key, finished))
+  else storeResult(turn, finished)
   if (attempt.showAtOnce !== true) return sendCommit(turn, finished)
   // should this get lost, a commitment follows as for any other result
   finished.commitSentAtMs = turn.now
@@ -167,10 +167,7 @@ function rememberImage({ state, now }: WorkerTurn, peer: string, { image, code, 
 
 /** Binds this worker to a result without revealing it. From then on the result must outlast a crash. */
 export function sendCommit(turn: WorkerTurn, attempt: FinishedAttempt): void {
-  if (attempt.isUnstored === true) {
-    delete attempt.isUnstored
-    turn.write(ATTEMPTS.put(localKey(attempt.coordinator, attempt.id), attempt))
-  }
+  if (attempt.isUnstored === true) storeResult(turn, attempt)
   attempt.commitSentAtMs = turn.now
   turn.send(attempt.coordinator, {
     commit: { attempt: attempt.id, commitment: Uint8Array.from(commitmentOf(turn.state.self, attempt)) }
@@ -282,7 +279,7 @@ export function onVerdict(turn: WorkerTurn, peer: string, verdict: Verdict): voi
     return
   }
   attempt.state = 'ACCEPTED'
-  turn.write(ATTEMPTS.put(key, attempt))
+  storeResult(turn, attempt)
 }
 
 /**

@@ -74,3 +74,16 @@ it('a brief result of an own machine is stored once the worker commits to it: it
   expect(bench.turn({ kind: 'tick' }).some(({ commit }) => commit !== undefined)).toBe(true)
   expect(bench.stored.has(key)).toBe(true)
 })
+
+it('a brief result that was stored with its verdict leaves the database again: a stranger could fill that for good', () => {
+  const bench = new Bench()
+  const attempt = { jobId: JOB, chunk: 0, epoch: 1 }
+  bench.meet(0, '', '192.0.2.1')
+  bench.lease(0, 1n, 1, { showAtOnce: true })
+  bench.finish(0)
+  bench.say({ verdict: { attempt, accepted: true, amount: 1n } })
+  const key = ATTEMPTS.key(`c/${JOB}/0/1`)
+  expect(bench.stored.has(key)).toBe(true)
+  bench.say({ recall: { attempt, reason: { code: 'JOB_ENDED', text: '' } } })
+  expect(bench.stored.has(key)).toBe(false)
+})
