@@ -6,44 +6,52 @@ import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const HONEST = ['a', 'b', 'c', 'd']
-const GHOSTS = ['x1', 'x2']
 
-/** Two keys of one host that keep a round open in turns, and never have a lease. */
-function addGhosts(net: SimulatedNetwork, network: string): void {
-  const [offers, bids] = [new Map<string, Message>(), new Map<string, Message>()]
+/** A key that never has a lease, and has a round open at each tick: it ends one, and comes again at once. */
+function addGhost(net: SimulatedNetwork, peer: string, network: string): void {
   const handle = net.onCoordinator.bind(net)
-  const say = (peer: string, message: Message = {}): void => handle({ kind: 'message', peer, message })
+  const say = (message: Message): void => handle({ kind: 'message', peer, message })
+  let [offer, bid, ticks]: [Message, Message['bid'], number] = [{}, undefined, 0]
   net.onCoordinator = event => {
-    const ofGhost = event.kind === 'message' && GHOSTS.includes(event.peer)
-    if (ofGhost && event.message.offer !== undefined) offers.set(event.peer, event.message)
-    if (ofGhost && event.message.bid !== undefined) bids.set(event.peer, event.message)
-    else handle(event)
-    if (event.kind !== 'tick') return
-    for (const ghost of GHOSTS) say(ghost, bids.has(ghost) ? { drain: {} } : offers.get(ghost))
-    for (const [ghost, bid] of bids) say(ghost, bid)
-    bids.clear()
+    const message = event.kind === 'message' && event.peer === peer ? event.message : {}
+    if (message.offer !== undefined) offer = message
+    if (message.bid === undefined) handle(event)
+    else bid = message.bid
+    if (event.kind !== 'tick' || ++ticks % 4 !== 0 || bid === undefined) return
+    say({ noBid: { jobId: bid.jobId, round: bid.round, reason: { code: 'BUSY', text: '' } } })
+    handle({ kind: 'peer-down', peer })
+    handle({ kind: 'peer-up', peer, role: 'worker', network })
+    say(offer)
   }
-  for (const ghost of GHOSTS) net.addWorker(ghost, { taskMs: 5, network })
+  net.addWorker(peer, { taskMs: 5, network })
 }
 
-it('a job does not wait for a check by the only host that is left, when all others have run copies', () => {
-  const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
-  for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 2, network: name })
-  proveAll(net)
-  net.addWorker('x', { taskMs: 5, slots: 8, network: 'x', priceLevel: 10, hides: true })
-  net.quiet(300)
-  const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined, estimate: 1 })
-  net.submit(record, 10)
-  const { chunks } = net.coordinator.jobs.get(record.id) as Job
-  const isAtAll = ({ attempts }: Chunk): boolean => attempts.length > HONEST.length
-  net.run(50_000, () => chunks.some(isAtAll))
-  expect(record.state).toBe('RUNNING')
+it.each(['runs copies', 'is too dear', 'has left'])(
+  'a job waits for no check by the only host left, where another %s',
+  how => {
+    const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
+    for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 2, network: name })
+    if (how !== 'runs copies')
+      net.addWorker('e', { taskMs: 1000, network: 'e', priceLevel: how === 'has left' ? 1000 : 9000 })
+    proveAll(net)
+    net.addWorker('x', { taskMs: 5, slots: 8, network: 'x', priceLevel: 10, hides: true })
+    net.quiet(300)
+    const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined, estimate: 1 })
+    net.submit(record, 10)
+    net.quiet(100)
+    if (how === 'has left') cut(net, ['e'])
+    const { chunks } = net.coordinator.jobs.get(record.id) as Job
+    const isAtAll = ({ attempts }: Chunk): boolean =>
+      ['x', ...HONEST].every(name => attempts.some(({ worker }) => worker === name))
+    net.run(50_000, () => chunks.some(isAtAll))
+    expect(record.state).toBe('RUNNING')
 
-  addGhosts(net, 'x')
-  net.quiet(300)
-  // it gives its chunk back, and leaves
-  net.onCoordinator(declined('x', { jobId: record.id, chunk: chunks.findIndex(isAtAll), epoch: 1 }))
-  cut(net, ['x'])
-  net.run(60_000)
-  expect(record.state).toBe('COMPLETED')
-})
+    addGhost(net, 'x1', 'x')
+    net.quiet(300)
+    // it gives its chunk back, and leaves
+    net.onCoordinator(declined('x', { jobId: record.id, chunk: chunks.findIndex(isAtAll), epoch: 1 }))
+    cut(net, ['x'])
+    net.run(60_000)
+    expect(record.state).toBe('COMPLETED')
+  }
+)

@@ -44,7 +44,7 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   const first = voters.filter(voter => voter.isCheck !== true && countedValue(voter) === value).length
   const byLot = hasManyTries(job, voters) ? checksByLot(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first) : 0
   const needed = Math.max(checksOfNewcomers(job, hosts.size), byLot)
-  const isChecked = checks >= needed || (voters.length >= NEWCOMERS && areAllButFew(state, job, voters, value))
+  const isChecked = checks >= needed || (voters.length >= NEWCOMERS && areFewLeft(state, job, chunk, value, now))
   if (isChecked && outvotes(state, job, chunk, value, now)) return true
   // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
@@ -54,14 +54,19 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
 }
 
 /**
- * True when the hosts that do not agree may all cheat together, so that none of them is waited for. A stranger that
- * holds its result back has copies go to all others, which are no checks, and could seem about to give one for good.
+ * True when the hosts that could still check a value may all cheat together, and those that agree on it may not. A
+ * stranger that holds its result back has copies go to all others, which are no checks, and could seem about to give
+ * one for good. Hosts that are too dear, or have left, would not come either.
  */
-function areAllButFew(state: CoordinatorState, job: Job, voters: readonly Attempt[], value: string): boolean {
-  const all = [...workersThere(state, job), ...pausedWorkers(state, job), ...leftOut(state, job), ...voters]
-  const hosts = Math.max(new Set(all.map(hostOf)).size, job.record.mostHosts ?? 0)
+function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
+  if (wasBreak(state, chunk, now) || hostsAreMissing(job)) return false
+  const voters = revealedAttempts(chunk)
+  const there = [...workersThere(state, job), ...pausedWorkers(state, job)]
+  const hosts = new Set([...there, ...leftOut(state, job), ...voters].map(hostOf))
+  const liars = COALITION * Math.max(hosts.size, job.record.mostHosts ?? 0)
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
-  return hosts - agreeing.size <= COALITION * hosts
+  const left = there.filter(worker => !agreeing.has(hostOf(worker)) && mayStillAnswer(job, chunk, worker))
+  return agreeing.size > liars && new Set(left.map(hostOf)).size <= liars
 }
 
 function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
