@@ -16,7 +16,7 @@ export interface CheckedJournal extends Replayed {
   /** number of the first checked entry */
   readonly from: number
   readonly checkpoints: number
-  /** of the checkpoints */
+  /** of the checkpoints: one at most */
   readonly signers: ReadonlySet<string>
   /** entries after the last checkpoint: anybody can have added them */
   readonly unsigned: number
@@ -72,6 +72,12 @@ export async function checkJournal(
     throw new NightshiftError(
       'NS_E_LEDGER',
       `it begins after entry ${from - 1}, the checkpoint is of entry ${known.checkpoint.seq}: nothing joins the two`
+    )
+  // else anybody could add entries to a true journal, and sign for them too
+  if (signers.size > 1)
+    throw new NightshiftError(
+      'NS_E_LEDGER',
+      `both ${[...signers].slice(0, 2).join(' and ')} have signed checkpoints of it`
     )
   return { ...replay.result(), from, checkpoints, signers, unsigned }
 }

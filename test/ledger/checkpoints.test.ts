@@ -312,6 +312,15 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     expect(await unsigned()).toBe(1)
   })
 
+  it('is signed by one node alone', async () => {
+    const kept = filled(30)
+    kept.checkpoint(1)
+    kept.apply('more', 50, { kind: 'direct', debit: MINT, credit: 'user:a', amount: 1n, ref: {} })
+    kept.write(kept.ledger.takeCheckpoint(51, simulatedSigner('thief')))
+    const lines = journalLines(sourceOf(kept.disk), kept.archive)
+    await expect(checkJournal(lines, kept.signer)).rejects.toThrow('both self and thief have signed')
+  })
+
   it('is rewound to any entry before', () => {
     const kept = filled(40)
     const at = kept.ledger.snapshot()
