@@ -348,13 +348,17 @@ function letNeighboursTry(turn: Turn, job: Job): boolean {
   return found
 }
 
+/** After so many runs a chunk stays in a class that is still there. */
+const MOST_RUNS = 50
+
 /** A chunk whose class has died out starts again in another, if there is one that can decide it. */
 function restartStuckChunk(turn: Turn, job: Job): boolean {
   const chunk = firstStuck(turn.state, job)
   if (chunk === undefined) return false
   const begun = chunkNumericClass(chunk) ?? ''
-  // the same workers would disagree again, unpaid and without end
-  if ([...decisiveClasses(turn, job)].every(numericClass => numericClass === begun)) return false
+  const classes = decisiveClasses(turn, job)
+  // the same workers would disagree again, unpaid and without end: alone, or in turns with those of another class
+  if (classes.has(begun) ? classes.size === 1 || chunk.epoch >= MOST_RUNS : classes.size === 0) return false
   for (const attempt of openAttempts(chunk)) {
     endAttempt(
       turn,

@@ -214,3 +214,14 @@ it('nor do the only two of a class that disagree', () => {
   net.run(300_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
+
+it('nor do two classes in turns, where the app gives another result each time', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true, erratic: () => true })
+  for (let i = 0; i < 8; i++) net.addWorker(`w${i}`, { taskMs: 100, network: `w${i}`, numericClass: `c${i % 2}` })
+  const record = simulatedJob(ID, { replicas: undefined }, 50_000_000_000n, { determinism: 'class' })
+  net.quiet(500)
+  net.submit(record, 1)
+  net.quiet(120_000)
+  expect([record.state, record.reason?.code]).toEqual(['STALLED', 'NUMERIC_CLASS_DIFFERS'])
+  expect(record.executions).toBeLessThan(60)
+})
