@@ -1,3 +1,5 @@
+import { WaitingLine } from './waiting-line.ts'
+
 /**
  * One load that several wait for. One that gives up stops only its own waiting; the load ends when none waits any
  * more.
@@ -5,6 +7,8 @@
 export class SharedLoad<T> {
   readonly #abort = new AbortController()
   readonly #loading: Promise<T>
+  /** a race would keep something of each who has left until the load ends, which a stranger can put off for good */
+  readonly #line = new WaitingLine()
   #waiting = 0
   #isDone = false
   /** resolves when nothing is loaded any more, whatever came of it */
@@ -13,6 +17,7 @@ export class SharedLoad<T> {
   constructor(load: (signal: AbortSignal) => Promise<T>) {
     this.#loading = load(this.#abort.signal).finally(() => {
       this.#isDone = true
+      this.#line.next()
     })
     this.ended = this.#loading.then(
       () => undefined,
@@ -27,17 +32,12 @@ export class SharedLoad<T> {
 
   /** Resolves with what was loaded. Rejects as the load does, or with the signal's reason. */
   async wait(signal: AbortSignal): Promise<T> {
-    let stopWaiting: () => void = () => undefined
-    const cancelled = new Promise<never>((_, reject) => {
-      stopWaiting = () => reject(signal.reason as Error)
-    })
-    signal.addEventListener('abort', stopWaiting, { once: true })
     this.#waiting++
     try {
+      await this.#line.wait(() => this.#isDone || undefined, signal)
       signal.throwIfAborted()
-      return await Promise.race([this.#loading, cancelled])
+      return await this.#loading
     } finally {
-      signal.removeEventListener('abort', stopWaiting)
       this.#waiting--
       if (this.#waiting === 0 && !this.#isDone) this.#abort.abort(signal.reason)
     }

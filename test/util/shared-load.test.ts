@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { SharedLoad } from '../../src/util/shared-load.ts'
+import { isKept } from '../support/memory.ts'
 
 test('a load that is cancelled before anybody waits for it does not go on by itself', async () => {
   const load = new SharedLoad(
@@ -9,4 +10,20 @@ test('a load that is cancelled before anybody waits for it does not go on by its
   await expect(load.wait(AbortSignal.abort(new Error('cancelled')))).rejects.toThrow('cancelled')
   await load.ended
   expect(load.abandoned).toBe(true)
+})
+
+test('nothing stays of those who have stopped waiting while the load goes on', async () => {
+  let finish: (value: string) => void = () => undefined
+  const load = new SharedLoad(async () => await new Promise<string>(resolve => (finish = resolve)))
+  const staying = load.wait(new AbortController().signal)
+  const comeAndGo = async (): Promise<WeakRef<Error>> => {
+    const [leaving, why] = [new AbortController(), new Error('recalled')]
+    const waiting = load.wait(leaving.signal)
+    leaving.abort(why)
+    await waiting.catch(() => undefined)
+    return new WeakRef(why)
+  }
+  expect(await isKept(await comeAndGo())).toBe(false)
+  finish('here')
+  expect(await staying).toBe('here')
 })
