@@ -23,7 +23,7 @@ export class NodeTurn<State extends NodeState, Effect> {
   /** milliseconds since the epoch */
   readonly now: number
   readonly state: State
-  readonly sends: { readonly peer: string; readonly message: Message }[] = []
+  sends: { readonly peer: string; readonly message: Message }[] = []
   readonly effects: (Effect | LogNote)[] = []
   readonly #writes = new Map<string, Write>()
 
@@ -47,7 +47,9 @@ export class NodeTurn<State extends NodeState, Effect> {
 
   /** Sends the messages that wait for these peers, ahead of the other messages of this turn. */
   sendDelayed(peers: Iterable<string>): void {
-    for (const peer of peers) this.sends.unshift(...this.state.delayed.take(peer).map(message => ({ peer, message })))
+    const waiting = [...peers].flatMap(peer => this.state.delayed.take(peer).map(message => ({ peer, message })))
+    // not by `unshift`: a stranger can have more wait than a call takes arguments, and that would end the node
+    if (waiting.length > 0) this.sends = [...waiting, ...this.sends]
   }
 
   effect(effect: Effect): void {
