@@ -3,7 +3,8 @@ import type { TaskIo, TaskOutcome } from '../model/task.ts'
 /** The tasks of one executor, which end when it closes. */
 export class RunningTasks {
   readonly #closing = new AbortController()
-  readonly #running = new Set<Promise<TaskOutcome>>()
+  /** each with a signal of its own: Node 20 keeps something of all that ever depended on a lasting one */
+  readonly #running = new Map<Promise<TaskOutcome>, AbortController>()
 
   /** Aborts when the executor closes. */
   get signal(): AbortSignal {
@@ -11,8 +12,10 @@ export class RunningTasks {
   }
 
   async run(io: TaskIo, start: (io: TaskIo) => Promise<TaskOutcome>): Promise<TaskOutcome> {
-    const running = start({ ...io, signal: AbortSignal.any([io.signal, this.#closing.signal]) })
-    this.#running.add(running)
+    const closing = new AbortController()
+    if (this.signal.aborted) closing.abort()
+    const running = start({ ...io, signal: AbortSignal.any([io.signal, closing.signal]) })
+    this.#running.set(running, closing)
     try {
       return await running
     } finally {
@@ -21,11 +24,12 @@ export class RunningTasks {
   }
 
   async ended(): Promise<void> {
-    await Promise.allSettled(this.#running)
+    await Promise.allSettled(this.#running.keys())
   }
 
   async close(): Promise<void> {
     this.#closing.abort()
+    for (const closing of this.#running.values()) closing.abort()
     await this.ended()
   }
 }
