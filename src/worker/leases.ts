@@ -135,6 +135,8 @@ function roomFor(state: WorkerState, coordinator: string): number {
 const MOST_KEPT = 8192
 /** The same for all: there is no telling apart the hosts of those that come through a relay. */
 const MOST_KEPT_IN_ALL = 4 * MOST_KEPT
+/** Hosts share the room of so many full queues: leases that wait behind a long task stay when their host has left. */
+const FULL_QUEUES = 4
 /** Keys and members of one host that have work here. They cost it nothing, and each is looked at for every message. */
 const MOST_USERS = 32
 /** The same for a key that has paid: those that never do must not keep it out, where they come through its relay. */
@@ -199,15 +201,15 @@ function newLeaseProblem(
 ): Reason | undefined {
   const { state, now } = turn
   const charged = chargedFor(state, peer)
-  const reserved = new Shares()
+  const [reserved, waiting] = [new Shares(), new Shares()]
   const member = state.coordinators.get(peer)?.bids.get(lease.attempt?.jobId ?? '')?.announce.member
   const whose = { coordinator: peer, charged, member }
-  let [queued, ofJob, others, otherMembers] = [0, 0, 0, 0]
+  let [ofJob, others, otherMembers] = [0, 0, 0]
   for (const part of turn.tally.parts) {
     reserved.add(part.charged, part.inputBytes)
+    waiting.add(part.charged, part.queued)
     if (part.coordinator === peer) ofJob += part.leases.get(lease.attempt?.jobId ?? '') ?? 0
     if (part.charged !== charged) continue
-    queued += part.queued
     if (part.live + part.results === 0 || (part.coordinator === peer && part.member === member)) continue
     others++
     if (part.coordinator === peer) otherMembers++
@@ -230,7 +232,9 @@ function newLeaseProblem(
   // what runs already needs the other half
   if (!hasRoomForList(turn, whose, 0, LIST_BYTES / 2))
     return reason('BUSY', 'the lists of its result files take the memory here until it has decided on them and paid')
-  if (queued >= state.config.slots * MAX_QUEUED_PER_SLOT) return reason('BUSY', `${queued} leases wait here already`)
+  const [queued, mostQueued] = [waiting.of(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
+  const isCrowded = charged !== peer && queued > 0 && !waiting.hasRoom(charged, 1, FULL_QUEUES * mostQueued)
+  if (queued >= mostQueued || isCrowded) return reason('BUSY', `${queued} leases wait here already`)
   return resultsProblem(turn, whose)
 }
 
