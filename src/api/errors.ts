@@ -75,7 +75,7 @@ export function answerBrokenRequest(error: Error & { readonly code?: string }, s
     `HTTP/1.1 ${status}\r\ncontent-type: application/json\r\ncontent-length: ` +
       `${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`
   )
-  // where nothing is read any more, nobody would see the client go
+  // the socket is not read any more, so its end would go unseen
   const linger = setTimeout(() => socket.destroy(), LINGER_MS)
   socket.once('close', () => clearTimeout(linger))
 }

@@ -80,7 +80,7 @@ function freeDisk(turn: WorkerTurn): void {
 /**
  * Gives tasks of strangers back whose content is late. The shares of several hosts can add up to more than there is,
  * their last byte may never come, and new leases can take the place of old ones. So only the host that expects least
- * goes on, which cannot fill the disk alone but by an image.
+ * goes on: its inputs and apps alone cannot fill the disk.
  * @param afterMs how long that one may go on
  */
 function giveUpContent(turn: WorkerTurn, afterMs: number): void {
