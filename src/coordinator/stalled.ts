@@ -141,9 +141,10 @@ function tooFewToAgree(
 ): Reason | undefined {
   if (isAdaptive(job)) {
     const credible = reachableCredibility(state, job, fitting, now)
-    const isForClass = byNumericClass(job, fitting).size > 1 || fitting.some(it => isProven(state, job, it.peer, now))
-    if (credible < 1 - job.policy.epsilon)
+    if (credible < 1 - job.policy.epsilon) {
+      const isForClass = byNumericClass(job, fitting).size > 1 || fitting.some(it => isProven(state, job, it.peer, now))
       return isForClass ? classesDiffer(job, fitting) : notCredible(job, fitting, credible)
+    }
   }
   const needed = fixedReplicas(job) ?? 1
   const classes = [...byNumericClass(job, fitting).values()]
