@@ -87,7 +87,7 @@ export class FairQueue {
     account.runMs = account.runMs === undefined ? ranMs : account.runMs + SMOOTHING * (ranMs - account.runMs)
   }
 
-  /** Charges time that is of no run. */
+  /** Charges time that is of no run. It gives none back. */
   charge(key: string, ms: number): void {
     if (ms > 0) this.#account(key).served += ms
   }

@@ -52,7 +52,7 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   const isCharged = attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs
   const tookMs = isCharged ? ranMs : endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
   // else tasks that end just before their content is late would keep all slots empty, for next to nothing
-  turn.state.queue.charge(task.charged, Math.max(0, ranMs + idleMs - tookMs))
+  turn.state.queue.charge(task.charged, ranMs + idleMs - tookMs)
   if (attempt !== undefined) keepResult(turn, key, task, result, content)
   // a task can also fail after a long wait for its content
   giveBackWaiting(turn, task, result.ok ? ranMs : tookMs)
