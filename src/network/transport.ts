@@ -271,6 +271,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     unreached: () => dialer.unreached(),
     introductions: () => connected.introductions(),
     send: (peer, message) => control.send(peer, message),
+    sendBehind: async (peer, message, signal) => await control.sendBehind(peer, message, signal),
     fetch: async (peer, ref, into, signal) => await client.fetch(peer, ref, into, signal),
     secrets: secretsClient(node),
     disconnect: async (peer, why) => await control.punish(peer, new PeerFault('MISBEHAVED', why)),

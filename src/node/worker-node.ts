@@ -235,8 +235,8 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     const hook = options.hook?.(slots) ?? {}
     const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })
     const fetch = fetchBeside(transport.fetch, blobs, options.beside ?? [])
-    const measured: Pick<Transport, 'fetch' | 'send' | 'secrets'> = {
-      send: transport.send,
+    const measured: Pick<Transport, 'fetch' | 'sendBehind' | 'secrets'> = {
+      sendBehind: transport.sendBehind,
       secrets: transport.secrets,
       fetch: async (peer, ref, into, signal) => {
         await meter.measure(ref.size, async () => await fetch(peer, ref, into, signal))

@@ -73,6 +73,11 @@ export interface Transport {
    */
   send: (peer: string, message: Message) => boolean
   /**
+   * The same for a message that is in no hurry: a long one waits while the line is busy, and others pass it. Resolves
+   * once it is queued, or with false when the signal aborts while it has to wait.
+   */
+  sendBehind: (peer: string, message: Message, signal: AbortSignal) => Promise<boolean>
+  /**
    * Fetches content from a peer into the store, and verifies it.
    * @throws NS_E_BLOB_MISSING, NS_E_BLOB_CORRUPT, NS_E_UNREACHABLE
    */

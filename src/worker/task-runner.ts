@@ -11,7 +11,6 @@ import {
   type HostTask,
   type InputFile,
   LEAST_MEMORY_MIB,
-  type LogStream,
   type TaskIo,
   taskId,
   type TaskSpec,
@@ -38,7 +37,7 @@ interface TaskServices {
   readonly blobs: DurableBlobStore
   readonly locks: ContentLocks
   readonly given: GivenContent
-  readonly transport: Pick<Transport, 'fetch' | 'send' | 'secrets'>
+  readonly transport: Pick<Transport, 'fetch' | 'sendBehind' | 'secrets'>
   readonly executors: ReadonlyMap<string, Executor>
   readonly random: Random
   readonly log: Logger
@@ -246,7 +245,7 @@ export class TaskRunner {
   }
 
   async #runApp(ready: ReadyTask, signal: AbortSignal, { gate, cores, onCpu }: Pass): Promise<TaskResult> {
-    const { executors, random, hook, admission, bounds, isOwn } = this.#services
+    const { executors, random, hook, admission, bounds, isOwn, transport } = this.#services
     const { key, task, spec, files: bundle, ran, input, secrets } = ready
     const { jobId, chunk } = task.id
     const executor = executors.get(spec.platform)
@@ -258,7 +257,10 @@ export class TaskRunner {
       wallMs: Math.min(spec.limits.wallMs, (task.member === undefined ? undefined : task.mostMs) ?? Infinity),
       outputBytes: Math.min(spec.limits.outputBytes, bounds().outputBytes)
     }
-    const log = new GatheredLog((stream, text) => this.#sendLog(task, stream, text))
+    const log = new GatheredLog(
+      async (stream, text, until) =>
+        await transport.sendBehind(task.coordinator, { log: { attempt: task.id, stream, text } }, until)
+    )
     const running = executor.run(
       {
         id: taskId(task.id),
@@ -297,7 +299,7 @@ export class TaskRunner {
         }
       }
     )
-    const outcome = await running.finally(() => log.flush())
+    const outcome = await running.finally(async () => await log.end(signal))
     const measured = withRests(outcome.usage, admission.runShare)
     const usage = (await hook.afterRun?.(measured, signal)) ?? measured
     if (!outcome.ok) {
@@ -364,13 +366,6 @@ export class TaskRunner {
     if (task.showAtOnce !== true || !isBrief(result.usage)) await this.#services.blobs.sync()
     return fileList === undefined ? result : { ...result, fileList }
   }
-
-  #sendLog({ coordinator, id }: LeasedTask, stream: LogStream, text: string): void {
-    for (let from = 0; from < text.length; from += LOG_CHARS)
-      this.#services.transport.send(coordinator, {
-        log: { attempt: id, stream, text: text.slice(from, from + LOG_CHARS) }
-      })
-  }
 }
 
 /** What a task waits for before it can run. */
@@ -396,8 +391,6 @@ function withRests(usage: Usage, runShare: number): Usage {
   return { ...usage, wallMs: usage.wallMs / runShare }
 }
 
-/** Longest text in a log message. */
-const LOG_CHARS = 16_384
 /** A list of files that takes more than this in a message travels as a blob. */
 const MESSAGE_FILE_BYTES = 64 * 1024
 /** What a file takes in a message beside its path. */

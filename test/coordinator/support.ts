@@ -78,6 +78,7 @@ export class Bench {
         unreached: () => [],
         secrets: () => Promise.resolve({}),
         send: () => true,
+        sendBehind: () => Promise.resolve(true),
         disconnect: () => Promise.resolve(),
         close: () => Promise.resolve(),
         fetch: async (...args) => {

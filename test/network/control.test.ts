@@ -45,6 +45,25 @@ describe('control stream', () => {
     ).toEqual(Array.from({ length: 5000 }, (_, round) => round))
   })
 
+  it('lets other messages pass long ones that are in no hurry, and loses none of those', async () => {
+    const { a, b } = await startPair()
+    const behind = async (chunk: number, text: string, signal = new AbortController().signal): Promise<boolean> =>
+      await b.transport.sendBehind(
+        a.transport.self,
+        { log: { attempt: { jobId: 'j-aaaaaaaaaaaaaaaa', chunk, epoch: 1 }, stream: 'stdout', text } },
+        signal
+      )
+    // more than a queue takes
+    const chunks = Array.from({ length: 600 }, (_, chunk) => chunk)
+    const long = chunks.map(async chunk => await behind(chunk, 'x'.repeat(16_384)))
+    const [givenUp, short] = [behind(700, 'x'.repeat(16_384), AbortSignal.abort()), behind(800, 'one line')]
+    expect(b.transport.send(a.transport.self, bid(900))).toBe(true)
+    expect(await Promise.all([givenUp, short, ...long])).toEqual([false, true, ...chunks.map(() => true)])
+    await until(() => messagesOf(a).length === 602)
+    const came = messagesOf(a).map(message => message.log?.attempt?.chunk ?? message.bid?.round)
+    expect(came).toEqual([0, 1, 2, 3, 800, 900, ...chunks.slice(4)])
+  })
+
   it('refuses to send what every peer would refuse, and says so', async () => {
     const { a, b } = await startPair()
     expect(

@@ -77,6 +77,7 @@ class Worker {
         unreached: () => [],
         secrets: () => Promise.resolve({}),
         send: () => true,
+        sendBehind: () => Promise.resolve(true),
         fetch: () => Promise.resolve(),
         disconnect: () => Promise.resolve(),
         close: () => Promise.resolve()

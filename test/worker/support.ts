@@ -34,6 +34,8 @@ export class TwoStores {
   readonly tasks: Task[] = []
   /** called before content travels */
   onFetch: (ref: BlobRef, signal: AbortSignal) => Promise<void> = () => Promise.resolve()
+  /** called before a message goes */
+  hasRoom: (message: Message, signal: AbortSignal) => Promise<boolean> = () => Promise.resolve(true)
   /** the app: result files by path */
   app: (task: Task, io: TaskIo) => Promise<Readonly<Record<string, string>>> = () =>
     Promise.resolve({ 'out.bin': 'done' })
@@ -60,7 +62,7 @@ export class TwoStores {
       locks: this.holds,
       given: this.given,
       transport: {
-        send: (_, message) => this.sent.push(message) > 0,
+        sendBehind: async (_, message, signal) => (await this.hasRoom(message, signal)) && this.sent.push(message) > 0,
         secrets: () => Promise.resolve({}),
         fetch: async (_, ref, into, signal) => {
           await this.onFetch(ref, signal)

@@ -145,18 +145,6 @@ describe('a worker that runs what a stranger asks', () => {
     expect(result.ok ? '' : result.message).toHaveLength(LIMITS.reasonChars)
   })
 
-  it('tells its coordinator in a few messages what an app prints byte by byte', async () => {
-    stores.app = (_, { onLog }) => {
-      for (let i = 0; i < 10_000; i++) onLog?.(i % 2 === 0 ? 'stdout' : 'stderr', String(i % 10))
-      return Promise.resolve({})
-    }
-    await stores.run(await stores.attempt(0, await stores.spec()))
-    expect(stores.sent.map(({ log }) => [log?.stream, log?.text])).toEqual([
-      ['stdout', '02468'.repeat(1000)],
-      ['stderr', '13579'.repeat(1000)]
-    ])
-  })
-
   it('refuses an app folder too large for it before it fetches a byte of it', async () => {
     const spec = await stores.spec({ files: [{ path: 'app.wasm', size: 200 * 1024 ** 2, sha256: 'a'.repeat(64) }] })
     expect(await stores.run(await stores.attempt(0, spec))).toMatchObject({

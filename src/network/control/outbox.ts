@@ -2,6 +2,7 @@ import type { Stream } from '@libp2p/interface'
 import { LIMITS } from '../../model/limits.ts'
 import { Frame } from '../../protocol/control.ts'
 import { Watchdog } from '../../util/deadline.ts'
+import { WaitingLine } from '../../util/waiting-line.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { drained, framed, toError } from '../stream-io.ts'
 
@@ -10,6 +11,9 @@ const MESSAGE_OVERHEAD_BYTES = 6
 const STALL_MS = 60_000
 /** What a message that waits takes beside its bytes. An answer to a heartbeat has six. */
 const MESSAGE_MEMORY_BYTES = 256
+/** While so much waits to be sent, a long message that is in no hurry stays outside. */
+const BUSY_BYTES = 64 * 1024
+const SHORT_MESSAGE_BYTES = 1024
 
 interface OutboxInit {
   readonly stream: Stream
@@ -24,6 +28,7 @@ interface OutboxInit {
 /** Unsent messages of one control stream. Those of one turn of the event loop share frames; their number is bounded. */
 export class Outbox {
   readonly #init: OutboxInit
+  readonly #behind = new WaitingLine()
   #waiting: Uint8Array<ArrayBuffer>[] = []
   #bytes = 0
   /** of what waits, and of all that is being sent: that stays until the last of it has left */
@@ -33,6 +38,7 @@ export class Outbox {
 
   constructor(init: OutboxInit) {
     this.#init = init
+    init.signal.addEventListener('abort', () => this.#behind.next(), { once: true })
   }
 
   /** Queues a message for the frame of this turn; false when the queue is full or the stream has ended. */
@@ -44,6 +50,15 @@ export class Outbox {
     this.#countMemory(this.#memoryBytes + message.length + MESSAGE_MEMORY_BYTES)
     if (!this.#flushing) this.#schedule()
     return true
+  }
+
+  /** Queues a message once it holds no others up; false as well when `signal` aborts before. */
+  async pushBehind(message: Uint8Array<ArrayBuffer>, signal: AbortSignal): Promise<boolean> {
+    const push = (): boolean | undefined =>
+      message.length <= SHORT_MESSAGE_BYTES || this.#bytes < BUSY_BYTES || this.#init.signal.aborted
+        ? this.push(message)
+        : undefined
+    return push() ?? (await this.#behind.wait(push, signal)) ?? false
   }
 
   #countMemory(bytes: number): void {
@@ -78,6 +93,7 @@ export class Outbox {
         countFrame()
         if (!stream.send(framed(Frame.encode({ messages })))) await drainedInTime(stream, signal)
         for (const { length } of messages) this.#bytes -= length + MESSAGE_OVERHEAD_BYTES
+        this.#behind.next()
         next = end
       }
       this.#countMemory(this.#memoryBytes - batchBytes)

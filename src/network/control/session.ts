@@ -110,6 +110,11 @@ export class ControlSession {
     return this.#outbox.push(encodeMessage(message))
   }
 
+  /** The same, once the message holds no others up. */
+  async sendBehind(message: Message, signal: AbortSignal): Promise<boolean> {
+    return await this.#outbox.pushBehind(encodeMessage(message), signal)
+  }
+
   /** Makes `run` end, with this as the reason. */
   end(why: Error): void {
     this.#stop.abort(why)

@@ -79,13 +79,25 @@ export class ControlStreams {
     try {
       return this.#sessions.get(peer)?.send(message) ?? false
     } catch (error) {
-      const { code, message: why } = asNightshiftError(error)
-      this.#init.log.error(
-        { peer, code, why, kind: Object.keys(message)[0] },
-        'a message was not sent: every peer would refuse it'
-      )
-      return false
+      return this.#noteRefused(peer, message, error)
     }
+  }
+
+  async sendBehind(peer: string, message: Message, signal: AbortSignal): Promise<boolean> {
+    try {
+      return (await this.#sessions.get(peer)?.sendBehind(message, signal)) ?? false
+    } catch (error) {
+      return this.#noteRefused(peer, message, error)
+    }
+  }
+
+  #noteRefused(peer: string, message: Message, error: unknown): false {
+    const { code, message: why } = asNightshiftError(error)
+    this.#init.log.error(
+      { peer, code, why, kind: Object.keys(message)[0] },
+      'a message was not sent: every peer would refuse it'
+    )
+    return false
   }
 
   /**
