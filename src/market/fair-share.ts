@@ -21,8 +21,6 @@ export function equalShares(slots: number, wants: ReadonlyMap<string, number>): 
 interface Account {
   /** machine time it got, on the common clock, milliseconds */
   served: number
-  /** it had something to run at the last call of `attend` */
-  isActive: boolean
   /** smoothed length of its runs; undefined until the first has ended */
   runMs?: number
 }
@@ -32,8 +30,8 @@ const SMOOTHING = 0.2
 
 /**
  * Start-time fair queueing (Goyal, Vin, Cheng 1996) of a machine's time: the one that got least comes next. A run is
- * charged with its expected length when it begins, and corrected when it ends. After a pause one starts level with the
- * others, so that time cannot be saved up.
+ * charged with its expected length when it begins, and corrected when it ends. Nobody stays behind the clock, so that
+ * time cannot be saved up: neither in a pause, nor by a run that never gets going while others move the clock on.
  */
 export class FairQueue {
   readonly #accounts = new Map<string, Account>()
@@ -41,15 +39,10 @@ export class FairQueue {
 
   /** @param active those with something to run; the others are forgotten once the clock has passed them */
   attend(active: ReadonlySet<string>): void {
-    for (const key of active) {
-      const account = this.#account(key)
-      if (!account.isActive) account.served = Math.max(account.served, this.#clock)
-      account.isActive = true
-    }
     for (const [key, account] of this.#accounts) {
-      if (active.has(key)) continue
-      account.isActive = false
-      if (account.served <= this.#clock) this.#accounts.delete(key)
+      if (account.served > this.#clock) continue
+      if (active.has(key)) account.served = this.#clock
+      else this.#accounts.delete(key)
     }
   }
 
@@ -101,7 +94,7 @@ export class FairQueue {
   }
 
   #account(key: string): Account {
-    const account = this.#accounts.get(key) ?? { served: this.#clock, isActive: false }
+    const account = this.#accounts.get(key) ?? { served: this.#clock }
     this.#accounts.set(key, account)
     return account
   }

@@ -90,6 +90,29 @@ describe('machine time of a worker', () => {
     expect(done).toBeGreaterThanOrEqual(12)
   })
 
+  it('is not saved up by a lease whose content is late, while another host has its own charged and recalls them', () => {
+    const bench = new Bench()
+    bench.meet(0, '', HOST)
+    bench.lease(0, 1n)
+    bench.turn({ kind: 'content-late', key: `c/${JOB}/0/1`, isLate: true })
+    bench.peer = 'accomplice'
+    bench.meet(0, '', '192.0.2.0/24')
+    for (let chunk = 0; chunk < 200; chunk++) {
+      bench.lease(chunk, 1n)
+      bench.lease(chunk + 1, 1n)
+      bench.say({ recall: { attempt: { jobId: JOB, chunk, epoch: 1 } } })
+      bench.turn({ kind: 'task-done', key: `accomplice/${JOB}/${chunk}/1`, result: failure('transport'), content: [] })
+    }
+    bench.peer = 'c'
+    for (let chunk = 1; chunk < 100; chunk++) bench.lease(chunk, 1n)
+    bench.peer = 'honest'
+    bench.meet(0, '', '198.51.100.0/24')
+    bench.lease(0, 1n)
+    bench.peer = 'c'
+    for (let chunk = 1; chunk < 10; chunk++) bench.finish(chunk, 100)
+    expect(bench.state.attempts.get(`honest/${JOB}/0/1`)?.state).toBe('RUNNING')
+  })
+
   describe.each(['are recalled', 'fail', 'hide their time', 'are recalled and hide their time'])(
     'where a stranger has short tasks, and then long ones that %s,',
     end => {
