@@ -55,7 +55,7 @@ export interface Task {
   readonly entrypoint: string
   /** files of the app folder, the read-only working directory of the task */
   readonly bundle: readonly InputFile[]
-  /** hash of the bundle, a key for caches */
+  /** stands for the bundle, a key for caches */
   readonly bundleKey: string
   readonly input: { readonly directory: InputDirectory; readonly files: readonly InputFile[] }
   /** folder whose files are the result */

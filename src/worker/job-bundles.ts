@@ -190,8 +190,8 @@ export class JobBundles {
     this.#reserve(key, task, spec.files)
     for (const file of spec.files) await this.#content.fetch(owner, coordinator, file, signal)
     return {
-      // coordinators share the sandbox's caches, so none of them may choose the key: it is made from the content
-      spec: { ...spec, bundleKey: bundleKey(spec.files) },
+      // tasks of one key share a runner, and to recall one ends that: so none may choose a key, or have that of another
+      spec: { ...spec, bundleKey: `${coordinator}/${bundleKey(spec.files)}` },
       files: await blobInputs(spec.files, this.#blobs),
       ran: ranOf(spec)
     }

@@ -78,3 +78,9 @@ it("an image does not fail with one of a member that has its config and another'
   const loads = await Promise.allSettled([lie, image].map(async it => await images.acquire(it, source, signal, 'c')))
   expect(loads.map(({ status }) => status)).toEqual(['rejected', 'fulfilled'])
 })
+
+it('two coordinators with the same app have no common runner, which one could end by a recall', async () => {
+  const task = await stores.attempt(0, await stores.spec())
+  for (const coordinator of ['one', 'another']) await stores.run({ ...task, coordinator, charged: 'relay' })
+  expect(new Set(stores.tasks.map(({ bundleKey }) => bundleKey)).size).toBe(2)
+})
