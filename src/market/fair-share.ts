@@ -90,7 +90,8 @@ export class FairQueue {
     const own = this.#accounts.get(key)?.runMs
     if (own !== undefined) return Math.max(1, own)
     const others = [...this.#accounts.values()].map(({ runMs }) => runMs).filter(runMs => runMs !== undefined)
-    return others.length === 0 ? UNKNOWN_MS : Math.max(1, others.reduce((sum, runMs) => sum + runMs, 0) / others.length)
+    if (others.length === 0) return UNKNOWN_MS
+    return Math.min(MOST_GUESSED_MS, Math.max(1, others.reduce((sum, runMs) => sum + runMs, 0) / others.length))
   }
 
   #account(key: string): Account {
@@ -102,3 +103,5 @@ export class FairQueue {
 
 /** The charge before any run has ended. */
 const UNKNOWN_MS = 100
+/** A stranger can make a run of its own last for days at no cost, and a run that is recalled keeps its charge. */
+const MOST_GUESSED_MS = 60_000

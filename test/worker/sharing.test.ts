@@ -113,6 +113,29 @@ describe('machine time of a worker', () => {
     expect(bench.state.attempts.get(`honest/${JOB}/0/1`)?.state).toBe('RUNNING')
   })
 
+  it('is not lost for a day by a first lease that is recalled, where the input of a stranger has taken so long', () => {
+    const bench = new Bench()
+    bench.meet(0, '', HOST)
+    bench.lease(0, 1n)
+    bench.now += 86_400_000
+    bench.finish(0, 1)
+    bench.peer = 'honest'
+    bench.meet(0, '', '198.51.100.0/24')
+    bench.lease(0, 1n)
+    bench.say({ recall: { attempt: { jobId: JOB, chunk: 0, epoch: 1 } } })
+    bench.turn({ kind: 'task-done', key: `honest/${JOB}/0/1`, result: failure('transport'), content: [] })
+    bench.peer = 'accomplice'
+    bench.meet(0, '', '192.0.2.0/24')
+    bench.lease(0, 1n)
+    bench.finish(0, 1)
+    for (let chunk = 1; chunk < 100; chunk++) bench.lease(chunk, 1n)
+    bench.peer = 'honest'
+    bench.lease(1, 1n)
+    bench.peer = 'accomplice'
+    for (let chunk = 1; chunk < 80; chunk++) bench.finish(chunk, 10_000)
+    expect(bench.state.attempts.get(`honest/${JOB}/1/1`)?.state).toBe('RUNNING')
+  })
+
   describe.each(['are recalled', 'fail', 'hide their time', 'are recalled and hide their time'])(
     'where a stranger has short tasks, and then long ones that %s,',
     end => {
