@@ -216,6 +216,22 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect((await run(executor, long)).outcome).toMatchObject({ ok: true })
   })
 
+  it('sees the files of its app in the same order and with the same numbers, whatever ran before', async () => {
+    const list = compile(`(module ${WASI} "fd_readdir" (func $list (param i32 i32 i32 i64 i32) (result i32)))
+      ${WASI} "fd_write" (func $write (param i32 i32 i32 i32) (result i32))) (memory (export "memory") 1)
+      (func (export "_start")
+        (drop (call $list (i32.const 3) (i32.const 1024) (i32.const 1024) (i64.const 2) (i32.const 4)))
+        (i32.store (i32.const 0) (i32.const 1024))
+        (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))))`)
+    const bundle = [inMemory('first.txt', ''), inMemory('main.wasm', list), inMemory('second.txt', '')]
+    const task = { ...wasmTask(list), bundle }
+    // the key of an app is the same in any order, so any coordinator can choose that of a runner
+    const before = await run(executor, { ...task, bundle: bundle.toReversed() })
+    const { live } = await run(executor, task)
+    expect(live).toMatch(/first.*second/s)
+    expect(live).toBe(before.live)
+  })
+
   it('has what it needs of an app whose last task was refused', async () => {
     const task = wasmTask(copy)
     const files = [{ path: '../x', size: 0, content: new Uint8Array() }]

@@ -1,4 +1,4 @@
-import { ConsoleStdout, Directory, Fd, type Inode, WASI, WASIProcExit } from '@bjorn3/browser_wasi_shim'
+import { ConsoleStdout, Directory, Fd, Inode, WASI, WASIProcExit } from '@bjorn3/browser_wasi_shim'
 import { APP_DIR } from '../task-layout.ts'
 import type { RunnerLimits, StopKind, TaskHeader } from './messages.ts'
 import { collectFiles, type Files } from './results.ts'
@@ -36,6 +36,8 @@ export function runModule(
   stdout: (bytes: Uint8Array) => void,
   stderr: (bytes: Uint8Array) => void
 ): WasiEnd {
+  // the library numbers files across tasks: by how many it makes, one could tell the next something
+  Object.assign(Inode, { next_ino: 1n })
   const quota = new WasiQuota(task.limits, totalBytes(bundle) + totalBytes(files))
   const output = new WritableDirectory(new Map(), quota)
   const app = tree(bundle, APP_DIR)

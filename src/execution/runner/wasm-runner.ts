@@ -1,3 +1,4 @@
+import { comparePaths } from '../../model/paths.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { Channel, logWriter } from './channel.ts'
 import { keepByteOrderMarks } from './exact-names.ts'
@@ -72,8 +73,9 @@ function compile(bundle: Bundle, task: TaskHeader): WebAssembly.Module | Refusal
   }
 }
 
+/** In one order: else the coordinator that sends an app first would choose how it lists its folder for all others. */
 function receive(channel: Channel, files: readonly PlacedFile[]): Files {
-  return files.map(([path, size]) => [path, channel.fileBytes(size)] as const)
+  return files.map(([path, size]) => [path, channel.fileBytes(size)] as const).sort(([a], [b]) => comparePaths(a, b))
 }
 
 main()
