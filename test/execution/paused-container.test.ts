@@ -128,6 +128,23 @@ describe('a container that is held', () => {
     expect(container.asked).toEqual(asked)
   })
 
+  it.each([
+    ['keeps its result where it has just ended', true, undefined],
+    ['is ended where it runs on', false, 'CANCELLED']
+  ])('and cannot be paused %s', async (_, hasEnded, code) => {
+    const container = new SlowContainer()
+    vi.spyOn(container, 'pause').mockImplementation(() => {
+      // the engine tells of the end a little later
+      if (hasEnded) setImmediate(() => container.exits(0))
+      return Promise.reject(Object.assign(new Error('cannot pause'), { statusCode: 500 }))
+    })
+    vi.spyOn(container, 'kill').mockImplementation(() => Promise.resolve(hasEnded ? undefined : container.exits(137)))
+    const { ended, turn } = run(container)
+    await until(() => container.isStarted)
+    turn(false)
+    expect((await ended).stopped?.code).toBe(code)
+  })
+
   it('has no more cores than its owner lends at the moment', async () => {
     const container = new SlowContainer()
     let lent = 2

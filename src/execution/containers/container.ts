@@ -167,6 +167,8 @@ async function setCores(container: Docker.Container, engine: EngineInfo['name'],
 /** The part of each task changes a little with their number, which is not worth the work that it has done. */
 const CORES_TOLERANCE = 1.25
 const END_KNOWN_MS = 10_000
+/** Shorter, as one that cannot be paused and has not ended runs on meanwhile. */
+const JUST_ENDED_MS = 1000
 
 /** A container that is measured by the kernel's files. */
 class RunningContainer implements Watched {
@@ -227,7 +229,11 @@ class RunningContainer implements Watched {
     if (existsSync(`/proc/${this.#firstProcess ?? 0}/ns/net`)) return false
     // it looks the same where only its first thread has ended
     await killFirstProcess(this.#container)
-    return await abortable(this.#container.wait(), deadline(END_KNOWN_MS)).then(
+    return await this.#endsWithin(END_KNOWN_MS)
+  }
+
+  async #endsWithin(ms: number): Promise<boolean> {
+    return await abortable(this.#container.wait(), deadline(ms)).then(
       () => true,
       () => false
     )
@@ -251,7 +257,10 @@ class RunningContainer implements Watched {
   }
 
   async setPaused(isPaused: boolean): Promise<void> {
-    await (isPaused ? this.#container.pause() : this.#container.unpause())
+    await (isPaused ? this.#container.pause() : this.#container.unpause()).catch(async (error: unknown) => {
+      // one that has just ended cannot be paused either, and its work is done
+      if (!(await this.#endsWithin(JUST_ENDED_MS))) throw error
+    })
   }
 
   /** The wait for its end tells what goes wrong. */
