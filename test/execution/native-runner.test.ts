@@ -34,6 +34,8 @@ const WAYS = {
   'a signal that ends its pause': 'max(libc.kill(1, signal.SIGCONT), libc.tgkill(1, 1, signal.SIGCONT))',
   'a life beyond that of its node': 'libc.prctl(1, 0, 0, 0, 0)',
   'shared memory, which stays when it is out of sight': 'mmap.mmap(-1, 4096)',
+  'huge pages, of which only the part counts that it keeps':
+    'max(libc.madvise(None, 0, 14), libc.madvise(None, 0, 25))',
   'memory in sockets': 'socket.socketpair()',
   'memory in locks': 'fcntl.lockf(file, fcntl.LOCK_SH, 1)',
   "the user's watches for files": 'libc.inotify_init1(0)',

@@ -282,6 +282,7 @@ export const REFUSALS: readonly Refusal[] = [
 
 const [CLONE_FILES, CLONE_THREAD] = [0x400, 0x10000]
 const SHARED_WITHOUT_FILE = 0x21
+const HUGE_ADVICE = { hugePage: 14, collapse: 25 } as const
 const [F_DUPFD, F_SETFL] = [0, 4]
 /** Kinds of `ioctl` that any socket answers. */
 const NETWORK_REQUESTS = { devices: 0x8900, wireless: 0x8b00 } as const
@@ -291,6 +292,8 @@ const RUNNER_REFUSALS: readonly Refusal[] = [
   ...[CLONE_THREAD, CLONE_FILES].map((flag): Refusal => [CLONE, EPERM, is(0, 0, flag)]),
   // such memory stays when the process gives its pages back, and then nothing shows it
   [MAP, EPERM, is(3, SHARED_WITHOUT_FILE, SHARED_WITHOUT_FILE)],
+  // and so does a huge page of which it keeps a small part, until the machine's memory runs out
+  ...Object.values(HUGE_ADVICE).map((advice): Refusal => [['madvise', 28, 233], EINVAL, is(2, advice)]),
   [FCNTL, EINVAL, is(1, F_DUPFD)],
   [FCNTL, EINVAL, { at: 1, above: F_SETFL }],
   // its pipes are sockets of its node, which tell the addresses of the machine
