@@ -1,5 +1,12 @@
+import { execFile, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
-import { expect, it } from 'vitest'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { expect, it, onTestFinished } from 'vitest'
+import { folder } from '../support/folder.ts'
 
 it.each(['README.md', 'docs/api.md', 'src/cli/access/key.ts'])(
   'lines to paste in %s give curl no key or link among its words, where other users would see it',
@@ -11,3 +18,33 @@ it.each(['README.md', 'docs/api.md', 'src/cli/access/key.ts'])(
     for (const line of lines) expect(line).not.toMatch(/curl .*\.link/)
   }
 )
+
+const hasTools = ['bash', 'curl', 'jq'].every(tool => spawnSync(tool, ['--version']).status === 0)
+
+it.runIf(hasTools).each([
+  ['README.md', 'j-1 -T mine', ''],
+  ['docs/api.md', 'j-1 -T mine', ''],
+  ['docs/api.md', 'j-1', '/a\nupload-file mine'],
+  ['docs/api.md', 'j-1', '/a\nnext\nurl URL/b\noutput mine']
+])('lines to paste in %s give curl no options from the job %j or the link %j', async (file, id, path) => {
+  const sent: string[] = []
+  const server = createServer((request, response) => {
+    void text(request).then(body => {
+      sent.push(body)
+      const link = `URL${path}`.replaceAll('URL', url)
+      response.end(JSON.stringify({ job: { id, state: 'COMPLETE' }, results: [{ link }] }))
+    })
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => void server.close())
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const blocks = (await readFile(file, 'utf8')).split('\n\n')
+  // a loop that got no answer ends too
+  const script = `nightshift() { echo '{"key": "k", "url": "${url}"}'; }; sleep() { exit; }
+    ${blocks.find(block => block.includes('api()')) ?? ''}`
+  const cwd = await folder({ mine: 'secret' })
+  await once(execFile('bash', ['-c', script], { cwd, env: { PATH: process.env['PATH'] } }), 'close')
+  expect(sent).not.toEqual([])
+  expect(sent).not.toContain('secret')
+  expect(await readFile(join(cwd, 'mine'), 'utf8')).toBe('secret')
+})
