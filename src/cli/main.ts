@@ -1,4 +1,5 @@
 #!/usr/bin/env node
+import { fstatSync, writeFileSync } from 'node:fs'
 import { userInfo } from 'node:os'
 import '../network/polyfill.ts'
 
@@ -7,6 +8,17 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (error.code !== 'EPIPE') throw error
   process.exit()
 })
+
+// Node does not notice when a full disk takes only a part of a write, and the result would seem whole
+if (fstatSync(1).isFile())
+  process.stdout._write = (data: Uint8Array, _, done) => {
+    try {
+      writeFileSync(1, data)
+    } catch (error) {
+      return done(error as Error)
+    }
+    done()
+  }
 
 // it would name the current folder, which may be a stranger's, for the settings and the cache
 if (process.env['HOME'] === '')

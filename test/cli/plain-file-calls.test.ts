@@ -18,6 +18,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'api/client/lent-file.ts': 'link rm symlink',
   'cli/job/result-folder.ts': 'open rename rm rmdir',
   'cli/job/result-record.ts': 'writeFile',
+  'cli/main.ts': 'fstatSync writeFileSync',
   'cli/map/collector.ts': 'appendFileSync',
   'cli/map/output-files.ts': 'rename rm',
   'cli/template.ts': 'open',

@@ -171,6 +171,14 @@ it('lines show while their command runs, which reads its input without a copy', 
   expect((await stat(at('made.sh'))).mode & 0o100).toBe(0o100)
 })
 
+it.each([
+  ['standard output', []],
+  ['--results', ['--results', 'printed', '--output', 'json']]
+])('a call does not end well when the disk has cut off what went to %s', async (_, options) => {
+  const ran = await folder.runWithLittleRoom(['map', ...options, '--', 'head -c {} /dev/zero', ':::', '17000'], 'cut')
+  expect(ran).toMatchObject({ code: 1, stderr: expect.stringContaining('EFBIG') })
+})
+
 it.runIf(SLOW)('commands run in an image that is made from a list of packages, with the network too', async () => {
   await mkdir(at('tools'))
   await writeFile(at('tools', 'image.json'), '{"debian": ["hello"]}')

@@ -179,7 +179,8 @@ export class Printer {
           const fresh = unseen?.(part) ?? part
           if (i < tries) continue
           tail = Buffer.concat([tail, part]).subarray(-TAIL_BYTES)
-          await file?.write(part)
+          // a plain write may take only a part, as on a full disk
+          await file?.appendFile(part)
           if (this.#options.isQuiet || fresh.length === 0) continue
           this.#options.beforeWrite()
           await write(tag === undefined ? fresh : tagged(fresh, tag, isLineStart))
