@@ -1,6 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Level } from 'level'
 import { databaseBytesLeft, noSpace } from '../util/files/disk-reserve.ts'
+import { whileOwn } from '../util/files/same-owners.ts'
 import { hasFreeFiles, isOutOfFiles } from '../util/open-files.ts'
 
 /** A shortage is looked at this often. */
@@ -32,6 +33,8 @@ interface DatabaseOptions extends ShortageOptions {
 export class Database<V> {
   readonly #level: Level<string, V>
   readonly #options: DatabaseOptions
+  /** LevelDB makes new files by their paths, also after many reads, and would follow the links of another user */
+  readonly #checkFolder: () => string
   #plentyAt = -Infinity
   #looking: Promise<void> | undefined
   #recovering: Promise<void> | undefined
@@ -41,11 +44,13 @@ export class Database<V> {
   constructor(level: Level<string, V>, options: DatabaseOptions) {
     this.#level = level
     this.#options = options
+    this.#checkFolder = whileOwn(level.location)
   }
 
   /** An iterator that it makes fails when the database is opened again. */
   async read<T>(work: (level: Level<string, V>) => T | Promise<T>): Promise<T> {
     while (this.#reopening !== undefined) await this.#reopening
+    this.#checkFolder()
     return await work(this.#level)
   }
 
@@ -96,6 +101,7 @@ export class Database<V> {
     for (;;) {
       try {
         await this.#level.close()
+        this.#checkFolder()
         await this.#level.open({ createIfMissing: false })
         return await this.#options.verify?.()
       } catch (error) {

@@ -59,6 +59,7 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     const job = 'j-kudt72fq4yejx2bs'
     const uses = [
       async () => await buffer(blobs.open(sha256)),
+      async () => await blobs.put(Buffer.from('small')),
       async () => await uploads.write(job, 0, Readable.from([Buffer.from('x')]), new AbortController().signal),
       async () => await logs.read(job).next()
     ]
@@ -72,6 +73,13 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     const record = await CommandRecord.open('/', []).finally(() => vi.unstubAllEnvs())
     await replace()
     expect(() => record.commandEnded('a', 0)).toThrow('was removed')
+  })
+
+  it('has no database to read, as that makes new files too after many reads', async () => {
+    const store = await openDurableStore({ dir: join(dir, 'state'), mirrorDir: join(dir, 'mirror'), log: () => {} })
+    onTestFinished(async () => await store.close())
+    await replace()
+    await expect(store.get('a')).rejects.toThrow('was removed')
   })
 
   it('ends the writes of a database, and so its node', async () => {
