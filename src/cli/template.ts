@@ -1,6 +1,7 @@
 import { open } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
+import { LIST_BYTES } from '../api/client/answer-room.ts'
 import { findCoordinator } from '../api/client/connect.ts'
 import { readTemplate } from '../blocks/template.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -105,7 +106,8 @@ async function get(id: string, { data, output }: CommandOptions): Promise<void> 
 
 async function list({ data, output }: CommandOptions): Promise<void> {
   const client = await findCoordinator(data)
-  const { templates } = await client.get<{ templates: readonly StoredTemplate[] }>('/v1/dev/templates?limit=1000')
+  const room = client.room(LIST_BYTES)
+  const { templates } = await client.get<{ templates: readonly StoredTemplate[] }>('/v1/dev/templates?limit=1000', room)
   printRows(output, 'templates', templates, {
     id: row => row.id,
     runs: row => `${row.partitioner} → ${row.app} → ${row.assembler}`,

@@ -27,23 +27,32 @@ async function count(items: AsyncIterable<unknown>): Promise<number> {
 const TOO_LARGE = { code: 'NS_E_TOO_LARGE' }
 /** 20 MiB of them take 400 once they are parsed. */
 const OBJECTS = '{},'.repeat(35_000)
+const NUMBERS = '0,'.repeat(50_000)
 
 it.each<[string, string, (client: Nightshift) => Promise<unknown>]>([
   ['an answer', '', async client => await client.post('/v1/computing/jobs')],
   ['a line', '', async client => await count(client.lines('/v1/computing/jobs/j-a/logs'))],
-  ['an event', 'data: ', async client => await count(client.events('j-a'))]
+  ['an event', 'data: ', async client => await count(client.events('j-a'))],
+  ['an event behind an open quote', ': "\rdata: ', async client => await count(client.events('j-a'))]
 ])('%s is refused before it is parsed when it would fill the memory', async (_, start, ask) => {
-  await expect(ask(await answering(`${start}{"a":[`, OBJECTS, 200, '{}]}\n\n'))).rejects.toMatchObject(TOO_LARGE)
+  await expect(ask(await answering(`${start}{"\\"":"\\\\","a":[`, OBJECTS, 200, '{}]}\n\n'))).rejects.toMatchObject(
+    TOO_LARGE
+  )
 })
 
 it('so are pages without end', async () => {
-  const client = await answering(`{"pagination":{"hasNext":true},"data":[],"a":"`, OBJECTS, 10, '"}')
+  const client = await answering(`{"pagination":{"hasNext":true},"data":[],"a":[`, NUMBERS, 10, '0]}')
   await expect(client.jobs.list()).rejects.toMatchObject(TOO_LARGE)
   await expect(client.blocks.list('apps')).rejects.toMatchObject(TOO_LARGE)
 })
 
+it('signs within a text are no values: with them one member would end the lists of all others', async () => {
+  const client = await answering('{"a":"\\"', OBJECTS, 200, '"}')
+  await expect(client.get('/v1/dev/templates')).resolves.toHaveProperty('a')
+})
+
 it('lines and events that are not kept may be any number', async () => {
-  const item = `{"a":"${OBJECTS}"}\n\n`
+  const item = `{"a":[${NUMBERS}0]}\n\n`
   expect(await count((await answering('', item, 100)).lines('/v1/computing/jobs/j-a/logs'))).toBe(100)
   expect(await count((await answering('', `data: ${item}`, 100)).events('j-a'))).toBe(100)
 })

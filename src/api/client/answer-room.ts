@@ -7,7 +7,7 @@ export const LIST_BYTES = 512 * 1024 ** 2
 
 /** What a value takes beside its text, and so does a piece of text that waits to be joined, bytes. */
 const VALUE_BYTES = 32
-const [COMMA, COLON, LIST, OBJECT] = [0x2c, 0x3a, 0x5b, 0x7b]
+const [BLANK, QUOTE, COMMA, COLON, LIST, BACKSLASH, OBJECT] = [0x20, 0x22, 0x2c, 0x3a, 0x5b, 0x5c, 0x7b]
 
 /**
  * The memory that a coordinator of others may take with what it says. Text is counted before it is parsed, and its
@@ -16,6 +16,8 @@ const [COMMA, COLON, LIST, OBJECT] = [0x2c, 0x3a, 0x5b, 0x7b]
 export class AnswerRoom {
   readonly #mostBytes: number
   #bytes = 0
+  /** where the last piece has ended */
+  #place: 'outside' | 'in text' | 'escaped' = 'outside'
 
   constructor(mostBytes: number) {
     this.#mostBytes = mostBytes
@@ -27,19 +29,30 @@ export class AnswerRoom {
    */
   take(text: string, moreBytes = 0): void {
     if (this.#mostBytes === Infinity) return
-    let values = 1
-    for (let at = 0; at < text.length; at++) {
-      const char = text.charCodeAt(at)
-      if (char === COMMA || char === COLON || char === LIST || char === OBJECT) values++
-    }
     // one letter that is not Latin makes all others take two bytes too
-    this.#bytes += 2 * text.length + values * VALUE_BYTES + moreBytes
+    this.#bytes += 2 * text.length + this.#valuesIn(text) * VALUE_BYTES + moreBytes
     if (this.#bytes <= this.#mostBytes) return
     throw new NightshiftError(
       'NS_E_TOO_LARGE',
       `what the coordinator answers would take more than ${this.#mostBytes / 1024 ** 2} MiB of memory`,
       { remedy: 'ask for less at once, or let a job make fewer files; else tell the operator of the coordinator' }
     )
+  }
+
+  /** Not the signs within texts: any user of the coordinator could make the lists of all others too long with them. */
+  #valuesIn(piece: string): number {
+    let [values, place] = [1, this.#place]
+    for (let at = 0; at < piece.length; at++) {
+      const char = piece.charCodeAt(at)
+      // no text goes on in the next line, which may be parsed by itself
+      if (char < BLANK) place = 'outside'
+      else if (place === 'escaped') place = 'in text'
+      else if (place === 'in text') place = char === QUOTE ? 'outside' : char === BACKSLASH ? 'escaped' : place
+      else if (char === QUOTE) place = 'in text'
+      else if (char === COMMA || char === COLON || char === LIST || char === OBJECT) values++
+    }
+    this.#place = place
+    return values
   }
 
   /** What was taken is not kept any more. */
