@@ -1,4 +1,8 @@
+import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
+import { Nightshift } from '../../src/api/client/nightshift.ts'
+import { AnswerRoom } from '../../src/api/client/answer-room.ts'
+import { readEndpoint } from '../../src/api/endpoint.ts'
 import { Catalog } from '../../src/service/catalog.ts'
 import { localNetwork } from '../support/network.ts'
 
@@ -32,4 +36,16 @@ it('a change does not begin again for a job that is another by now: it would kee
   onTestFinished(() => check.mockRestore())
   await expect(api.call('PATCH', `${path}/params`, { app: {} })).rejects.toThrow('made anew')
   expect(checks).toBe(1)
+})
+
+it("long parameters are not sent for a list: a member's would make that of an administrator too long", async () => {
+  const { api, dir, coordinator, close } = await localNetwork(0)
+  onTestFinished(close)
+  await api.call('POST', '/v1/computing/jobs', { app: 'hello', params: { app: { a: 'a'.repeat(100_000) } } })
+  const { token = '' } = (await readEndpoint(join(dir, 'coordinator'))) ?? {}
+  const client = new Nightshift({ url: coordinator.apiUrl, token })
+  vi.spyOn(client, 'room').mockReturnValue(new AnswerRoom(100_000))
+  expect(await client.jobs.list()).toEqual([])
+  expect((await api.call('POST', '/v1/computing/jobs/filter', { brief: true })).data[0]).not.toHaveProperty('params')
+  expect((await api.call('GET', '/v1/computing/jobs')).data[0]).toHaveProperty('params.app.a')
 })

@@ -138,7 +138,7 @@ class Jobs {
     const room = this.#client.room(LIST_BYTES)
     for (let offset = 0; ; offset += PAGE) {
       const { data, pagination } = await this.#client.get<JobPage>(
-        `/v1/computing/jobs?offset=${offset}&limit=${Math.min(PAGE, limit)}&sizes=${sizes}`,
+        `/v1/computing/jobs?offset=${offset}&limit=${Math.min(PAGE, limit)}&sizes=${sizes}&brief=true`,
         room
       )
       for (const { run } of data) if (run !== null) found.push(run)

@@ -30,6 +30,7 @@ import {
   configOf,
   JobChange,
   JobInput,
+  jobNews,
   JobReply,
   jobReply,
   JobSchema,
@@ -39,13 +40,19 @@ import {
 } from './job-shapes.ts'
 import { fileLinks } from './links.ts'
 
-const JobPage = Type.Object({ pagination: Pagination, data: Type.Array(JobSchema) })
+const LONG = ['params', 'config', 'dataSource', 'dataDestination'] as const
+const ListedJob = Type.Composite([Type.Omit(JobSchema, LONG), Type.Partial(Type.Pick(JobSchema, LONG))])
+const JobPage = Type.Object({ pagination: Pagination, data: Type.Array(ListedJob) })
+/** An administrator's list has the jobs of all: one member could make it too long to be read. */
+const Brief = Type.Optional(Type.Boolean({ description: 'leaves out long parameters and settings' }))
 const JobQuery = Type.Object({
   ...PageQuery.properties,
+  brief: Brief,
   sizes: Type.Optional(Type.Boolean({ description: 'also what each takes on the disk of the coordinator' }))
 })
 const Filter = Type.Object({
   ...PageBody.properties,
+  brief: Brief,
   text: Type.Optional(Type.String({ maxLength: 200 })),
   state: Type.Optional(
     Type.Union([Type.Array(Type.String({ maxLength: 64 }), { maxItems: 50 }), Type.String({ maxLength: 64 })])
@@ -68,12 +75,12 @@ export function jobRoutes(server: Routes, service: Service): void {
   const feed = new JobFeed(service)
   const [lists, sizings] = [new ReadQueues(4), new ReadQueues(1)]
   /** Each job is looked up when its turn comes: a list that waits for its reader would keep removed ones in memory. */
-  const textsOf = function* (user: User, { ids, sizes }: FoundJobs): Generator<string> {
+  const textsOf = function* (user: User, { ids, sizes, brief }: FoundJobs): Generator<string> {
     const textOf = (id: string): string => {
       const { job, ...rest } = jobList.get(user, id)
       const bytes = sizes?.get(id)
       const sized = job === undefined ? {} : { job: bytes === undefined ? job : { ...job, bytes } }
-      return JSON.stringify(publishedJob({ ...rest, ...sized }))
+      return JSON.stringify((brief === true ? jobNews : publishedJob)({ ...rest, ...sized }))
     }
     for (const id of ids) if (jobList.isVisible(user, id)) yield textOf(id)
   }
@@ -127,17 +134,17 @@ export function jobRoutes(server: Routes, service: Service): void {
         query.sizes === true
           ? { sizes: await sizings.whole(user.id, async () => await jobList.sizesOf(found.ids)) }
           : {}
-      return await sendList(out, user, pageOf(query), { ...found, ...sized })
+      return await sendList(out, user, pageOf(query), { ...found, ...sized, brief: query.brief })
     }
   )
   server.post(
     '/jobs/filter',
     { bodyLimit: SHORT_BODY_BYTES, schema: { summary: 'Jobs by text and state', body: Filter, response: JobPage } },
-    async ({ user, body: { pagination, orderBy, text, state } }, out) => {
+    async ({ user, body: { pagination, orderBy, text, state, brief } }, out) => {
       const page = pageOf(pagination ?? {})
       const states = state === undefined ? undefined : [state].flat().flatMap(statesNamed)
       const wanted = { ...(text === undefined ? {} : { text }), ...(states === undefined ? {} : { states }) }
-      return await sendList(out, user, page, jobList.page(user, { ...page, orderBy, wanted }))
+      return await sendList(out, user, page, { ...jobList.page(user, { ...page, orderBy, wanted }), brief })
     }
   )
   server.post(
@@ -240,4 +247,7 @@ export function jobRoutes(server: Routes, service: Service): void {
 }
 
 type Page = ReturnType<typeof pageOf>
-type FoundJobs = ReturnType<Service['jobList']['page']> & { readonly sizes?: ReadonlyMap<string, number | undefined> }
+type FoundJobs = ReturnType<Service['jobList']['page']> & {
+  readonly sizes?: ReadonlyMap<string, number | undefined>
+  readonly brief: boolean | undefined
+}

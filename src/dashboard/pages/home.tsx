@@ -27,7 +27,7 @@ const OPEN = {
 }
 
 export function HomePage() {
-  const list = useAnswer<JobListAnswer>('/v1/computing/jobs?limit=6')
+  const list = useAnswer<JobListAnswer>('/v1/computing/jobs?brief=true&limit=6')
   const open = useFoundJobs(OPEN)
   const { jobs: live, machines: seen, rates } = useSeen()
   const columns = useJobColumns()

@@ -27,7 +27,7 @@ const MOST = 1000
 
 /** Jobs with this text in their name, app or id; without a text the newest. */
 function useJobs(text: string): UseQueryResult<JobListAnswer> {
-  const newest = useAnswer<JobListAnswer>(`/v1/computing/jobs?limit=${MOST}`)
+  const newest = useAnswer<JobListAnswer>(`/v1/computing/jobs?brief=true&limit=${MOST}`)
   const isWhole = text === '' || (newest.data?.pagination.total ?? 0) <= MOST
   const found = useFoundJobs(isWhole ? undefined : { text, pagination: { limit: MOST } })
   return isWhole || found.isPending ? newest : found
@@ -39,7 +39,8 @@ export const useFoundJobs = (filter: object | undefined): UseQueryResult<JobList
     queryKey: ['/v1/computing/jobs/filter', filter],
     enabled: filter !== undefined,
     placeholderData: before => before,
-    queryFn: async ({ signal }) => await ask<JobListAnswer>('POST', '/v1/computing/jobs/filter', filter, signal)
+    queryFn: async ({ signal }) =>
+      await ask<JobListAnswer>('POST', '/v1/computing/jobs/filter', { ...filter, brief: true }, signal)
   })
 
 export interface JobListAnswer {

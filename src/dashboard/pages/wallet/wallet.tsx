@@ -20,7 +20,7 @@ const DAYS = 14
 export function WalletPage() {
   const { user, isAdmin } = useMe()
   const balance = useAnswer<BalanceView>('/v1/wallet/balance', 5000)
-  const jobs = useAnswer<JobListAnswer>('/v1/computing/jobs?limit=1000')
+  const jobs = useAnswer<JobListAnswer>('/v1/computing/jobs?brief=true&limit=1000')
   const transactions = useAnswer<{ data: readonly TransactionView[] }>(`/v1/wallet/transactions?limit=${MOST}`, 10_000)
   const month = new Date().toISOString().slice(0, 7)
   const ownWork = (jobs.data?.data ?? []).reduce((sum, { run }) => sum + Number(run?.ownWork ?? 0), 0)
