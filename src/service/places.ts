@@ -80,7 +80,15 @@ export class Places {
       return await (kindOf(location) === 'url' ? secrets.webLogin(user, secretId) : secrets.login(user, secretId))
     const sealed = firstText(params['sealedKey'])
     if (sealed === '') return undefined
-    return { accessKey: firstText(params['accessKey']), secretKey: key.open(sealed, `location/${user}`), params: {} }
+    try {
+      return { accessKey: firstText(params['accessKey']), secretKey: key.open(sealed, `location/${user}`), params: {} }
+    } catch (cause) {
+      // any user can send one, so it says nothing of damage here
+      throw new NightshiftError('NS_E_SECRET', 'params.sealedKey was not sealed by this coordinator for this user', {
+        remedy: 'send the key itself, or the id of a secret',
+        cause
+      })
+    }
   }
 }
 

@@ -46,6 +46,10 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
     throw new NightshiftError('NS_E_CONFIG', 'the access key of an azure secret is no name of a storage account', {
       remedy: 'store the secret again with the name of the account as its access key'
     })
+  if (!/^[\w$][\w-]*$/.test(place.container))
+    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.container)} is no name of a container`, {
+      remedy: 'give the container alone as bucketName, and the folder in it as name'
+    })
   const url = ownEndpoint(login.params['endpoint'], connections) ?? `https://${login.accessKey}.blob.core.windows.net`
   // the library hands it on, though its types do not say so
   const options: object = { agent: /^http:/i.test(url) ? connections.httpAgent : connections.httpsAgent }

@@ -58,3 +58,15 @@ it.each([
   const { store } = await places.open(job, { dataSourceDescriptor: 'file', params: { name } })
   expect(await store.list(new AbortController().signal)).toMatchObject([{ path }])
 })
+
+it.each([
+  ['NS_E_SECRET', { bucketName: 'data', sealedKey: 'made up' }],
+  ['NS_E_CONFIG', { bucketName: '..', secretKey: 'YWJj' }]
+])('a made-up place is refused with %s, and is no defect of the coordinator', async (code, params) => {
+  const connections = openConnections(false)
+  onTestFinished(connections.close)
+  const context = { key: new ServiceKey(randomBytes(32)), connections }
+  const places = new Places(context as ConstructorParameters<typeof Places>[0])
+  const location = { dataSourceDescriptor: 'azure', params: { accessKey: 'account', ...params } }
+  await expect(places.open({ id: '', user: 'eve' }, location)).rejects.toMatchObject({ code })
+})
