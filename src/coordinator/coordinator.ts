@@ -13,6 +13,7 @@ import { removeJob, tidyWhenDue } from './removal.ts'
 import { continueJob } from './restore.ts'
 import { findAttempt } from './scheduling/attempts.ts'
 import { onBid, onNoBid, runAuction } from './scheduling/auction.ts'
+import { leaveSlowClasses } from './scheduling/class-changes.ts'
 import { leaseExtraRun } from './scheduling/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
 import { noteUndecided } from './scheduling/credit.ts'
@@ -281,6 +282,7 @@ function handleTick(turn: Turn): void {
     // also while one that asks nothing has room, and may not have the chunks that wait
     findMoney(turn, job)
     copyStragglers(turn, job)
+    leaveSlowClasses(turn, job)
     dropOverdueResults(turn, job)
     settleDue(turn, job)
     reviewStalled(turn, job)

@@ -78,6 +78,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.outcomes.clear()
   job.expiries.clear()
   job.secondWorkers.clear()
+  job.avoidedClasses.clear()
   job.deliveredAt.clear()
   job.hostMs.clear()
   job.paidPaces.clear()

@@ -282,6 +282,8 @@ export interface Job {
   appClass: string
   /** by chunk: the worker drawn to run it beside another one. Until then no other may take it. */
   readonly secondWorkers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
+  /** numeric classes that could not decide a chunk, oldest first: see scheduling/class-changes.ts */
+  readonly avoidedClasses: Set<string>
   /** by host: when it last gave a result, milliseconds */
   readonly deliveredAt: Map<string, number>
   /** since when half of `record.mostHosts` are waited for */

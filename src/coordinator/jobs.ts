@@ -214,6 +214,7 @@ export function newJob(record: JobRecord): Job {
     askedAt: -Infinity,
     awards: new Awards(),
     secondWorkers: new Map(),
+    avoidedClasses: new Set(),
     deliveredAt: new BoundedMap(MOST_HOSTS),
     expiries: new BoundedMap(MOST_EXPIRIES),
     earnedLeases: new BoundedMap(MOST_EXPIRIES),

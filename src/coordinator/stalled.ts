@@ -1,11 +1,11 @@
 import { resultCheckerOf } from '../model/block.ts'
 import { type Reason, reason, REASON_CODES, type ReasonCode } from '../model/reasons.ts'
-import { attemptsIn, openAttempts } from './attempt.ts'
+import { attemptsIn } from './attempt.ts'
 import { setState } from './job-end.ts'
 import { canAfford } from './payment/agreements.ts'
 import { noFundsReason } from './payment/funds.ts'
-import { endAttempt, requeue } from './scheduling/attempts.ts'
 import { pendingChunks } from './scheduling/auction.ts'
+import { changeClass } from './scheduling/class-changes.ts'
 import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } from './scheduling/comparability.ts'
 import { waitsForCredit } from './scheduling/credit.ts'
 import { awardedWorkers, canBeTaken, mayRun, obstacles, whyClosed } from './scheduling/eligibility.ts'
@@ -349,31 +349,7 @@ function letNeighboursTry(turn: Turn, job: Job): boolean {
   return found
 }
 
-/** After so many runs a chunk stays in a class that is still there. */
-const MOST_RUNS = 50
-
-/** A chunk whose class has died out starts again in another, if there is one that can decide it. */
 function restartStuckChunk(turn: Turn, job: Job): boolean {
   const chunk = firstStuck(turn.state, job)
-  if (chunk === undefined) return false
-  const begun = chunkNumericClass(chunk) ?? ''
-  const classes = decisiveClasses(turn, job)
-  // the same workers would disagree again, unpaid and without end: alone, or in turns with those of another class
-  if (classes.has(begun) ? classes.size === 1 || chunk.epoch >= MOST_RUNS : classes.size === 0) return false
-  for (const attempt of openAttempts(chunk)) {
-    endAttempt(
-      turn,
-      { job, chunk, attempt },
-      'RECALLED',
-      reason(
-        'NUMERIC_CLASS_DIFFERS',
-        `no worker of its numeric class "${begun}" is left to check its result: the chunk runs again on other machines`
-      )
-    )
-  }
-  chunk.quorum = fixedReplicas(job) ?? 1
-  delete chunk.audit
-  requeue(turn, job, chunk)
-  turn.saveChunk(job, chunk)
-  return true
+  return chunk !== undefined && changeClass(turn, job, chunk)
 }

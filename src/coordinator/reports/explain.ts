@@ -157,6 +157,8 @@ export function toHundredths(value: number): number {
 
 /** Why a worker with an award begins no chunk: no other node of its numeric class could check its results. */
 function lonely(job: Job, worker: WorkerView): readonly Reason[] {
+  if (job.avoidedClasses.has(workerClass(job, worker)))
+    return [reason('NUMERIC_CLASS_DIFFERS', 'its numeric class has left a chunk of this job undecided')]
   return comparesByClass(job)
     ? [
         reason(

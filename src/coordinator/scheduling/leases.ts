@@ -148,7 +148,7 @@ function hasRoom(turn: Turn, job: Job, award: Award): boolean {
 /**
  * Numeric classes in which the workers with an award could decide a chunk if they all agreed. A lease in any other
  * class would be for nothing. Workers say themselves which is theirs: a class with no more of the hosts than may cheat
- * together may be theirs alone, and no other worker could check it.
+ * together may be theirs alone, and no other worker could check it. Those that the job avoids come last.
  */
 export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
   const { state, now } = turn
@@ -166,7 +166,11 @@ export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
     if (size <= most && !isCheckedHere) return false
     return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
   }
-  return new Set([...byNumericClass(job, awarded)].filter(isDecisive).map(([numericClass]) => numericClass))
+  const all = [...byNumericClass(job, awarded)].filter(isDecisive).map(([numericClass]) => numericClass)
+  const untried = all.filter(numericClass => !job.avoidedClasses.has(numericClass))
+  if (untried.length > 0) return new Set(untried)
+  // only one: else a chunk that no class can decide would go from one to the other without end, and without pay
+  return new Set([...job.avoidedClasses].filter(numericClass => all.includes(numericClass)).slice(0, 1))
 }
 
 /** True for a worker that makes its numeric class decisive by itself. */

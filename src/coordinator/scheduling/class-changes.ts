@@ -1,0 +1,78 @@
+import { reason } from '../../model/reasons.ts'
+import { type Attempt, attemptsIn, hostOf, openAttempts } from '../attempt.ts'
+import { type Chunk, chunksAt, type Job } from '../job-state.ts'
+import type { Turn } from '../turn.ts'
+import { filesDueMs } from '../verification/awaited-files.ts'
+import { endAttempt, requeue } from './attempts.ts'
+import { chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
+import { hostsThere, workersThere } from './credit.ts'
+import { awardedWorkers, mayRun } from './eligibility.ts'
+import { decisiveClasses, once } from './leases.ts'
+import { COALITION, fixedReplicas } from './trust.ts'
+
+// A stranger can claim a numeric class that is one host short, and then never give the result that is missing there.
+// So a chunk that a class does not decide begins again in another, and its job avoids that class from then on.
+
+/** Has a chunk begin again. False where no other class could decide it: the same workers would do no better. */
+export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisiveClasses(turn, job)): boolean {
+  const begun = chunkNumericClass(chunk) ?? ''
+  if ([...classes].every(numericClass => numericClass === begun)) return false
+  // one that has died out may come back
+  if (classes.has(begun)) job.avoidedClasses.add(begun)
+  const why = reason(
+    'NUMERIC_CLASS_DIFFERS',
+    `no worker of its numeric class "${begun}" is left to check its result: the chunk runs again on other machines`
+  )
+  for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+  chunk.quorum = fixedReplicas(job) ?? 1
+  delete chunk.audit
+  requeue(turn, job, chunk)
+  return true
+}
+
+/** When the latest result of a chunk was first seen to lack another: one that is audited has waited before. */
+const lackedSince = new WeakMap<Attempt, number>()
+
+/**
+ * Moves chunks whose next result only a few hosts could give, and has not come in twice the time of a task, while a
+ * worker of another class has nothing to do. In a class that is avoided already, that time is not spent again.
+ */
+export function leaveSlowClasses(turn: Turn, job: Job): void {
+  if (!comparesByClass(job)) return
+  const { state, now } = turn
+  const classes = once(() => decisiveClasses(turn, job))
+  const idleClasses = once(() => {
+    const idle = awardedWorkers(state, job).filter(({ inFlight }) => inFlight.size === 0)
+    return [...classes()].filter(numericClass => idle.some(worker => workerClass(job, worker) === numericClass))
+  })
+  for (const chunk of chunksAt(job, job.active)) {
+    const latest = resultsOf(chunk).at(-1)
+    if (chunk.state !== 'ACTIVE' || latest === undefined || !lacksResult(chunk)) continue
+    const since = Math.max(lackedSince.get(latest) ?? now, state.heardSince)
+    lackedSince.set(latest, since)
+    const begun = chunkNumericClass(chunk) ?? ''
+    const isOverdue = now - since > 2 * filesDueMs(job) || (job.avoidedClasses.has(begun) && !classes().has(begun))
+    if (isOverdue && idleClasses().some(other => other !== begun) && isLeftToFew(turn, job, chunk))
+      changeClass(turn, job, chunk, classes())
+  }
+}
+
+/** One that was asked for and is not shown may never be. */
+function resultsOf(chunk: Chunk): readonly Attempt[] {
+  return attemptsIn(chunk, 'COMMITTED', 'REVEALED').filter(
+    attempt => attempt.state !== 'COMMITTED' || attempt.reveal.askedAt === undefined
+  )
+}
+
+function lacksResult(chunk: Chunk): boolean {
+  return resultsOf(chunk).length < chunk.quorum && !openAttempts(chunk).some(({ trusted }) => trusted)
+}
+
+/** True where the hosts that run a chunk, or could, may all cheat together. */
+function isLeftToFew({ state }: Turn, job: Job, chunk: Chunk): boolean {
+  const running = attemptsIn(chunk, 'LEASED', 'RUNNING')
+  const able = workersThere(state, job).filter(
+    worker => worker.offer !== undefined && mayRun(job, chunk, worker, Infinity)
+  )
+  return new Set([...running, ...able].map(hostOf)).size <= Math.max(1, COALITION * hostsThere(state, job))
+}

@@ -1,0 +1,48 @@
+import { expect, it } from 'vitest'
+import type { Job } from '../../src/coordinator/job-state.ts'
+import { declined } from './accomplices.ts'
+import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const RARE = { slots: 8, network: 'x', numericClass: 'rare', priceLevel: 10 }
+
+/** Three hosts of the usual numeric class, and one that is alone in its own until a stranger claims it. */
+function pool(replicas: number | undefined) {
+  const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
+  for (const name of ['a', 'b', 'c', 'rare'])
+    net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: name === 'rare' ? name : 'usual' })
+  const record = simulatedJob(ID, { replicas, estimate: 1, taskTimeout: 10 }, 50_000_000_000n, { determinism: 'class' })
+  proveAll(net, record)
+  return { net, record }
+}
+
+it.each([undefined, 2])(
+  'a stranger whose keys take a check in turns does not stop a job with replicas %s',
+  replicas => {
+    const { net, record } = pool(replicas)
+    net.addWorker('x0', { ...RARE, taskMs: 1e9 })
+    net.quiet(500)
+    net.submit(record, 12)
+    const { chunks } = net.coordinator.jobs.get(ID) as Job
+    for (let key = 0; key < 8 && record.state !== 'COMPLETED'; key++) {
+      net.run(40_000)
+      net.addWorker(`x${key + 1}`, { ...RARE, taskMs: 1e9 })
+      net.run(2000)
+      for (const { index, attempts } of chunks)
+        for (const { epoch } of attempts) net.onCoordinator(declined(`x${key}`, { jobId: ID, chunk: index, epoch }))
+      cut(net, [`x${key}`])
+    }
+    expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+  }
+)
+
+it('a chunk leaves the class of a liar, however many of its leases have come to nothing before', () => {
+  const { net, record } = pool(2)
+  net.addWorker('x', { ...RARE, taskMs: 5, lies: true })
+  net.quiet(500)
+  net.submit(record, 6)
+  for (const chunk of (net.coordinator.jobs.get(ID) as Job).chunks) chunk.epoch = 60
+  net.run(60_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})
