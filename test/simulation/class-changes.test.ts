@@ -46,3 +46,15 @@ it('a chunk leaves the class of a liar, however many of its leases have come to 
   net.run(60_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
+
+it('newcomers go on beyond their share where no proven worker is in a class that may begin a chunk', () => {
+  const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
+  for (const name of ['x', 'y', 'z']) net.addWorker(name, { taskMs: 1000, network: name, numericClass: name })
+  proveAll(net, record)
+  for (const name of ['a', 'b', 'c']) net.addWorker(name, { taskMs: 1000, network: name, numericClass: 'usual' })
+  net.quiet(500)
+  net.submit(record, 10)
+  net.run(60_000)
+  expect(record.state).toBe('COMPLETED')
+})

@@ -15,7 +15,8 @@ import {
   valuePerMs,
   workMs
 } from '../scheduling/estimates.ts'
-import { decisiveClasses, leasesLeft } from '../scheduling/leases.ts'
+import { decisiveClasses } from '../scheduling/decisive-classes.ts'
+import { leasesLeft } from '../scheduling/leases.ts'
 import { whyStalled } from '../stalled.ts'
 import type { Award } from '../awards.ts'
 import type { Job } from '../job-state.ts'

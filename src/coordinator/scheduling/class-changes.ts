@@ -6,8 +6,9 @@ import { filesDueMs } from '../verification/awaited-files.ts'
 import { endAttempt, requeue } from './attempts.ts'
 import { chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
 import { hostsThere, workersThere } from './credit.ts'
+import { decisiveClasses } from './decisive-classes.ts'
 import { awardedWorkers, mayRun } from './eligibility.ts'
-import { decisiveClasses, once } from './leases.ts'
+import { once } from './leases.ts'
 import { COALITION, fixedReplicas } from './trust.ts'
 
 // A stranger can claim a numeric class that is one host short, and then never give the result that is missing there.

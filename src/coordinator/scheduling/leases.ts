@@ -16,24 +16,11 @@ import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
-import { byNumericClass, comparesByClass, comparesBytes, workerClass } from './comparability.ts'
-import { hostsThere, waitingVoters } from './credit.ts'
-import { attemptsWanted, awardedWorkers, isOnTrial } from './eligibility.ts'
+import { comparesByClass, comparesBytes, workerClass } from './comparability.ts'
+import { decisiveClasses } from './decisive-classes.ts'
+import { attemptsWanted, isOnTrial } from './eligibility.ts'
 import { costTerms, ENOUGH_DURATIONS, estimateOf, paceOf, transferMs, valuePerMs, workMs } from './estimates.ts'
-import {
-  canRunReference,
-  COALITION,
-  decidesAlone,
-  fixedReplicas,
-  independentAmong,
-  isAdaptive,
-  isProven,
-  passesFor,
-  plannedReplicas,
-  reachableCredibilityIn,
-  reputationOf,
-  worksForFree
-} from './trust.ts'
+import { decidesAlone, isAdaptive, isProven, passesFor, plannedReplicas, reputationOf, worksForFree } from './trust.ts'
 import { noLeaseLeft, spendLease } from './leases-in-vain.ts'
 import { countHosts } from './missing-hosts.ts'
 import { countBegun, countRun, isFull, isNewcomer, nextChunk, provenAwards } from './next-chunk.ts'
@@ -143,34 +130,6 @@ function leaseNext(turn: Turn, { job, open, classes, proven, value, costs }: Les
 function hasRoom(turn: Turn, job: Job, award: Award): boolean {
   const worker = turn.state.workers.get(award.worker)
   return worker !== undefined && leasesLeft(turn, job, award, worker) > 0 && canAfford(turn, job, award)
-}
-
-/**
- * Numeric classes in which the workers with an award could decide a chunk if they all agreed. A lease in any other
- * class would be for nothing. Workers say themselves which is theirs: a class with no more of the hosts than may cheat
- * together may be theirs alone, and no other worker could check it. Those that the job avoids come last.
- */
-export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
-  const { state, now } = turn
-  const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.wanting)])]
-  // a chunk stays in its class: hosts that are back later could not check it
-  const expected = comparesByClass(job) ? (job.lately?.hosts ?? 0) : 0
-  const most = COALITION * Math.max(independentAmong(awarded), hostsThere(state, job), expected)
-  const fixed = fixedReplicas(job)
-  const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
-    if (workers.some(({ peer }) => decidesAlone(state, job, peer, now))) return true
-    const size = independentAmong(workers)
-    // its submitter believes any workers that agree
-    if (fixed !== undefined) return size >= fixed
-    const isCheckedHere = size === 1 && canRunReference(state, job, numericClass)
-    if (size <= most && !isCheckedHere) return false
-    return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
-  }
-  const all = [...byNumericClass(job, awarded)].filter(isDecisive).map(([numericClass]) => numericClass)
-  const untried = all.filter(numericClass => !job.avoidedClasses.has(numericClass))
-  if (untried.length > 0) return new Set(untried)
-  // only one: else a chunk that no class can decide would go from one to the other without end, and without pay
-  return new Set([...job.avoidedClasses].filter(numericClass => all.includes(numericClass)).slice(0, 1))
 }
 
 /** True for a worker that makes its numeric class decisive by itself. */

@@ -5,7 +5,7 @@ import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { drawChecker } from './check-draws.ts'
-import { chunkNumericClass } from './comparability.ts'
+import { chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
 import {
   fairDrawsOf,
   handedAroundOf,
@@ -19,6 +19,7 @@ import {
   wasHandedAround,
   workersThere
 } from './credit.ts'
+import { decisiveClasses } from './decisive-classes.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
 import { hasLeftTooMany } from './leftovers.ts'
@@ -121,7 +122,7 @@ export function mayBegin(
     const award = job.awards.get(other.peer)
     return mayRun(job, chunk, other, Infinity) && (award === undefined || canAfford(turn, job, award))
   }
-  return !strangersHaveTheirShare(turn, job, proven()) || !proven().some(couldTake)
+  return !strangersHaveTheirShare(turn, job, proven()) || !beginners(turn, job, proven()).some(couldTake)
 }
 
 function wouldBegin(chunk: Chunk): boolean {
@@ -204,6 +205,8 @@ interface Facts {
   affordsTooFew?: boolean
   /** see `strangersHaveTheirShare`; unset until it is asked for */
   isHalfProven?: boolean
+  /** see `beginners`; unset until it is asked for */
+  classes?: ReadonlySet<string>
   /** see `waitingForNewcomer`; unset until it is asked for */
   begunAndWaiting?: readonly number[]
 }
@@ -372,6 +375,14 @@ function strangersHaveTheirShare(turn: Turn, job: Job, proven: readonly WorkerVi
   return (
     job.record.strangers >= Math.max(1, STRANGER_SHARE * job.record.chunkCount) &&
     (factsOf(turn, job).isHalfProven ??=
-      2 * independentAmong(proven) >= independentAmong(awardedWorkers(turn.state, job)))
+      2 * independentAmong(beginners(turn, job, proven)) >=
+      independentAmong(beginners(turn, job, awardedWorkers(turn.state, job))))
   )
+}
+
+/** Those whose numeric class may begin chunks. What is kept for the others would wait for good. */
+function beginners(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
+  if (!comparesByClass(job)) return workers
+  const classes = (factsOf(turn, job).classes ??= decisiveClasses(turn, job))
+  return workers.filter(worker => classes.has(workerClass(job, worker)))
 }
