@@ -107,8 +107,8 @@ function startOf(
 
 function parsed(text: string, number: number): Line {
   try {
-    const line: unknown = JSON.parse(text)
-    if (typeof line === 'object' && line !== null) return line
+    const line = JSON.parse(text) as Line | null
+    if (typeof line?.seq === 'number' || line?.checkpoint !== undefined) return line
   } catch {
     // reported below
   }

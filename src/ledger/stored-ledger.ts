@@ -227,8 +227,7 @@ export class Replay {
     // an entry from a file can have any form
     if ((entry as Entry | null)?.seq !== this.#ledger.head.seq + 1)
       throw broken(entry, `it follows ${this.#ledger.head.seq}`)
-    const again = this.#apply(entry)
-    if (again?.hash !== entry.hash || !(isIntact || entryIsIntact(entry)))
+    if (!this.#apply(entry, isIntact))
       throw broken(entry, 'its hash is not that of its content and of the entry before it')
     this.#entries++
   }
@@ -264,14 +263,16 @@ export class Replay {
     }
   }
 
-  #apply(entry: Entry): Entry | undefined {
+  /** @returns whether the entry has the hash that it should have */
+  #apply(entry: Entry, isIntact: boolean): boolean {
     try {
-      return this.#ledger.apply({
+      const again = this.#ledger.apply({
         key: entry.key,
         at: entry.at,
         incarnation: entry.incarnation,
         transfers: entry.transfers.map(transferOf)
       }).entry
+      return again?.hash === entry.hash && (isIntact || entryIsIntact(entry))
     } catch (error) {
       throw broken(entry, (error as Error).message)
     }

@@ -312,6 +312,14 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     expect(await unsigned()).toBe(1)
   })
 
+  it('is looked for in no journal with a malformed line, which is refused with a reason', async () => {
+    const kept = filled(30)
+    const { value: first = '' } = await journalLines(sourceOf(kept.disk), kept.archive).next()
+    const deep = `${String(first).slice(0, -1)},"more":${'['.repeat(100_000)}${']'.repeat(100_000)}}`
+    for (const line of ['{"seq":{"toString":1}}', deep])
+      await expect(checkJournal([line], kept.signer)).rejects.toMatchObject({ code: 'NS_E_LEDGER' })
+  })
+
   it('is signed by one node alone', async () => {
     const kept = filled(30)
     kept.checkpoint(1)
