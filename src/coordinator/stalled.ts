@@ -198,10 +198,12 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   return reason('TOO_FEW_WORKERS', `chunk ${stuck.index} needs another independent worker: those connected have had it`)
 }
 
-/** True for the coordinator's class while it stands in there, or enough workers have it: strangers can claim it. */
+/** True for the coordinator's class while it stands in there, or no other one decides: strangers can claim it. */
 function mayGoOnIn(turn: Turn, job: Job, numericClass: string): boolean {
   if (numericClass !== coordinatorClass(turn.state, job)) return false
-  return (isAdaptive(job) && canRunReference(turn.state, job)) || decisiveClasses(turn, job).has(numericClass)
+  const classes = decisiveClasses(turn, job)
+  if (canRunReference(turn.state, job)) return isAdaptive(job) || classes.has(numericClass)
+  return classes.has(numericClass) && classes.size === 1
 }
 
 /** True when there are workers for the chunks that wait, and none may have one before others are paid. */

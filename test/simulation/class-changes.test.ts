@@ -3,6 +3,7 @@ import type { Job } from '../../src/coordinator/job-state.ts'
 import { declined } from './accomplices.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import type { WorkerBehaviour } from './simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const RARE = { slots: 8, network: 'x', numericClass: 'rare', priceLevel: 10 }
@@ -57,4 +58,29 @@ it('newcomers go on beyond their share where no proven worker is in a class that
   net.submit(record, 10)
   net.run(60_000)
   expect(record.state).toBe('COMPLETED')
+})
+
+/** Two proven hosts of the usual class, a newcomer of another, and a proven stranger that claims the newcomer's. */
+function besideNewcomer(
+  stranger: Partial<WorkerBehaviour>,
+  options: ConstructorParameters<typeof SimulatedNetwork>[1]
+) {
+  const net = new SimulatedNetwork(1, { ...options, unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
+  for (const name of ['a', 'b']) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
+  for (const name of ['x0', 'x1']) net.addWorker(name, { ...RARE, taskMs: 5, ...stranger })
+  proveAll(net, record)
+  net.addWorker('rare', { taskMs: 1000, slots: 1, network: 'rare', numericClass: 'rare' })
+  net.quiet(500)
+  net.submit(record, 10)
+  net.run(100_000)
+  return [record.state, net.wrong(ID).length]
+}
+
+it('a proven liar does not win against the only other host of its class, while another class can decide', () => {
+  expect(besideNewcomer({ lies: true }, { numericClass: 'usual' })).toEqual(['COMPLETED', 0])
+})
+
+it('nor do its keys fail a chunk in the class of a coordinator that cannot run the app', () => {
+  expect(besideNewcomer({ failsWith: 'app' }, { numericClass: 'rare', platforms: [] })).toEqual(['COMPLETED', 0])
 })

@@ -6,7 +6,7 @@ import { filesDueMs } from '../verification/awaited-files.ts'
 import { endAttempt, requeue } from './attempts.ts'
 import { chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
 import { hostsThere, workersThere } from './credit.ts'
-import { decisiveClasses } from './decisive-classes.ts'
+import { decisiveClasses, hasOtherClass } from './decisive-classes.ts'
 import { awardedWorkers, mayRun } from './eligibility.ts'
 import { once } from './leases.ts'
 import { COALITION, fixedReplicas } from './trust.ts'
@@ -17,7 +17,7 @@ import { COALITION, fixedReplicas } from './trust.ts'
 /** Has a chunk begin again. False where no other class could decide it: the same workers would do no better. */
 export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisiveClasses(turn, job)): boolean {
   const begun = chunkNumericClass(chunk) ?? ''
-  if ([...classes].every(numericClass => numericClass === begun)) return false
+  if (!hasOtherClass(classes, chunk)) return false
   // one that has died out may come back
   if (classes.has(begun)) job.avoidedClasses.add(begun)
   const why = reason(
@@ -53,7 +53,7 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
     lackedSince.set(latest, since)
     const begun = chunkNumericClass(chunk) ?? ''
     const isOverdue = now - since > 2 * filesDueMs(job) || (job.avoidedClasses.has(begun) && !classes().has(begun))
-    if (isOverdue && idleClasses().some(other => other !== begun) && isLeftToFew(turn, job, chunk))
+    if (isOverdue && hasOtherClass(idleClasses(), chunk) && isLeftToFew(turn, job, chunk))
       changeClass(turn, job, chunk, classes())
   }
 }

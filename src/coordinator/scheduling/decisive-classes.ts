@@ -1,7 +1,7 @@
-import type { Job } from '../job-state.ts'
+import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { byNumericClass, comparesByClass } from './comparability.ts'
+import { byNumericClass, chunkNumericClass, comparesByClass } from './comparability.ts'
 import { hostsThere, waitingVoters } from './credit.ts'
 import { awardedWorkers } from './eligibility.ts'
 import {
@@ -18,8 +18,7 @@ import {
  * class would be for nothing. Workers say themselves which is theirs: a class with no more of the hosts than may cheat
  * together may be theirs alone, and no other worker could check it. Those that the job avoids come last.
  */
-export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
-  const { state, now } = turn
+export function decisiveClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Job): ReadonlySet<string> {
   const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.wanting)])]
   // a chunk stays in its class: hosts that are back later could not check it
   const expected = comparesByClass(job) ? (job.lately?.hosts ?? 0) : 0
@@ -39,4 +38,9 @@ export function decisiveClasses(turn: Turn, job: Job): ReadonlySet<string> {
   if (untried.length > 0) return new Set(untried)
   // only one: else a chunk that no class can decide would go from one to the other without end, and without pay
   return new Set([...job.avoidedClasses].filter(numericClass => all.includes(numericClass)).slice(0, 1))
+}
+
+/** True when a chunk could begin again in one of these classes. */
+export function hasOtherClass(classes: Iterable<string>, chunk: Chunk): boolean {
+  return [...classes].some(numericClass => numericClass !== (chunkNumericClass(chunk) ?? ''))
 }
