@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import type { Job } from '../../src/coordinator/job-state.ts'
+import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import { declined } from './accomplices.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -18,22 +18,27 @@ function pool(replicas: number | undefined) {
   return { net, record }
 }
 
+/** Runs a job while the keys of a stranger sit on its chunks, and hand them on. */
+function takeInTurns(net: SimulatedNetwork, record: JobRecord, chunkCount = 12, turnMs = 40_000): void {
+  net.addWorker('x0', { ...RARE, taskMs: 1e9 })
+  net.quiet(500)
+  net.submit(record, chunkCount)
+  const { chunks } = net.coordinator.jobs.get(ID) as Job
+  for (let key = 0; key * (turnMs + 2000) < 330_000 && record.state !== 'COMPLETED'; key++) {
+    net.run(turnMs)
+    net.addWorker(`x${key + 1}`, { ...RARE, taskMs: 1e9 })
+    net.run(2000)
+    for (const { index, attempts } of chunks)
+      for (const { epoch } of attempts) net.onCoordinator(declined(`x${key}`, { jobId: ID, chunk: index, epoch }))
+    cut(net, [`x${key}`])
+  }
+}
+
 it.each([undefined, 2])(
   'a stranger whose keys take a check in turns does not stop a job with replicas %s',
   replicas => {
     const { net, record } = pool(replicas)
-    net.addWorker('x0', { ...RARE, taskMs: 1e9 })
-    net.quiet(500)
-    net.submit(record, 12)
-    const { chunks } = net.coordinator.jobs.get(ID) as Job
-    for (let key = 0; key < 8 && record.state !== 'COMPLETED'; key++) {
-      net.run(40_000)
-      net.addWorker(`x${key + 1}`, { ...RARE, taskMs: 1e9 })
-      net.run(2000)
-      for (const { index, attempts } of chunks)
-        for (const { epoch } of attempts) net.onCoordinator(declined(`x${key}`, { jobId: ID, chunk: index, epoch }))
-      cut(net, [`x${key}`])
-    }
+    takeInTurns(net, record)
     expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
   }
 )
@@ -83,4 +88,27 @@ it('a proven liar does not win against the only other host of its class, while a
 
 it('nor do its keys fail a chunk in the class of a coordinator that cannot run the app', () => {
   expect(besideNewcomer({ failsWith: 'app' }, { numericClass: 'rare', platforms: [] })).toEqual(['COMPLETED', 0])
+})
+
+it('a class that is avoided gets a chunk that no worker of the others may have', () => {
+  const { net, record } = pool(2)
+  net.addWorker('second', { taskMs: 1000, network: 'second', numericClass: 'rare' })
+  net.quiet(500)
+  net.submit(record, 1)
+  const job = net.coordinator.jobs.get(ID) as Job
+  job.avoidedClasses.add('rare')
+  job.wanting.add(job.freshFrom++)
+  for (const chunk of job.chunks) chunk.excluded = ['a', 'b', 'c']
+  net.run(20_000)
+  expect(record.state).toBe('COMPLETED')
+})
+
+it('the coordinator gives a check that a stranger holds back in its class, where no other class decides', () => {
+  const net = new SimulatedNetwork(1, { numericClass: 'rare', unchecked: true })
+  const config = { replicas: undefined, estimate: 1, taskTimeout: 10 }
+  const record = simulatedJob(ID, config, 50_000_000_000n, { determinism: 'class' })
+  for (const name of ['a', 'b', 'c', 'rare']) net.addWorker(name, { taskMs: 1000, network: name, numericClass: name })
+  proveAll(net, record)
+  takeInTurns(net, record, 2, 500)
+  expect(record.state).toBe('COMPLETED')
 })

@@ -1,9 +1,10 @@
 import { reason } from '../../model/reasons.ts'
+import { attemptIsOpen } from '../../model/states.ts'
 import { type Attempt, attemptsIn, hostOf, openAttempts } from '../attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { filesDueMs } from '../verification/awaited-files.ts'
-import { endAttempt, requeue } from './attempts.ts'
+import { endAttempt, requeue, runHereInstead } from './attempts.ts'
 import { chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
 import { hostsThere, workersThere } from './credit.ts'
 import { decisiveClasses, hasOtherClass } from './decisive-classes.ts'
@@ -17,7 +18,7 @@ import { COALITION, fixedReplicas } from './trust.ts'
 /** Has a chunk begin again. False where no other class could decide it: the same workers would do no better. */
 export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisiveClasses(turn, job)): boolean {
   const begun = chunkNumericClass(chunk) ?? ''
-  if (!hasOtherClass(classes, chunk)) return false
+  if (!hasOtherClass(classesFor(turn, job, chunk, classes), chunk)) return false
   // one that has died out may come back
   if (classes.has(begun)) job.avoidedClasses.add(begun)
   const why = reason(
@@ -31,12 +32,20 @@ export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisi
   return true
 }
 
+/** Those of these classes in which a worker may begin the chunk. */
+function classesFor({ state }: Turn, job: Job, chunk: Chunk, classes: ReadonlySet<string>): readonly string[] {
+  const anew = { ...chunk, attempts: chunk.attempts.filter(attempt => !attemptIsOpen(attempt.state)) }
+  const able = awardedWorkers(state, job).filter(worker => mayRun(job, anew, worker, Infinity))
+  return able.map(worker => workerClass(job, worker)).filter(numericClass => classes.has(numericClass))
+}
+
 /** When the latest result of a chunk was first seen to lack another: one that is audited has waited before. */
 const lackedSince = new WeakMap<Attempt, number>()
 
 /**
  * Moves chunks whose next result only a few hosts could give, and has not come in twice the time of a task, while a
  * worker of another class has nothing to do. In a class that is avoided already, that time is not spent again.
+ * Else the coordinator runs them, if it can.
  */
 export function leaveSlowClasses(turn: Turn, job: Job): void {
   if (!comparesByClass(job)) return
@@ -46,15 +55,23 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
     const idle = awardedWorkers(state, job).filter(({ inFlight }) => inFlight.size === 0)
     return [...classes()].filter(numericClass => idle.some(worker => workerClass(job, worker) === numericClass))
   })
+  // the classes that are avoided may be all that can run a chunk
+  const [first] = chunksAt(job, job.avoidedClasses.size > 0 ? job.wanting : []).filter(
+    ({ state }) => state === 'PENDING'
+  )
+  if (first !== undefined && classes().size > 0 && classesFor(turn, job, first, classes()).length === 0)
+    job.avoidedClasses.clear()
   for (const chunk of chunksAt(job, job.active)) {
     const latest = resultsOf(chunk).at(-1)
     if (chunk.state !== 'ACTIVE' || latest === undefined || !lacksResult(chunk)) continue
     const since = Math.max(lackedSince.get(latest) ?? now, state.heardSince)
     lackedSince.set(latest, since)
     const begun = chunkNumericClass(chunk) ?? ''
-    const isOverdue = now - since > 2 * filesDueMs(job) || (job.avoidedClasses.has(begun) && !classes().has(begun))
-    if (isOverdue && hasOtherClass(idleClasses(), chunk) && isLeftToFew(turn, job, chunk))
-      changeClass(turn, job, chunk, classes())
+    const isOverdue = now - since > 2 * filesDueMs(job)
+    const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun)
+    if (!(isOverdue || isAvoided) || !isLeftToFew(turn, job, chunk)) continue
+    const hasMoved = hasOtherClass(idleClasses(), chunk) && changeClass(turn, job, chunk, classes())
+    if (isOverdue && !hasMoved) runHereInstead(turn, job, chunk)
   }
 }
 
