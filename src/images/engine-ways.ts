@@ -34,6 +34,8 @@ const KEPT_ATTRIBUTE = /^SCHILY\.xattr\.(security|system|trusted|user)\./
 /** Together they fit the block that is counted for a folder. */
 const MOST_FOLDER_ATTRIBUTES = 16
 const FOLDER_ATTRIBUTE_BYTES = 192
+/** Of all layers together. Podman lists those of each in one file, which it reads and writes for every container. */
+const MOST_OWNERS = 4096
 
 /**
  * Refuses an image whose files an engine would take long to find a place for. Nothing stops one that unpacks, and
@@ -46,6 +48,8 @@ export class EngineWays {
   readonly #aims = new Map<string, string>()
   /** the names of those that any folder has: one that comes again keeps what it had */
   readonly #folderAttributes = new Set<string>()
+  /** the users and groups of files, each with its layer */
+  readonly #owners = new Set<string>()
   #detours = 0
   #steps = 0
   #layers = 0
@@ -74,7 +78,8 @@ export class EngineWays {
     return entry => {
       if (entry === undefined) throw refused('has headers that programs read in different ways')
       requireUsable(entry)
-      const { kind, path, link } = entry
+      const { kind, path, link, owner } = entry
+      if (this.#owners.add(keyOf(`${below} ${owner}`)).size > MOST_OWNERS) throw refused('has files of too many owners')
       if (kind === TAR_KIND.folder) this.#addFolderAttributes(entry)
       const attributes = entry.attributes.size
       if (link.split('/').length > MOST_LINK_NAMES) throw refused('has a link with too many folders in it')

@@ -12,6 +12,8 @@ export interface EngineEntry {
   readonly path: string
   /** as it is written */
   readonly link: string
+  /** its user and group, as they are written */
+  readonly owner: string
   /** an engine goes to it again for each */
   readonly attributes: ReadonlyMap<string, string>
 }
@@ -34,7 +36,8 @@ export function entryOf(header: Buffer, before: ReadonlyMap<string, string>): En
   if (Math.max(name.length, link.length) > MOST_NAME_CHARS)
     throw new NightshiftError('NS_E_IMAGE', 'a layer of the image has a name that no file can have')
   const kind = textAt(header, 156, 157) || (name.endsWith('/') ? TAR_KIND.folder : TAR_KIND.file)
-  return { kind, path: posix.resolve('/', name), link, attributes }
+  const owner = `${header.toString('latin1', 108, 124)} ${attributes.get('uid') ?? ''} ${attributes.get('gid') ?? ''}`
+  return { kind, path: posix.resolve('/', name), link, owner, attributes }
 }
 
 /** Only one format has the first folders of a name in a field of their own. That of GNU may have times there. */

@@ -138,6 +138,12 @@ describe('an engine gets no image', () => {
     await expect(give(many(i => file(`${'a/'.repeat(1000)}${i}/file`), 1200))).rejects.toThrow(/deep folders/)
   })
 
+  it.each(['uid', 'gid'])('with a %s for each file, which Podman would read again for every container', async key => {
+    const layer = many(i => ({ ...file(`${i}`), pax: { [key]: `${i}` } }), 3000)
+    await give(layer)
+    await expect(give(layer, layer)).rejects.toThrow(/too many owners/)
+  })
+
   it('with a path that is too long below its own folder, as Docker keeps a copy at which it fails', async () => {
     await expect(give([file(`${LONG.repeat(5)}file`)])).rejects.toThrow(/path of more than/)
     await expect(give([folder(`${'ä'.repeat(100)}/`.repeat(15))])).rejects.toThrow(/path of more than/)
