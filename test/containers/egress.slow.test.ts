@@ -294,6 +294,22 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     await vi.waitFor(() => expect(fenceRules()).toContain('-A NIGHTSHIFT-FORWARD'), 30_000)
   })
 
+  it('is fenced from its start where the firewall was emptied while it waited for a slot', async () => {
+    await dropInnerFence()
+    const one = await openRig({ egress: true, slots: 1 })
+    onTestFinished(async () => await one.close())
+    const [ending, onLog] = [new AbortController(), vi.fn()]
+    const first = one.run(image, 'echo up; sleep 60', { limits: { wallMs: 60_000 }, signal: ending.signal, onLog })
+    await vi.waitFor(() => expect(onLog).toHaveBeenCalled(), 60_000)
+    const script = 'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"'
+    const second = one.run(image, script, { container: { network: 'egress' } })
+    await vi.waitUntil(async () => (await one.left()) === 2, 30_000)
+    execFileSync('iptables', ['-t', 'mangle', '-F', 'NIGHTSHIFT-FORWARD'])
+    ending.abort()
+    await first
+    expect((await second).log).toContain('neighbour: no')
+  })
+
   it('stays fenced where another program lets all pass that goes to its network, as Tailscale does', async () => {
     await dropInnerFence()
     const { port } = here.address() as AddressInfo

@@ -145,7 +145,7 @@ class ContainerRun {
                 usage: workspace.usage,
                 sockets: workspace.sockets,
                 used: host.used,
-                beforeStart: host.beforeStart,
+                beforeStart: isFenced(container) ? workspace.egress?.raise : host.beforeStart,
                 fence: isFenced(container) ? workspace.egress?.fence : undefined,
                 logs: this.#logs,
                 signal,

@@ -73,8 +73,13 @@ export interface Egress {
   readonly network: string
   /** the `/etc/resolv.conf` for runtimes with a network stack of their own, from which `NAME_SERVER` is out of reach */
   readonly resolver: string
-  /** to be called before each task: a node that closes takes away what no task uses, and this machine may have moved */
+  /** to be called before each container is made: a node that closes takes away what no task uses */
   readonly prepare: () => Promise<void>
+  /**
+   * to be called just before each one starts, which may be a day later: this machine may have moved, or reloaded its
+   * firewall, and the app runs for a moment before `fence`
+   */
+  readonly raise: () => Promise<void>
   /** to be called with the first process of each task, once that runs */
   readonly fence: (pid: number) => Promise<void>
   readonly close: () => Promise<void>
@@ -116,16 +121,19 @@ export async function openEgress(
     // two at once would both make the network
     const inTurn = pLimit(1)
     const resolver = join(scratchDir, 'resolv.conf')
-    const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine, routers, resolver)
+    const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine, resolver)
+    const raise = async (): Promise<void> => await inTurn(raiseFence, engine, routers)
     await prepare()
+    await raise()
     const connections = new ConnectionTable(async () => await subnetOf(engine))
-    const raise = async (): Promise<void> =>
+    const renew = async (): Promise<void> =>
       await inTurn(async () => (hasBridge() ? await raiseFence(engine, routers) : undefined))
-    const watch = new EgressWatch({ bridge: BRIDGE, connections, raise, onTraffic, log })
+    const watch = new EgressWatch({ bridge: BRIDGE, connections, raise: renew, onTraffic, log })
     return {
       network: NETWORK,
       resolver,
       prepare,
+      raise,
       fence: async pid => await fenceFromInside(pid, routers),
       close: async () => {
         watch.close()
@@ -143,11 +151,10 @@ export async function openEgress(
   }
 }
 
-async function prepareEgress(engine: ContainerEngine, routers: RouterAddresses, resolver: string): Promise<void> {
+async function prepareEgress(engine: ContainerEngine, resolver: string): Promise<void> {
   await makeNetwork(engine)
   // an engine in a virtual machine, or outside of this node's container, is behind another firewall
   if (!hasBridge()) throw new Error('the engine has another network than this node')
-  await raiseFence(engine, routers)
   // the fence has no rules for it, and a task may have an address of it after all
   if (existsSync(NO_IP6) && readFileSync(NO_IP6, 'utf8').trim() !== '1') await writeFile(NO_IP6, '1')
   const servers = nameServers()
