@@ -323,6 +323,22 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(log).not.toContain('hello')
   })
 
+  it('gets nothing through a connection that the task before it at its address has left', async () => {
+    const calling =
+      `const s = require('dgram').createSocket('udp4').bind(7777, '${INTERNET}'); s.once('message', (_, from) => ` +
+      `setInterval(() => s.send('author', from.port, from.address), 50)); console.log('up')`
+    const author = spawn(IP ?? 'ip', ['netns', 'exec', PUBLIC.name, process.execPath, '-e', calling])
+    servers.push(author)
+    onTestFinished(() => void author.kill('SIGKILL'))
+    await once(author.stdout, 'data')
+    const listen = `const s = require('dgram').createSocket('udp4').bind(8888)
+      s.on('message', text => { console.log(String(text)); process.exit() });`
+    const heard = async (code: string) => await asTask(listen + code, (printed, address) => ({ printed, address }))
+    const { printed, address } = await heard(`s.send('', 7777, '${INTERNET}')`)
+    expect(printed).toBe('author\n')
+    expect(await heard('setTimeout(process.exit, 1000)')).toEqual({ printed: '', address })
+  })
+
   it('is not taken for a fault of the node where it ends before it is fenced', async () => {
     for (let i = 0; i < 5; i++) {
       const { outcome } = await rig.run(image, 'exit 137', { container: { network: 'egress' } })

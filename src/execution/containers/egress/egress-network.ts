@@ -190,6 +190,8 @@ async function fenceFromInside(pid: number, routers: RouterAddresses): Promise<v
     '*filter',
     `-I INPUT -d ${NAME_SERVER} ${dropAbove(NAME_PACKETS, 'dstip')}`,
     `-I INPUT 2 -d ${NAME_SERVER} -m hashlimit --hashlimit-name nightshift-b ${NAME_BYTES} -j DROP`,
+    // the machine remembers the connections of the last task at this address, and lets that one's author in by them
+    '-A INPUT ! -i lo -m conntrack --ctstate NEW -j DROP',
     // its own address is a private one too
     ...['-o lo -j RETURN', ...closingRules(closedRanges(routers))].map(rule => `-A OUTPUT ${rule}`),
     'COMMIT'
