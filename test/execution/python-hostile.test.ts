@@ -242,6 +242,13 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect(outcome).toMatchObject({ ok: true })
   })
 
+  it.runIf(isFirst)('does not have its node blamed by flooding the console of JavaScript', async () => {
+    const flood =
+      'import ctypes, time\n' +
+      'for _ in range(200): ctypes.CDLL(None).emscripten_console_error(b"x" * 10_000); time.sleep(0.005)'
+    expect((await run(executor, pythonTask(flood))).outcome).toMatchObject({ ok: true })
+  })
+
   it.runIf(isFirst)('gets no module of Node through a C function', async () => {
     const { outcome } = await run(executor, pythonTask(ESCAPES['a shell through its C function'] ?? ''))
     expect(outcome).toMatchObject({ message: expect.stringContaining('has no node:child_process') as string })

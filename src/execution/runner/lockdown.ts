@@ -12,10 +12,11 @@ const NEEDED = ['TextDecoder', 'TextEncoder']
  * The runner's own modules import what they need of Node.
  */
 export function lockDown(): void {
-  const { performance, crypto, console } = globalThis
-  const say = (...parts: unknown[]): void => console.error(parts.map(String).join(' '))
+  const { performance, crypto } = globalThis
+  // an app can call these as C functions, and what reaches the output of this process passes for a fault of the node
+  const drop = (): void => undefined
   const harmless = {
-    console: { log: say, info: say, warn: say, error: say },
+    console: { log: drop, info: drop, warn: drop, error: drop },
     performance: { now: () => performance.now(), timeOrigin: performance.timeOrigin },
     // the runtime notes an exit code there, which its exception tells as well
     process: { set exitCode(_: unknown) {} },
