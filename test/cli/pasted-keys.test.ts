@@ -48,3 +48,9 @@ it.runIf(hasTools).each([
   expect(sent).not.toContain('secret')
   expect(await readFile(join(cwd, 'mine'), 'utf8')).toBe('secret')
 })
+
+it.runIf(hasTools)('lines to paste give curl no @FILE for a link, as it would save all that this names', async () => {
+  const [, filter = ''] = /jq -r '("url ".*)'/.exec(await readFile('docs/api.md', 'utf8')) ?? []
+  const input = ['https://a/b', '@key.json'].map(link => JSON.stringify({ results: [{ link }] })).join('')
+  expect(spawnSync('jq', ['-r', filter], { input, encoding: 'utf8' }).stdout).toBe('url "https://a/b"\n')
+})
