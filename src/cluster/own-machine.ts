@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -11,7 +12,7 @@ import type { OwnerSettings } from '../model/owner-rules.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { type JoinCode, readJoinCode } from '../network/join-code.ts'
 import { joinCoordinator, type Joined } from '../network/joining.ts'
-import { createNetworkKey, writeNetworkKey } from '../network/network-key.ts'
+import { writeNetworkKey } from '../network/network-key.ts'
 import { forgetOwnCluster, networkKeyFile, readOwnCluster, writeOwnCluster } from '../node/own-cluster.ts'
 import { ownerFile, writeOwnerSettings, writtenSettings } from '../node/owner-watch.ts'
 import { dataFolder } from '../util/paths.ts'
@@ -43,7 +44,9 @@ export async function startFirstMachine(name?: string): Promise<void> {
   if ((await runningNode('coordinator', coordinatorDir)) === undefined) {
     // one that served others before stays open to them
     const isNew = !existsSync(join(coordinatorDir, 'identity.key'))
-    if (isNew) await createNetworkKey(networkKeyFile(coordinatorDir))
+    const key = networkKeyFile(coordinatorDir)
+    // a first start that failed, as on a full disk, has left one
+    if (isNew && !existsSync(key)) await writeNetworkKey(key, randomBytes(32))
     await writeOwnCluster(coordinatorDir, {
       ownOnly: isNew || (await readOwnCluster(coordinatorDir))?.ownOnly === true,
       beside: { peer: worker.peerId, dataDir: workerDir }
