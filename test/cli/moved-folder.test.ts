@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { cp, mkdir, readdir, readFile, realpath, rename, symlink } from 'node:fs/promises'
+import { chmod, chown, cp, mkdir, readdir, readFile, realpath, rename, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
@@ -59,4 +59,13 @@ it('an app, a template and a receipt are read at the place whose trust counts', 
   expect((await readBlock('../app')).block.manifest.name).toBe('mine')
   expect((await readTemplate('../template.json')).id).toBe('mine')
   expect((await givenLines('../receipt.json', 100, 'NS_E_RECEIPT').next()).value).toBe('mine')
+})
+
+it.runIf(process.getuid?.() === 0).each([
+  ['has the current folder now', 'moved'],
+  ['has its former name', 'theirs']
+])('their folder in a shared one gets no result where it only %s', async (_, name) => {
+  await chmod(dir, 0o1777)
+  await chown(join(dir, name), 65534, 65534)
+  await expect(saveFiles(client, 'j', [FILE], join(dir, name))).rejects.toThrow('belongs to another user')
 })

@@ -94,7 +94,8 @@ export async function isFreeForAll(path: string): Promise<boolean> {
 async function checkPassed(passed: readonly Passed[]): Promise<void> {
   for (const { theirs, owner } of passed) {
     if (owner.uid === UNKNOWN || !isShared(await stat(dirname(theirs)))) continue
-    if (folderContains(theirs, await realpath('.').catch(() => ''))) continue
+    // now and at the start: they can move the current folder into theirs, or make one of its name once it is removed
+    if (folderContains(theirs, await realpath('.').catch(() => '')) && folderContains(theirs, process.cwd())) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${theirs} belongs to another user`, {
       remedy: 'choose another folder'
     })
