@@ -325,8 +325,9 @@ async function downloadFile(
   // a result that was closed to others stays so
   const handle = await open(partial, flags, ((there?.mode ?? 0o666) & 0o066) | 0o600)
   try {
+    // a plain write may take only a part, as on a full disk
     if (file.size > 0)
-      for await (const part of counter.count(await client.download(file, start, signal))) await handle.write(part)
+      for await (const part of counter.count(await client.download(file, start, signal))) await handle.appendFile(part)
   } finally {
     await handle.close()
   }
