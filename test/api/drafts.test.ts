@@ -5,6 +5,7 @@ import { AnswerRoom } from '../../src/api/client/answer-room.ts'
 import { readEndpoint } from '../../src/api/endpoint.ts'
 import { Catalog } from '../../src/service/catalog.ts'
 import { localNetwork } from '../support/network.ts'
+import { submitNoops } from '../support/wasm.ts'
 
 it('changes of a job that come together all count, or one that was made private could go to strangers', async () => {
   const { api, close } = await localNetwork(0)
@@ -48,4 +49,13 @@ it("long parameters are not sent for a list: a member's would make that of an ad
   expect(await client.jobs.list()).toEqual([])
   expect((await api.call('POST', '/v1/computing/jobs/filter', { brief: true })).data[0]).not.toHaveProperty('params')
   expect((await api.call('GET', '/v1/computing/jobs')).data[0]).toHaveProperty('params.app.a')
+})
+
+it("drafts hide no job from a short list: a member's would hide those of all from an administrator", async () => {
+  const { api, dir, coordinator, close } = await localNetwork(0)
+  onTestFinished(close)
+  const id = await submitNoops(api, 1)
+  await api.call('POST', '/v1/computing/jobs', { app: 'hello' })
+  const { token = '' } = (await readEndpoint(join(dir, 'coordinator'))) ?? {}
+  expect(await new Nightshift({ url: coordinator.apiUrl, token }).jobs.list({ limit: 1 })).toMatchObject([{ id }])
 })

@@ -136,9 +136,10 @@ class Jobs {
   > {
     const found: JobView[] = []
     const room = this.#client.room(LIST_BYTES)
-    for (let offset = 0; ; offset += PAGE) {
+    // behind drafts it goes on in whole pages
+    for (let [offset, size] = [0, Math.min(PAGE, limit)]; ; offset += size, size = PAGE) {
       const { data, pagination } = await this.#client.get<JobPage>(
-        `/v1/computing/jobs?offset=${offset}&limit=${Math.min(PAGE, limit)}&sizes=${sizes}&brief=true`,
+        `/v1/computing/jobs?offset=${offset}&limit=${size}&sizes=${sizes}&brief=true`,
         room
       )
       for (const { run } of data) if (run !== null) found.push(run)
