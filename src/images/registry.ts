@@ -196,6 +196,11 @@ export class RegistryClient {
         ...({ dispatcher: this.#dispatcher } as object),
         signal
       })
+      if (response.status === 401 && !isFirstHost) {
+        // it would choose who is shown the login
+        await response.body?.cancel()
+        throw this.#refusal(401, new URL(start).pathname)
+      }
       const location = response.headers.get('location')
       if (response.status < 300 || response.status >= 400 || location === null) return response
       await response.body?.cancel()

@@ -59,6 +59,18 @@ describe('a hostile registry', () => {
     expect(asked).toEqual(['https://203.0.113.1/v2/app/manifests/1'])
   })
 
+  it('cannot be made to show its login elsewhere by a server that it redirects to', async () => {
+    const asked: string[] = []
+    vi.stubGlobal('fetch', (url: URL) => {
+      asked.push(url.host)
+      const headers = { location: 'https://203.0.113.2/', 'www-authenticate': 'Bearer realm="https://203.0.113.3/"' }
+      return Promise.resolve(new Response(null, { status: url.host === IMAGE.registry ? 307 : 401, headers }))
+    })
+    const client = new RegistryClient(IMAGE.registry, { username: 'ada', token: 'secret' })
+    await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+    expect(asked).toEqual(['203.0.113.1', '203.0.113.2'])
+  })
+
   /** Lets a name server give each name these addresses, one after the other. */
   function answerNames(names: Readonly<Record<string, string[]>>): void {
     const lookup = async (name: string) => [{ address: names[name]?.shift(), family: 4 }]
