@@ -11,6 +11,12 @@ const MAX_WAITING = 20
 /** An event with jobs ends after so many characters: a reader that stops in the middle of one has it in memory. */
 const EVENT_CHARS = 64 * 1024
 
+/**
+ * What a round tells of the jobs of one user, characters; the others come in the next ones. Thousands may have changed,
+ * and slow readers keep many rounds in memory.
+ */
+const USER_CHARS = 1024 * 1024
+
 /** An open page. */
 interface Page {
   readonly user: User
@@ -43,6 +49,8 @@ export class LiveFeed {
   /** each machine as JSON text, as it was told last */
   #machines: ReadonlyMap<string, string> = new Map()
   readonly #chunks = new Map<string, ChunkWatch>()
+  /** jobs that have changed, and were not told yet */
+  readonly #untold = new Set<string>()
 
   constructor(service: Service) {
     this.#service = service
@@ -62,7 +70,7 @@ export class LiveFeed {
   async #tell(changed: readonly string[], pages: readonly Page[]): Promise<void> {
     const chunks = await this.#lookAtChunks(new Set(changed), pages)
     const machines = this.#lookAtMachines()
-    const jobs = this.#lookAtJobs()
+    const jobs = this.#lookAtJobs(changed, pages)
     const isListNew = changed.some(id => !this.#service.coordinator.jobs.has(id))
     const known = new Map<string, readonly Buffer[]>()
     const once = (key: readonly unknown[], make: () => readonly string[]): readonly Buffer[] => {
@@ -79,7 +87,7 @@ export class LiveFeed {
       tellPage(page, [
         // not which: a removed job may have been another user's
         ...once(['lists'], () => [eventText('lists', isListNew ? 'true' : '')]),
-        ...once(['jobs', user.id], () => jobs(user, changed)),
+        ...once(['jobs', user.id], () => jobs(user)),
         ...(isNew ? once(['opened', user.id, job], () => jobs(user, [job])) : []),
         ...(maySeeChunks ? once(['chunks', job, isNew], () => [eventText('chunks', textOf(chunks.get(job)))]) : []),
         ...once(['machines', isNew], () => [eventText('machines', textOf(machines))])
@@ -88,10 +96,14 @@ export class LiveFeed {
   }
 
   /** Events with those of some jobs that somebody may see: the changed ones, or one that they have just opened. */
-  #lookAtJobs(): (user: User, ids: readonly string[]) => readonly string[] {
+  #lookAtJobs(
+    changed: readonly string[],
+    pages: readonly Page[]
+  ): (user: User, ids?: readonly string[]) => readonly string[] {
     const { jobList, coordinator } = this.#service
-    const known = new Map<string, string>()
-    return (user, ids) => {
+    const known = this.#dueJobs(changed, pages)
+    const due = [...known.keys()]
+    return (user, ids = due) => {
       const events: string[] = []
       let jobs: string[] = []
       let chars = 0
@@ -111,6 +123,26 @@ export class LiveFeed {
       end()
       return events
     }
+  }
+
+  /** The news of the changed jobs that have room in this round, by id. */
+  #dueJobs(changed: readonly string[], pages: readonly Page[]): Map<string, string> {
+    const { jobList, coordinator } = this.#service
+    const due = new Map<string, string>()
+    const charsOf = new Map<string, number>()
+    for (const id of changed) this.#untold.add(id)
+    for (const id of this.#untold) {
+      const owner = coordinator.jobs.record(id)?.user ?? ''
+      const chars = charsOf.get(owner) ?? 0
+      if (chars > USER_CHARS) continue
+      this.#untold.delete(id)
+      const page = pages.find(({ user }) => coordinator.jobs.has(id) && jobList.isVisible(user, id))
+      if (page === undefined) continue
+      const text = JSON.stringify(jobNews(jobList.get(page.user, id)))
+      due.set(id, text)
+      charsOf.set(owner, chars + text.length)
+    }
+    return due
   }
 
   #lookAtMachines(): News {

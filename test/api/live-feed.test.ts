@@ -77,3 +77,27 @@ it('a page of a draft that was deleted hears nothing of the chunks of another us
   // the machines come last in a round
   expect(String((await page.next()).value)).toMatch(/^event: machines/)
 })
+
+it('a round tells only some jobs of one user, as a page that reads nothing keeps many rounds in memory', async () => {
+  const end = new AbortController()
+  onTestFinished(() => end.abort())
+  const ids = [...Array.from({ length: 60 }, (_, i) => `eve-${i}`), 'ana-0']
+  let change: (id: string) => void = () => undefined
+  const jobList = {
+    onChange: (listener: typeof change) => {
+      change = listener
+      return () => undefined
+    },
+    isVisible: () => true,
+    get: (_: User, id: string) => ({ order: { id, createdAt: 0, description: '\0'.repeat(4096) } })
+  }
+  const jobs = { has: (id: string) => ids.includes(id), record: (id: string) => ({ user: id.slice(0, 3) }) }
+  const feed = new LiveFeed({ coordinator: { jobs, workers: () => [] }, jobList } as unknown as Service)
+  const page = feed.read({ id: 'local' } as User, undefined, end.signal)[Symbol.asyncIterator]()
+  await page.next()
+  for (const id of ids) change(id)
+  const told: string[] = []
+  while (told.length < ids.length) told.push(...(String((await page.next()).value).match(/(eve|ana)-\d+/g) ?? []))
+  expect(told.indexOf('ana-0')).toBeLessThan(30)
+  expect(told.toSorted()).toEqual(ids.toSorted())
+})
