@@ -90,6 +90,16 @@ it('nor do its keys fail a chunk in the class of a coordinator that cannot run t
   expect(besideNewcomer({ failsWith: 'app' }, { numericClass: 'rare', platforms: [] })).toEqual(['COMPLETED', 0])
 })
 
+it('a liar whose audits end in a tie has none of the other lies of its batches accepted', () => {
+  const { net, record } = pool(undefined)
+  net.addWorker('x', { ...RARE, taskMs: 5, lies: ({ ran }) => ran % 3 === 0 })
+  proveAll(net, record)
+  net.quiet(500)
+  net.submit(record, 100)
+  net.run(600_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})
+
 it('a class that is avoided gets a chunk that no worker of the others may have', () => {
   const { net, record } = pool(2)
   net.addWorker('second', { taskMs: 1000, network: 'second', numericClass: 'rare' })

@@ -1,9 +1,10 @@
 import { reason } from '../../model/reasons.ts'
 import { attemptIsOpen } from '../../model/states.ts'
-import { type Attempt, attemptsIn, hostOf, openAttempts } from '../attempt.ts'
+import { type Attempt, attemptsIn, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { filesDueMs } from '../verification/awaited-files.ts'
+import { doubtWorker } from '../verification/strikes.ts'
 import { endAttempt, requeue, runHereInstead } from './attempts.ts'
 import { chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
 import { hostsThere, workersThere } from './credit.ts'
@@ -21,6 +22,7 @@ export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisi
   if (!hasOtherClass(classesFor(turn, job, chunk, classes), chunk)) return false
   // one that has died out may come back
   if (classes.has(begun)) job.avoidedClasses.add(begun)
+  doubtContradicted(turn, job, chunk)
   const why = reason(
     'NUMERIC_CLASS_DIFFERS',
     `no worker of its numeric class "${begun}" is left to check its result: the chunk runs again on other machines`
@@ -30,6 +32,18 @@ export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisi
   delete chunk.audit
   requeue(turn, job, chunk)
   return true
+}
+
+/**
+ * No other class can tell which of these results is wrong, so one that most do not share has failed its check. Else a
+ * liar would be rid of each audit that finds a lie, and those that find none would let all others count.
+ */
+function doubtContradicted(turn: Turn, job: Job, chunk: Chunk): void {
+  const results = revealedAttempts(chunk)
+  for (const attempt of results) {
+    const agreeing = results.filter(other => countedValue(other) === countedValue(attempt))
+    if (2 * agreeing.length <= results.length) doubtWorker(turn, { job, chunk, attempt })
+  }
 }
 
 /** Those of these classes in which a worker may begin the chunk. */
@@ -68,7 +82,8 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
     lackedSince.set(latest, since)
     const begun = chunkNumericClass(chunk) ?? ''
     const isOverdue = now - since > 2 * filesDueMs(job)
-    const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun)
+    // a dispute that is cut short would count against the honest side too
+    const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && !chunk.disputed
     if (!(isOverdue || isAvoided) || !isLeftToFew(turn, job, chunk)) continue
     const hasMoved = hasOtherClass(idleClasses(), chunk) && changeClass(turn, job, chunk, classes())
     if (isOverdue && !hasMoved) runHereInstead(turn, job, chunk)
