@@ -284,6 +284,8 @@ export interface Job {
   readonly secondWorkers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
   /** numeric classes that could not decide a chunk, oldest first: see scheduling/class-changes.ts */
   readonly avoidedClasses: Set<string>
+  /** when the last of them came, how often they were forgotten in vain, and the chunks that were done by then */
+  readonly avoidance: { since: number; inVain: number; verified: number }
   /** by host: when it last gave a result, milliseconds */
   readonly deliveredAt: Map<string, number>
   /** since when half of `record.mostHosts` are waited for */

@@ -23,10 +23,14 @@ function takeInTurns(net: SimulatedNetwork, record: JobRecord, chunkCount = 12, 
   net.addWorker('x0', { ...RARE, taskMs: 1e9 })
   net.quiet(500)
   net.submit(record, chunkCount)
+  handOn(net, record, turnMs, 330_000)
+}
+
+function handOn(net: SimulatedNetwork, record: JobRecord, turnMs: number, mostMs: number, slots = 8): void {
   const { chunks } = net.coordinator.jobs.get(ID) as Job
-  for (let key = 0; key * (turnMs + 2000) < 330_000 && record.state !== 'COMPLETED'; key++) {
+  for (let key = 0; key * (turnMs + 2000) < mostMs && record.state !== 'COMPLETED'; key++) {
     net.run(turnMs)
-    net.addWorker(`x${key + 1}`, { ...RARE, taskMs: 1e9 })
+    net.addWorker(`x${key + 1}`, { ...RARE, slots, taskMs: 1e9 })
     net.run(2000)
     for (const { index, attempts } of chunks)
       for (const { epoch } of attempts) net.onCoordinator(declined(`x${key}`, { jobId: ID, chunk: index, epoch }))
@@ -107,9 +111,24 @@ it('a class that is avoided gets a chunk that no worker of the others may have',
   net.submit(record, 1)
   const job = net.coordinator.jobs.get(ID) as Job
   job.avoidedClasses.add('rare')
+  job.avoidance.since = net.now
   job.wanting.add(job.freshFrom++)
   for (const chunk of job.chunks) chunk.excluded = ['a', 'b', 'c']
   net.run(20_000)
+  expect(record.state).toBe('COMPLETED')
+})
+
+it('a stranger that has an honest class avoided does not hold the job in one that depends on itself', () => {
+  const net = new SimulatedNetwork(1, { numericClass: 'other', unchecked: true })
+  const record = simulatedJob(ID, { estimate: 1, taskTimeout: 10 }, 50_000_000_000n, { determinism: 'class' })
+  for (const [place, numericClass] of ['usual', 'usual', 'rare', 'c', 'd', 'e'].entries())
+    net.addWorker(`w${place}`, { taskMs: 5000, slots: 1, network: `w${place}`, numericClass })
+  net.addWorker('holder', { ...RARE, slots: 1, numericClass: 'usual', taskMs: 60_000, losesReveals: Infinity })
+  net.quiet(500)
+  net.submit(record, 40)
+  net.run(135_000)
+  net.addWorker('x0', { ...RARE, slots: 1, taskMs: 1e9 })
+  handOn(net, record, 20_000, 600_000, 1)
   expect(record.state).toBe('COMPLETED')
 })
 

@@ -14,14 +14,17 @@ import { once } from './leases.ts'
 import { COALITION, fixedReplicas } from './trust.ts'
 
 // A stranger can claim a numeric class that is one host short, and then never give the result that is missing there.
-// So a chunk that a class does not decide begins again in another, and its job avoids that class from then on.
+// So a chunk that a class does not decide begins again in another, and its job avoids that class for a while.
 
 /** Has a chunk begin again. False where no other class could decide it: the same workers would do no better. */
 export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisiveClasses(turn, job)): boolean {
   const begun = chunkNumericClass(chunk) ?? ''
   if (!hasOtherClass(classesFor(turn, job, chunk, classes), chunk)) return false
   // one that has died out may come back
-  if (classes.has(begun)) job.avoidedClasses.add(begun)
+  if (classes.has(begun)) {
+    job.avoidedClasses.add(begun)
+    job.avoidance.since = turn.now
+  }
   doubtContradicted(turn, job, chunk)
   const why = reason(
     'NUMERIC_CLASS_DIFFERS',
@@ -69,6 +72,7 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
     const idle = awardedWorkers(state, job).filter(({ inFlight }) => inFlight.size === 0)
     return [...classes()].filter(numericClass => idle.some(worker => workerClass(job, worker) === numericClass))
   })
+  endAvoidance(job, now)
   // the classes that are avoided may be all that can run a chunk
   const [first] = chunksAt(job, job.avoidedClasses.size > 0 ? job.wanting : []).filter(
     ({ state }) => state === 'PENDING'
@@ -88,6 +92,19 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
     const hasMoved = hasOtherClass(idleClasses(), chunk) && changeClass(turn, job, chunk, classes())
     if (isOverdue && !hasMoved) runHereInstead(turn, job, chunk)
   }
+}
+
+/**
+ * A stranger can have an honest class avoided, and hold the job in one that depends on itself. The time doubles while
+ * no chunk gets done: one that no class can decide would have many runs without pay.
+ */
+function endAvoidance(job: Job, now: number): void {
+  const { avoidance, avoidedClasses, record } = job
+  if (record.verified > avoidance.verified) avoidance.inVain = 0
+  if (avoidedClasses.size === 0 || now - avoidance.since <= 2 * filesDueMs(job) * 2 ** avoidance.inVain) return
+  avoidedClasses.clear()
+  avoidance.inVain++
+  avoidance.verified = record.verified
 }
 
 /** One that was asked for and is not shown may never be. */
