@@ -104,6 +104,20 @@ it('a liar whose audits end in a tie has none of the other lies of its batches a
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
+it('audits in a class that is avoided are not cut short, which would leave them to accomplices', () => {
+  const { net, record } = pool(undefined)
+  net.addWorker('x', { ...RARE, taskMs: 1500, lies: true })
+  proveAll(net, record)
+  net.quiet(500)
+  net.submit(record, 8)
+  net.run(1000)
+  const job = net.coordinator.jobs.get(ID) as Job
+  job.avoidedClasses.add('rare')
+  job.avoidance.since = net.now
+  net.run(100_000)
+  expect([record.state, net.coordinator.reputations.get('x')?.apps]).toEqual(['COMPLETED', {}])
+})
+
 it('a class that is avoided gets a chunk that no worker of the others may have', () => {
   const { net, record } = pool(2)
   net.addWorker('second', { taskMs: 1000, network: 'second', numericClass: 'rare' })

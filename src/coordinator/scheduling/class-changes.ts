@@ -1,15 +1,16 @@
 import { reason } from '../../model/reasons.ts'
-import { attemptIsOpen } from '../../model/states.ts'
+import { attemptIsLive, attemptIsOpen } from '../../model/states.ts'
 import { type Attempt, attemptsIn, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
+import { auditWholeBatch } from '../verification/audits.ts'
 import { filesDueMs } from '../verification/awaited-files.ts'
 import { doubtWorker } from '../verification/strikes.ts'
 import { endAttempt, requeue, runHereInstead } from './attempts.ts'
 import { chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
 import { hostsThere, workersThere } from './credit.ts'
 import { decisiveClasses, hasOtherClass } from './decisive-classes.ts'
-import { awardedWorkers, mayRun } from './eligibility.ts'
+import { awardedWorkers, canBeTaken, mayRun } from './eligibility.ts'
 import { once } from './leases.ts'
 import { COALITION, fixedReplicas } from './trust.ts'
 
@@ -26,6 +27,7 @@ export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisi
     job.avoidance.since = turn.now
   }
   doubtContradicted(turn, job, chunk)
+  for (const attempt of openAttempts(chunk)) auditWholeBatch(job, attempt)
   const why = reason(
     'NUMERIC_CLASS_DIFFERS',
     `no worker of its numeric class "${begun}" is left to check its result: the chunk runs again on other machines`
@@ -61,7 +63,7 @@ const lackedSince = new WeakMap<Attempt, number>()
 
 /**
  * Moves chunks whose next result only a few hosts could give, and has not come in twice the time of a task, while a
- * worker of another class has nothing to do. In a class that is avoided already, that time is not spent again.
+ * worker of another class has nothing to do. In a class that is avoided already, only audits have that time.
  * Else the coordinator runs them, if it can.
  */
 export function leaveSlowClasses(turn: Turn, job: Job): void {
@@ -86,8 +88,7 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
     lackedSince.set(latest, since)
     const begun = chunkNumericClass(chunk) ?? ''
     const isOverdue = now - since > 2 * filesDueMs(job)
-    // a dispute that is cut short would count against the honest side too
-    const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && !chunk.disputed
+    const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && mayGoAtOnce(turn, job, chunk)
     if (!(isOverdue || isAvoided) || !isLeftToFew(turn, job, chunk)) continue
     const hasMoved = hasOtherClass(idleClasses(), chunk) && changeClass(turn, job, chunk, classes())
     if (isOverdue && !hasMoved) runHereInstead(turn, job, chunk)
@@ -116,6 +117,12 @@ function resultsOf(chunk: Chunk): readonly Attempt[] {
 
 function lacksResult(chunk: Chunk): boolean {
   return resultsOf(chunk).length < chunk.quorum && !openAttempts(chunk).some(({ trusted }) => trusted)
+}
+
+/** Audits and disputes that are cut short would be left to accomplices, which answer at once. */
+function mayGoAtOnce({ state }: Turn, job: Job, chunk: Chunk): boolean {
+  if (!chunk.disputed) return chunk.audit === undefined
+  return !chunk.attempts.some(attempt => attemptIsLive(attempt.state)) && !canBeTaken(state, job, chunk)
 }
 
 /** True where the hosts that run a chunk, or could, may all cheat together. */

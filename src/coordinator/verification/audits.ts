@@ -265,6 +265,12 @@ function drawAll(members: readonly Member[]): readonly Member[] {
   return members
 }
 
+/** An audit is given up: it may be the one that would have found a lie, and each next one may take as long. */
+export function auditWholeBatch(job: Job, { commitment }: Attempt): void {
+  const batch = job.batches.get(commitment?.batch?.id ?? '')
+  if (batch !== undefined && commitment?.auditBy !== undefined) drawAll(membersOf(job, batch.members))
+}
+
 /** Those drawn ended without a verdict: the member with the next number takes their place. */
 function drawNext(job: Job, members: readonly Member[]): Member {
   const numberOf = (member: Member): number => drawnNumber(lotOf(job.record.seed, idOf(member)), hashOf(member.attempt))
