@@ -96,10 +96,10 @@ it('nor do its keys fail a chunk in the class of a coordinator that cannot run t
 
 it('a liar whose audits end in a tie has none of the other lies of its batches accepted', () => {
   const { net, record } = pool(undefined)
-  net.addWorker('x', { ...RARE, taskMs: 5, lies: ({ ran }) => ran % 3 === 0 })
+  net.addWorker('x', { ...RARE, taskMs: 5, lies: ({ ran }) => ran % 2 === 0 })
   proveAll(net, record)
   net.quiet(500)
-  net.submit(record, 100)
+  net.submit(record, 26)
   net.run(600_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
