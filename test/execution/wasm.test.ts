@@ -30,6 +30,13 @@ const flood = (
   (loop $more (br_if $more (i32.eqz (call $write ${fd} (i32.const 0) (i32.const 1) (i32.const 8))))) (call $exit (i32.const 9))`
 
 const copy = compile(fixture('copy.wat').toString())
+const printAndSpin = command(
+  `(i32.store (i32.const 0) (i32.const 1024)) (i32.store (i32.const 4) (i32.const 1))
+  (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8))) (loop $l (br $l))`,
+  '1',
+  name('x')
+)
+const quick = { ...wasmTask(copy), bundle: [inMemory('main.wasm', copy), inMemory('long.wasm', printAndSpin)] }
 const isolations =
   (await detectIsolation()) === 'namespaces' ? (['namespaces', 'process'] as const) : (['process'] as const)
 
@@ -265,13 +272,6 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
   })
 
   it('counts the time of a task that starts again, as one behind it was cancelled', async () => {
-    const printAndSpin = command(
-      `(i32.store (i32.const 0) (i32.const 1024)) (i32.store (i32.const 4) (i32.const 1))
-      (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8))) (loop $l (br $l))`,
-      '1',
-      name('x')
-    )
-    const quick = { ...wasmTask(copy), bundle: [inMemory('main.wasm', copy), inMemory('long.wasm', printAndSpin)] }
     let now = performance.now()
     vi.spyOn(performance, 'now').mockImplementation(() => now)
     // after a short one, tasks wait in the pipe of the runner
@@ -286,6 +286,25 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     const { outcome, live } = await long
     expect(live).toBe('xx')
     expect(outcome.usage.wallMs).toBeCloseTo(10_000)
+  })
+
+  it('has no task wait behind one that has started again', async () => {
+    const two = await createWasmExecutor({ slots: 2, isolation })
+    onTestFinished(async () => await two.close())
+    vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    await Promise.all([run(two, quick), run(two, quick)])
+    let starts = 0
+    const long = { ...quick, entrypoint: 'long.wasm', limits: { ...quick.limits, wallMs: 3_600_000 } }
+    void run(two, long, undefined, () => (starts += 1))
+    await expect.poll(() => starts, { timeout: 20_000 }).toBe(1)
+    const behind = new AbortController()
+    const [beside] = [run(two, quick), run(two, quick, behind.signal)]
+    await beside
+    vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 1)
+    behind.abort()
+    await expect.poll(() => starts, { timeout: 20_000 }).toBe(2)
+    const later = await Promise.all([run(two, quick), run(two, quick)])
+    expect(later.map(({ outcome }) => outcome.ok)).toEqual([true, true])
   })
 
   it('cancels a running task and one that waits', async () => {

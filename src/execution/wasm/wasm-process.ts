@@ -23,6 +23,8 @@ export interface QueuedTask {
   readonly task: Task
   readonly io: TaskIo
   readonly resolve: (outcome: TaskOutcome) => void
+  /** it has run before, see `withTimeSpent` */
+  readonly isRepeated?: true
 }
 
 interface Active {
@@ -73,7 +75,7 @@ export class WasmProcess {
 
   /** Whether another task may be sent now. */
   get hasRoom(): boolean {
-    if (this.#runner.isKilled) return false
+    if (this.#runner.isKilled || this.#active.some(({ queued }) => queued.isRepeated === true)) return false
     return this.#active.length < (this.#averageMs < SHORT_MS ? MAX_AHEAD : 1)
   }
 
@@ -171,7 +173,8 @@ export class WasmProcess {
 
 /**
  * The first task starts again when one behind it is cancelled. What it ran counts for its limit and its usage: else its
- * coordinator could keep a slot without end, and never be charged for it.
+ * coordinator could keep a slot without end, and never be charged for it. None waits behind it from then on: each
+ * start prints its log anew, and that stays in memory while its coordinator reads slowly.
  */
 function withTimeSpent({ queued, session: { ranMs } }: Active): QueuedTask {
   if (ranMs === 0) return queued
@@ -179,6 +182,7 @@ function withTimeSpent({ queued, session: { ranMs } }: Active): QueuedTask {
   return {
     task: { ...task, limits: { ...task.limits, wallMs: Math.max(1, task.limits.wallMs - ranMs) } },
     io,
+    isRepeated: true,
     resolve: outcome => resolve({ ...outcome, usage: { ...outcome.usage, wallMs: outcome.usage.wallMs + ranMs } })
   }
 }
