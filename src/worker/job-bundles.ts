@@ -38,7 +38,11 @@ const SPEC_FACTOR = 3
 const PART_OF_HOST = 1 / 4
 
 /** What a task says of the bundle that it needs. */
-type BundleTask = Pick<LeasedTask, 'coordinator' | 'charged' | 'spec'>
+type BundleTask = Pick<LeasedTask, 'coordinator' | 'member' | 'charged' | 'spec'>
+
+function userOf({ coordinator, member = '' }: BundleTask): string {
+  return `${coordinator}/${member}`
+}
 
 interface Kept {
   readonly load: SharedLoad<JobBundle>
@@ -75,7 +79,7 @@ export class JobBundles {
    * @throws NS_E_TOO_LARGE when the disk has no room for it beside those that others use
    */
   async use<T>(task: BundleTask, signal: AbortSignal, run: (bundle: JobBundle) => Promise<T>): Promise<T> {
-    const key = `${task.coordinator}/${task.spec.sha256}`
+    const key = `${userOf(task)}/${task.spec.sha256}`
     const known = this.#kept.get(key)
     const kept = known === undefined || known.load.abandoned ? this.#startLoad(key, task) : known
     if (kept === known && kept.charged !== task.coordinator) {
@@ -191,7 +195,7 @@ export class JobBundles {
     for (const file of spec.files) await this.#content.fetch(owner, coordinator, file, signal)
     return {
       // tasks of one key share a runner, and to recall one ends that: so none may choose a key, or have that of another
-      spec: { ...spec, bundleKey: `${coordinator}/${bundleKey(spec.files)}` },
+      spec: { ...spec, bundleKey: `${userOf(task)}/${bundleKey(spec.files)}` },
       files: await blobInputs(spec.files, this.#blobs),
       ran: ranOf(spec)
     }

@@ -84,3 +84,9 @@ it('two coordinators with the same app have no common runner, which one could en
   for (const coordinator of ['one', 'another']) await stores.run({ ...task, coordinator, charged: 'relay' })
   expect(new Set(stores.tasks.map(({ bundleKey }) => bundleKey)).size).toBe(2)
 })
+
+it('nor have two users of one coordinator', async () => {
+  const task = await stores.attempt(0, await stores.spec())
+  for (const whose of [{}, { member: 'one' }, { member: 'another' }]) await stores.run({ ...task, ...whose })
+  expect(new Set(stores.tasks.map(({ bundleKey }) => bundleKey)).size).toBe(3)
+})
