@@ -48,7 +48,7 @@ it('results without end are not kept', async () => {
   vi.unstubAllEnvs()
   record.jobStarted({ job: 'j-1', token: 'token', chunks: [['key']], byOthers: true })
   const view = { id: 'j-1', state: 'COMPLETED', chunks: { active: 0, done: 1 } }
-  const more = ','.repeat(1_000_000)
+  const more = Array.from({ length: 1_000_000 }, () => 0)
   const client = {
     jobs: { get: async () => view, outputs: async () => [], chunk: async () => ({ attempts: [] }) },
     events: async function* () {
