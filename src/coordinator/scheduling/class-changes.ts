@@ -58,6 +58,11 @@ function classesFor({ state }: Turn, job: Job, chunk: Chunk, classes: ReadonlySe
   return able.map(worker => workerClass(job, worker)).filter(numericClass => classes.has(numericClass))
 }
 
+/** How long a class has for a result that is missing, and how long it is avoided at first. */
+function patienceMs(job: Job): number {
+  return 2 * filesDueMs(job)
+}
+
 /** When the latest result of a chunk was first seen to lack another: one that is audited has waited before. */
 const lackedSince = new WeakMap<Attempt, number>()
 
@@ -76,9 +81,7 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
   })
   endAvoidance(job, now)
   // the classes that are avoided may be all that can run a chunk
-  const [first] = chunksAt(job, job.avoidedClasses.size > 0 ? job.wanting : []).filter(
-    ({ state }) => state === 'PENDING'
-  )
+  const first = chunksAt(job, job.avoidedClasses.size > 0 ? job.wanting : []).find(({ state }) => state === 'PENDING')
   if (first !== undefined && classes().size > 0 && classesFor(turn, job, first, classes()).length === 0)
     job.avoidedClasses.clear()
   for (const chunk of chunksAt(job, job.active)) {
@@ -87,7 +90,7 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
     const since = Math.max(lackedSince.get(latest) ?? now, state.heardSince)
     lackedSince.set(latest, since)
     const begun = chunkNumericClass(chunk) ?? ''
-    const isOverdue = now - since > 2 * filesDueMs(job)
+    const isOverdue = now - since > patienceMs(job)
     const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && mayGoAtOnce(turn, job, chunk)
     if (!(isOverdue || isAvoided) || !isLeftToFew(turn, job, chunk)) continue
     const hasMoved = hasOtherClass(idleClasses(), chunk) && changeClass(turn, job, chunk, classes())
@@ -102,7 +105,7 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
 function endAvoidance(job: Job, now: number): void {
   const { avoidance, avoidedClasses, record } = job
   if (record.verified > avoidance.verified) avoidance.inVain = 0
-  if (avoidedClasses.size === 0 || now - avoidance.since <= 2 * filesDueMs(job) * 2 ** avoidance.inVain) return
+  if (avoidedClasses.size === 0 || now - avoidance.since <= patienceMs(job) * 2 ** avoidance.inVain) return
   avoidedClasses.clear()
   avoidance.inVain++
   avoidance.verified = record.verified
