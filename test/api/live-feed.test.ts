@@ -16,6 +16,18 @@ async function benchOfTest(): Promise<{ readonly bench: Bench; readonly end: Abo
   return { bench, end }
 }
 
+/** What a feed listens to, and what tells it that a job has changed. */
+function changes(): Pick<Service['jobList'], 'onChange'> & { readonly change: (id: string) => void } {
+  let tell: (id: string) => void = () => undefined
+  return {
+    onChange: listener => {
+      tell = listener
+      return () => undefined
+    },
+    change: id => tell(id)
+  }
+}
+
 it('a page hears of its job although that of another page is removed in the same moment', async () => {
   const { bench, end } = await benchOfTest()
   const [kept, removed] = ['j-aaaaaaaaaaaaaaaa', 'j-bbbbbbbbbbbbbbbb']
@@ -44,12 +56,9 @@ it('pages of different jobs have the same events in memory', async () => {
   const [changing, ...opened] = ['c', 'a', 'b'].map(letter => `j-${letter.repeat(16)}`) as [string, string, string]
   for (const id of [changing, ...opened]) await bench.job(id, 'FAILED')
   const coordinator = new CoordinatorAccess(bench.io)
-  let change: (id: string) => void = () => undefined
+  const { onChange, change } = changes()
   const jobList = {
-    onChange: (listener: typeof change) => {
-      change = listener
-      return () => undefined
-    },
+    onChange,
     isVisible: () => true,
     get: (_: User, id: string) => ({ order: { id, createdAt: 0 }, job: coordinator.jobs.get(id) })
   }
@@ -82,12 +91,9 @@ it('a round tells only some jobs of one user, as a page that reads nothing keeps
   const end = new AbortController()
   onTestFinished(() => end.abort())
   const ids = [...Array.from({ length: 60 }, (_, i) => `eve-${i}`), 'ana-0']
-  let change: (id: string) => void = () => undefined
+  const { onChange, change } = changes()
   const jobList = {
-    onChange: (listener: typeof change) => {
-      change = listener
-      return () => undefined
-    },
+    onChange,
     isVisible: () => true,
     get: (_: User, id: string) => ({ order: { id, createdAt: 0, description: '\0'.repeat(4096) } })
   }
