@@ -56,7 +56,7 @@ function keyText(key: Uint8Array): string {
   return `/key/swarm/psk/1.0.0/\n/base16/\n${Buffer.from(key).toString('hex')}`
 }
 
-/** Writes the key of a network that this node has joined. */
+/** Writes the key of a network that this node has joined, or begins. */
 export async function writeNetworkKey(file: string, key: Uint8Array): Promise<void> {
   await replaceFile(file, keyText(key))
 }

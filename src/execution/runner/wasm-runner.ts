@@ -73,7 +73,7 @@ function compile(bundle: Bundle, task: TaskHeader): WebAssembly.Module | Refusal
   }
 }
 
-/** In one order: else the coordinator that sends an app first would choose how it lists its folder for all others. */
+/** In one order: else the job that sends an app first would choose how it lists its folder for later ones. */
 function receive(channel: Channel, files: readonly PlacedFile[]): Files {
   return files.map(([path, size]) => [path, channel.fileBytes(size)] as const).sort(([a], [b]) => comparePaths(a, b))
 }
