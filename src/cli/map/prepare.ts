@@ -100,7 +100,8 @@ export async function prepareMap(words: MapWords, options: MapCommand, cwd: stri
     base,
     lists: sources.flatMap(source => ('file' in source ? (finder.list(source.file) ?? []) : [])),
     inputName: inputName(sources),
-    isOnline: all.every(({ values }) => values.some(({ text }) => /^(https?|ftp):\/\//.test(text)))
+    // each value: another column of a stranger's table could name a file, which their script would send away
+    isOnline: all.every(({ values }) => values.every(({ text }) => /^(https?|ftp):\/\//.test(text)))
   }
 }
 
