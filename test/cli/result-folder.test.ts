@@ -79,6 +79,15 @@ it('a result that was closed to other users stays so when the next one comes', a
   expect((await stat(join(dir, 'total.txt'))).mode & 0o777).toBe(0o600)
 })
 
+it('so does one of an app that is tried', async () => {
+  const from = await folder({ 'total.txt': '1' })
+  const files = [{ path: 'total.txt', size: 1, sha256: createHash('sha256').update('1').digest('hex') }]
+  await copyResult(from, files, dir)
+  await chmod(join(dir, 'total.txt'), 0o600)
+  await copyResult(from, files, dir)
+  expect((await stat(join(dir, 'total.txt'))).mode & 0o777).toBe(0o600)
+})
+
 it("a result never takes the place of its user's own file", async () => {
   await writeFile(join(dir, 'total.txt'), 'precious')
   await saveResult(client, 'monday', dir)

@@ -20,7 +20,7 @@ import {
   withHeldFolder,
   withoutWayUp
 } from '../../util/files/other-users.ts'
-import { openNew } from '../../util/files/replace-file.ts'
+import { modeAfter, openNew } from '../../util/files/replace-file.ts'
 import { holdsTrusted, obeyedByNightshift, saysYes } from '../consent.ts'
 import { say } from '../output.ts'
 import {
@@ -322,8 +322,7 @@ async function downloadFile(
   counter.skip(start)
   // another user may have swapped it for a link by now
   const flags = start > 0 ? constants.O_WRONLY | constants.O_APPEND | constants.O_NOFOLLOW : 'wx'
-  // a result that was closed to others stays so
-  const handle = await open(partial, flags, ((there?.mode ?? 0o666) & 0o066) | 0o600)
+  const handle = await open(partial, flags, modeAfter(there))
   try {
     // a plain write may take only a part, as on a full disk
     if (file.size > 0)

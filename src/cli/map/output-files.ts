@@ -6,7 +6,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { isHidden, keptName } from '../../model/paths.ts'
 import { withHeldFolder } from '../../util/files/other-users.ts'
-import { openNew } from '../../util/files/replace-file.ts'
+import { modeAfter, openNew } from '../../util/files/replace-file.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { folderBelow, freeName, obeyedIn, unfinishedName } from '../job/result-folder.ts'
 import { shellSearchesHere } from '../search-path.ts'
@@ -161,8 +161,7 @@ export class OutputFiles {
       await withHeldFolder(target, async held => {
         const beside = unfinishedName(held, file)
         try {
-          // a file that was closed to others stays so
-          const plain = there?.isFile() === true ? (there.mode & 0o066) | 0o600 : 0o666
+          const plain = modeAfter(there)
           // rights that are given later would go to a file that another user links to by then
           const mode = isProgram ? plain | ((plain & 0o444) >> 2) : plain
           await pipeline(await client.download(file, 0, signal), (await openNew(beside, mode)).createWriteStream())

@@ -1,4 +1,4 @@
-import { constants, createWriteStream } from 'node:fs'
+import { constants, createWriteStream, type Stats } from 'node:fs'
 import { type FileHandle, link, lstat, open, rename, rm, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
@@ -32,8 +32,14 @@ export async function replaceFile(
  * what is written would go where it leads.
  */
 export async function openNew(path: string, mode?: number): Promise<FileHandle> {
+  const given = mode ?? modeAfter(await lstat(path).catch(() => undefined))
   await rm(path, { force: true })
-  return await open(path, 'wx', mode)
+  return await open(path, 'wx', given)
+}
+
+/** The mode for a file that takes the place of this: one that was closed to others stays so. */
+export function modeAfter(there: Stats | undefined): number {
+  return there?.isFile() === true ? (there.mode & 0o066) | 0o600 : 0o666
 }
 
 /**
@@ -50,10 +56,8 @@ async function saveStream(path: string, data: AsyncIterable<Uint8Array>): Promis
   const there = await lstat(path).catch(() => undefined)
   if (there?.isFIFO() === true && there.uid === process.getuid?.()) return await fillPipe(path, data)
   const part = `${path}.part`
-  // a file that was closed to others stays so
-  const mode = there?.isFile() === true ? there.mode & 0o666 : undefined
   try {
-    await pipeline(data, (await openNew(part, mode)).createWriteStream())
+    await pipeline(data, (await openNew(part, modeAfter(there))).createWriteStream())
     await rename(part, path)
   } catch (error) {
     await rm(part, { force: true })
