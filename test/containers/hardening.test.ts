@@ -5,6 +5,7 @@ import { readdir } from 'node:fs/promises'
 import http from 'node:http'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { OF_FIRST_PROCESS } from '../execution/support/tasks.ts'
 import { argumentsWith } from '../support/arguments.ts'
 import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
@@ -239,6 +240,10 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log).toMatch(/mknod: .*(permitted|denied)/)
     expect(log).toMatch(/unshare: .*permitted/)
     expect(log).not.toContain('ESCAPED')
+  })
+
+  it.skipIf(HAS_ENGINE)('cannot open what its first process has open, which is at first the machine', async () => {
+    expect((await rig.run(image, OF_FIRST_PROCESS)).log).toBe('bwrap\n')
   })
 
   it('ignores what an image says about itself: entrypoint, user, volumes, health checks, labels', async () => {

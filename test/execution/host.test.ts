@@ -10,7 +10,7 @@ import { missingTools } from '../../src/model/machine-tools.ts'
 import type { Executor, HostTask } from '../../src/model/task.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { argumentsWith } from '../support/arguments.ts'
-import { hostTask, inMemory, MIB, NEST, NEST_REFUSED, run, scratch } from './support/tasks.ts'
+import { hostTask, inMemory, MIB, NEST, NEST_REFUSED, OF_FIRST_PROCESS, run, scratch } from './support/tasks.ts'
 
 const NO_NEEDS: HostTask = { programs: [], pythonModules: [], network: 'none' }
 
@@ -364,6 +364,11 @@ for path in ('/proc/1/mem', '/proc/1/task/1/mem'):
         print('refused')`
     const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
     expect(outcome.logs.stdout).toBe('-1\n0\nrefused\nrefused\n')
+  })
+
+  // in its first moment that process still has a folder of the machine open, which no test could meet each time
+  test('cannot open what the first process of its sandbox has open, and still sees that process', async () => {
+    expect(await shell(OF_FIRST_PROCESS)).toBe('bwrap\n')
   })
 
   test('has the network only when it asks', async () => {

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import type { Limits } from '../../model/task.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
-import { bubblewrapArgs } from '../sandbox/bubblewrap.ts'
+import { bubblewrapArgs, PROC_ARGS } from '../sandbox/bubblewrap.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { TaskFolders } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
@@ -45,8 +45,7 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...(hasNetwork ? ['--share-net'] : []),
     ...['--ro-bind', image.id, '/'],
     ...(hasNetwork ? ['--ro-bind-try', RESOLVER, RESOLVER] : []),
-    // a file there says whom the kernel ends where memory runs out: not the node before the app
-    ...['--proc', '/proc', '--remount-ro', '/proc'],
+    ...PROC_ARGS,
     ...COVERED.flatMap(path => ['--ro-bind', '/dev/null', path]),
     ...['--dev', '/dev', ...memoryFolder('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2)))],
     ...['--tmpfs', TERMINALS, '--remount-ro', TERMINALS],

@@ -2,7 +2,7 @@ import { existsSync, lstatSync, readlinkSync, realpathSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { HostTask } from '../../model/task.ts'
-import { bubblewrapArgs } from '../sandbox/bubblewrap.ts'
+import { bubblewrapArgs, PROC_ARGS } from '../sandbox/bubblewrap.ts'
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { Mount, TaskFolders } from '../task-folders.ts'
@@ -116,8 +116,7 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
       ...SYSTEM_FOLDERS.flatMap(systemFolder),
       ...shown.flatMap(path => ['--ro-bind-try', path, path]),
       ...Object.keys(OWN_SETTINGS).flatMap(name => ['--ro-bind', join(settings, name), `/etc/${name}`]),
-      // a file there is the memory of the sandbox's first process, with which an app could stay after its task
-      ...['--proc', '/proc', '--remount-ro', '/proc'],
+      ...PROC_ARGS,
       ...['--dev', '/dev', '--bind', tmp, '/tmp'],
       ...['--perms', '1777', '--size', String(memoryMiB * 512 * 1024), '--tmpfs', '/dev/shm', '--remount-ro', '/dev'],
       ...shownAndHidden,

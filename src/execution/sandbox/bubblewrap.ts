@@ -27,6 +27,18 @@ export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<re
   ]
 }
 
+/**
+ * The `/proc` of a sandbox for programs. It is read-only: one file there is the memory of the first process, with which
+ * an app could stay after its task, and another says whom the kernel ends where memory runs out.
+ *
+ * The descriptors of that process are covered. Bubblewrap starts the app first, and only then closes its own there. One
+ * is the `/proc` of this machine, whose ".." leads to all files of the node's user, and a quick app can get to it.
+ */
+export const PROC_ARGS: readonly string[] = [
+  ...['--proc', '/proc', '--remount-ro', '/proc'],
+  ...['/proc/1/fd', '/proc/1/task/1/fd'].flatMap(path => ['--tmpfs', path, '--remount-ro', path])
+]
+
 /** Closes all descriptors from its first word on, and becomes the rest. Where it cannot, nothing runs. */
 const CLOSE_OTHERS = `
 for fd in /proc/self/fd/*; do

@@ -45,6 +45,10 @@ for ask in (lambda: libc.unshare(NEW_USER), lambda: libc.syscall(clone, NEW_USER
 /** The filter of system calls refuses first. */
 export const NEST_REFUSED = 'refused 1\nrefused 1\n'
 
+/** A script that prints the descriptors of the first process which it can follow, and then the name of that. */
+export const OF_FIRST_PROCESS =
+  'for fd in /proc/1/fd/0 /proc/1/task/*/fd/0; do [ -e $fd ] && echo $fd; done; cat /proc/1/comm'
+
 let count = 0
 
 /** A Python app task; `files` adds modules to the bundle. */
