@@ -371,6 +371,11 @@ for path in ('/proc/1/mem', '/proc/1/task/1/mem'):
     expect(await shell(OF_FIRST_PROCESS)).toBe('bwrap\n')
   })
 
+  // it could do so only as its sandbox ends, when no process runs that file any more
+  test('cannot write to the program of bubblewrap, also where that is of its user', async () => {
+    expect(await shell('[ -e /proc/1/exe ] && ! [ -w /proc/1/exe ] && echo closed')).toBe('closed\n')
+  })
+
   test('has the network only when it asks', async () => {
     const count = 'tail -n +3 /proc/net/dev | wc -l'
     const all = Number(await shell(count, { ...NO_NEEDS, network: 'egress' }))

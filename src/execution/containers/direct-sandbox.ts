@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import type { Limits } from '../../model/task.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
-import { bubblewrapArgs, PROC_ARGS } from '../sandbox/bubblewrap.ts'
+import { bubblewrapArgs, bubblewrapFor, PROC_ARGS } from '../sandbox/bubblewrap.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { TaskFolders } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
@@ -39,8 +39,8 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...['--perms', '1777', '--size', String(bytes)],
     ...['--tmpfs', path]
   ]
-  const bubblewrap = [
-    'bwrap',
+  const [file = '', ...args] = [
+    ...(process.getuid?.() === 0 ? [...AS_NOBODY, ...bubblewrapFor(Number(NOBODY))] : bubblewrapFor()),
     ...(await bubblewrapArgs(FILTER)),
     ...(hasNetwork ? ['--share-net'] : []),
     ...['--ro-bind', image.id, '/'],
@@ -60,7 +60,6 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...['--args', '5'],
     ...['--json-status-fd', '3', '--', ...command]
   ]
-  const [file = '', ...args] = process.getuid?.() === 0 ? [...AS_NOBODY, ...bubblewrap] : bubblewrap
   return { file, args, env: { PATH: process.env['PATH'] ?? '' }, inNamespaces: true, inside: env, filter: FILTER }
 }
 

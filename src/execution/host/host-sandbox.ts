@@ -2,7 +2,7 @@ import { existsSync, lstatSync, readlinkSync, realpathSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { HostTask } from '../../model/task.ts'
-import { bubblewrapArgs, PROC_ARGS } from '../sandbox/bubblewrap.ts'
+import { bubblewrapArgs, bubblewrapFor, PROC_ARGS } from '../sandbox/bubblewrap.ts'
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { Mount, TaskFolders } from '../task-folders.ts'
@@ -108,9 +108,11 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
     .sort((a, b) => (a.at(-1) ?? '').length - (b.at(-1) ?? '').length)
     .flat()
   const shown = [...SYSTEM_SETTINGS, ...(host.network === 'none' ? [] : NETWORK_SETTINGS)]
+  const [file = '', ...first] = bubblewrapFor()
   return {
-    file: 'bwrap',
+    file,
     args: [
+      ...first,
       ...(await bubblewrapArgs(FILTER)),
       ...(host.network === 'none' ? [] : ['--share-net']),
       ...SYSTEM_FOLDERS.flatMap(systemFolder),

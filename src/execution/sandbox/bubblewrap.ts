@@ -1,5 +1,6 @@
 import { execFile } from 'node:child_process'
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { processesOf, processFile, processWords, signalProcess } from '../processes.ts'
 
@@ -38,6 +39,37 @@ export const PROC_ARGS: readonly string[] = [
   ...['--proc', '/proc', '--remount-ro', '/proc'],
   ...['/proc/1/fd', '/proc/1/task/1/fd'].flatMap(path => ['--tmpfs', path, '--remount-ro', path])
 ]
+
+/** Mounts the file of its first word read-only, and becomes that. Where it cannot, nothing runs. */
+const CALL_READ_ONLY = 'PATH=$PATH:/usr/bin:/bin mount -n -o bind,ro,nosuid,nodev "$0" "$0" && exec "$0" "$@"'
+
+/**
+ * The words that call bubblewrap for a program. That reaches bubblewrap's file by `/proc`, and outlives it by a moment.
+ * Where the file is of its user, as it is for root, it could write its own code there, for the next start. So such a
+ * one is called through a read-only mount.
+ * @param uid of the program, on this machine
+ */
+export function bubblewrapFor(uid = process.getuid?.()): readonly string[] {
+  const file = programFile('bwrap')
+  if (file === undefined || statSync(file).uid !== uid) return ['bwrap']
+  // some systems give namespaces only to the real root
+  const user = uid === 0 && mayMount() ? [] : ['--map-root-user']
+  const apart = [programFile('unshare') ?? '/usr/bin/unshare', ...user, '--mount', '--propagation', 'slave']
+  return [...apart, '/bin/sh', '-c', CALL_READ_ONLY, realpathSync(file)]
+}
+
+function programFile(name: string): string | undefined {
+  const folders = (process.env['PATH'] ?? '').split(':')
+  return folders.map(folder => resolve('/', folder, name)).find(path => existsSync(path))
+}
+
+const CAP_SYS_ADMIN = 1n << 21n
+
+/** In a container root may not. */
+function mayMount(): boolean {
+  const [, rights = '0'] = /^CapEff:\t(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8')) ?? []
+  return (BigInt(`0x${rights}`) & CAP_SYS_ADMIN) !== 0n
+}
 
 /** Closes all descriptors from its first word on, and becomes the rest. Where it cannot, nothing runs. */
 const CLOSE_OTHERS = `
