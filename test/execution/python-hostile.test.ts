@@ -325,6 +325,11 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect(outcome).toMatchObject({ failureClass: 'app', code: 'OUTPUT_INVALID' })
   })
 
+  it.each(['/results', '/results/x'])('is to blame where it moves what only looks like a folder to %s', async to => {
+    const { outcome } = await run(executor, pythonTask(`import os\nos.rename("/proc/self/fd", "${to}")`))
+    expect(outcome).toMatchObject({ failureClass: 'app', code: 'OUTPUT_INVALID' })
+  })
+
   it('does not see the environment of the node', async () => {
     const { outcome } = await run(
       executor,

@@ -126,12 +126,17 @@ export class FileQuota {
   }
 }
 
+/** `/proc/self/fd` only looks like one, and an app can move it anywhere. */
+function isFolder(node: FsNode): boolean {
+  return (node.mode & KIND) === DIRECTORY && 'contents' in node
+}
+
 function treeBytes(root: FsNode): number {
   let bytes = 0
   const folders = [root]
   for (let folder = folders.pop(); folder !== undefined; folder = folders.pop()) {
     for (const node of Object.values<FsNode>(folder.contents)) {
-      if ((node.mode & KIND) === DIRECTORY) folders.push(node)
+      if (isFolder(node)) folders.push(node)
       else if ((node.mode & KIND) === REGULAR) bytes += node.usedBytes
     }
   }
@@ -142,14 +147,13 @@ function treeBytes(root: FsNode): number {
 export function resultFiles(fs: EmscriptenFs, dir: string, limits: RunnerLimits): RunnerResults {
   const folder = fs.analyzePath(dir, true).object
   // an error here would end the runner, and its worker would get the blame
-  if (folder === null || (folder.mode & KIND) !== DIRECTORY)
+  if (folder === null || !isFolder(folder))
     return { stop: 'output-invalid', message: `removed ${dir}, the folder for its results` }
   return collectFiles(
     Object.entries<FsNode>(folder.contents),
     node => {
-      const kind = node.mode & KIND
-      if (kind === DIRECTORY) return Object.entries<FsNode>(node.contents)
-      if (kind !== REGULAR) return undefined
+      if (isFolder(node)) return Object.entries<FsNode>(node.contents)
+      if ((node.mode & KIND) !== REGULAR) return undefined
       // Emscripten keeps what Python wrote as an Int8Array.
       return new Uint8Array(node.contents.buffer, node.contents.byteOffset, node.usedBytes)
     },
