@@ -1,4 +1,4 @@
-import type { Connection, Libp2p, Stream } from '@libp2p/interface'
+import type { Connection, Libp2p } from '@libp2p/interface'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { BlobRef, BlobStore } from '../model/services.ts'
@@ -6,6 +6,8 @@ import { BlobReply, BlobRequest, BlobStatus } from '../protocol/blob.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import { isRelayed } from './addresses.ts'
 import { BLOB_MESSAGE_BYTES, BLOB_PROTOCOL, BLOB_STREAMS_PER_PEER, STREAM_IDLE_MS, PROGRESS_MS } from './blob-server.ts'
+import { siteAt } from './limits/connection-places.ts'
+import { type Incoming, keepToShare, READ_AHEAD, ReadAheadShares } from './limits/read-ahead.ts'
 import { PeerFault } from './peer-faults.ts'
 import { framed, StreamReader, toError } from './stream-io.ts'
 
@@ -18,6 +20,7 @@ const PART_BYTES = 128 * 1024
  */
 export class BlobClient {
   readonly #streams: BlobStreams
+  readonly #shares = new ReadAheadShares()
   readonly #stop = new AbortController()
 
   constructor(node: Libp2p) {
@@ -68,10 +71,15 @@ export class BlobClient {
   async *#pull(peer: string, ref: BlobRef, watchdog: Watchdog): AsyncGenerator<Uint8Array> {
     const { taken, length } = await this.#firstPiece(peer, ref, watchdog)
     let finished = false
+    this.#shares.begin(taken)
     try {
-      yield* pieces(taken, peer, ref, length, watchdog)
+      for await (const part of pieces(taken, peer, ref, length, watchdog)) {
+        keepToShare(taken)
+        yield part
+      }
       finished = true
     } finally {
+      this.#shares.end(taken)
       if (finished) this.#streams.giveBack(peer, taken)
       else this.#streams.discard(peer, taken, new Error('the fetch was given up'))
     }
@@ -189,11 +197,8 @@ function fetchError(peer: string, error: Error): Error {
 }
 
 const OPEN_DEADLINE_MS = 10_000
-const READ_AHEAD_BYTES = (LIMITS.blobPiecesInFlight + 1) * LIMITS.blobPieceBytes
 
-interface BlobStream {
-  readonly stream: Stream
-  readonly reader: StreamReader
+interface BlobStream extends Incoming {
   /** true after an earlier fetch: the peer may have closed it meanwhile */
   readonly reused: boolean
 }
@@ -224,7 +229,7 @@ class BlobStreams {
       const idle = pool.idle.pop()
       if (idle === undefined) break
       idle.stream.removeEventListener('message', idle.onMessage)
-      if (usable(idle)) return { stream: idle.stream, reader: idle.reader, reused: true }
+      if (usable(idle)) return { stream: idle.stream, reader: idle.reader, site: idle.site, reused: true }
       this.discard(peer, idle, new Error('it cannot be used again'))
     }
     // it was forgotten if its last stream has just been discarded
@@ -272,7 +277,7 @@ class BlobStreams {
         maxOutboundStreams: BLOB_STREAMS_PER_PEER,
         runOnLimitedConnection: true
       })
-      return { stream, reader: new StreamReader(stream, READ_AHEAD_BYTES), reused: false }
+      return { stream, reader: new StreamReader(stream, READ_AHEAD.least), site: siteAt(connection), reused: false }
     } catch (error) {
       signal.throwIfAborted()
       throw unreachable(peer, toError(error).message, error)

@@ -195,7 +195,7 @@ interface MuxedStream {
   readonly direction: 'inbound' | 'outbound'
   readonly state: number
   /** bytes that the peer may have on its way in all, and that it may still send */
-  readonly recvWindow: number
+  recvWindow: number
   readonly recvWindowCapacity: number
   /** bytes that this node may still send */
   readonly sendWindowCapacity: number
@@ -261,6 +261,13 @@ function grantSeldom(stream: MuxedStream): MuxedStream {
 
 function keepSmall(stream: MuxedStream): void {
   stream.maxStreamWindowSize = stream.recvWindow
+}
+
+/** The peer gets room for no more than so many bytes on their way from now on. What it was granted stays. */
+export function limitWindow(stream: Stream, bytes: number): void {
+  const muxed = stream as unknown as MuxedStream
+  muxed.maxStreamWindowSize = Math.min(bytes, WINDOW_BYTES)
+  muxed.recvWindow = Math.min(bytes, muxed.recvWindow)
 }
 
 /** Shorter frames take many times their size while they are unread. */

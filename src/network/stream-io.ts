@@ -42,9 +42,8 @@ export function unreadBytes(stream: Stream): number {
  * must wait until a quarter is left. Only one read at a time may wait for data.
  */
 export class StreamReader {
+  highWaterMark: number
   readonly #stream: Stream
-  readonly #high: number
-  readonly #low: number
   readonly #queue = new ByteQueue()
   #paused = false
   #ended = false
@@ -53,8 +52,7 @@ export class StreamReader {
 
   constructor(stream: Stream, highWaterMark: number = 1024 * 1024) {
     this.#stream = stream
-    this.#high = highWaterMark
-    this.#low = Math.floor(highWaterMark / 4)
+    this.highWaterMark = highWaterMark
     READERS.set(stream, this)
     stream.addEventListener('message', this.#onMessage)
     stream.addEventListener('end', this.#onEnd)
@@ -74,7 +72,7 @@ export class StreamReader {
 
   readonly #onMessage = (event: StreamMessageEvent): void => {
     this.#queue.append(event.data)
-    if (this.#queue.length >= this.#high) this.#setPaused(true)
+    if (this.#queue.length >= this.highWaterMark) this.#setPaused(true)
     this.#wake?.()
   }
 
@@ -103,7 +101,7 @@ export class StreamReader {
   }
 
   #consumed(): void {
-    if (this.#queue.length <= this.#low) this.#setPaused(false)
+    if (this.#queue.length <= this.highWaterMark / 4) this.#setPaused(false)
   }
 
   async #more(signal?: AbortSignal): Promise<void> {

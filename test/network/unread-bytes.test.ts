@@ -1,7 +1,9 @@
 import type { Connection } from '@libp2p/interface'
 import { expect, it, onTestFinished, vi } from 'vitest'
+import type { BlobStore } from '../../src/model/services.ts'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { framed } from '../../src/network/stream-io.ts'
+import { READ_AHEAD } from '../../src/network/limits/read-ahead.ts'
 import { UNREAD } from '../../src/network/limits/unread-bytes.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { carrier, frameHead } from './support/carrier.ts'
@@ -43,6 +45,25 @@ it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
   await send(greedy, 600 * KIB)
   await until(() => a.downs.length > 0, 5000)
   expect(a.downs.map(({ peer }) => peer)).toEqual([greedy.peerId])
+})
+
+it('content that waits for a busy disk is within that budget once its share has shrunk', async () => {
+  const limit = vi.spyOn(UNREAD as { mostBytes: number }, 'mostBytes', 'get').mockReturnValue(700 * KIB)
+  onTestFinished(() => limit.mockRestore())
+  const worker = await startNode({ profile: 'open' })
+  const stranger = await startNode({ role: 'coordinator', peers: [worker.address] })
+  await until(() => worker.ups.length === 1)
+  const ref = await stranger.blobs.put(new Uint8Array(8192 * KIB))
+  const put: BlobStore['put'] = async data => {
+    await (data as AsyncIterable<Uint8Array>)[Symbol.asyncIterator]().next()
+    await until(() => worker.transport.traffic() > 4096 * KIB)
+    const share = vi.spyOn(READ_AHEAD as { most: number }, 'most', 'get').mockReturnValue(READ_AHEAD.least)
+    onTestFinished(() => share.mockRestore())
+    await until(() => worker.downs.length > 0, 5000)
+    return ref
+  }
+  await worker.transport.fetch(stranger.transport.self, ref, { ...worker.blobs, put }, new AbortController().signal)
+  expect(worker.downs).toHaveLength(1)
 })
 
 // a coordinator shows its addresses at the relays of strangers as ways to join it

@@ -1,8 +1,8 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
 import type { Logger } from '../../util/logger.ts'
-import { BLOB_PROTOCOL } from '../blob-server.ts'
 import { siteAt } from './connection-places.ts'
 import { halfFrameBytes } from '../muxer.ts'
+import { bytesWithinShare } from './read-ahead.ts'
 import { unreadBytes } from '../stream-io.ts'
 
 /** Of all strangers together. Each connection can have megabytes, and one host hundreds of connections. */
@@ -46,8 +46,7 @@ function closeLargest({ node, isNamed, log }: UnreadInit): void {
 }
 
 function heldBy(connection: Connection): number {
-  // content that this node asked for waits only for its disk
-  return connection.streams
-    .filter(({ direction, protocol }) => direction === 'inbound' || protocol !== BLOB_PROTOCOL)
-    .reduce((sum, stream) => sum + unreadBytes(stream), halfFrameBytes(connection))
+  // with all of an honest transfer, strangers could fill the rest and have its connection closed
+  const counted = connection.streams.map(stream => Math.max(0, unreadBytes(stream) - bytesWithinShare(stream)))
+  return counted.reduce((sum, bytes) => sum + bytes, halfFrameBytes(connection))
 }

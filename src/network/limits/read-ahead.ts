@@ -1,0 +1,59 @@
+import type { Stream } from '@libp2p/interface'
+import { LIMITS } from '../../model/limits.ts'
+import { BLOB_STREAMS_PER_PEER } from '../blob-server.ts'
+import { limitWindow } from '../muxer.ts'
+import type { StreamReader } from '../stream-io.ts'
+
+/** Of one transfer, bytes. The least is what a stream may send from its start. */
+export const READ_AHEAD = { least: 256 * 1024, most: (LIMITS.blobPiecesInFlight + 1) * LIMITS.blobPieceBytes } as const
+/** One peer alone is not slowed. */
+const OF_ALL_BYTES = BLOB_STREAMS_PER_PEER * READ_AHEAD.most
+
+/** A stream on which content comes from a site. */
+export interface Incoming {
+  readonly stream: Stream
+  readonly reader: StreamReader
+  readonly site: string
+}
+
+/**
+ * Shares out how far content may come ahead of the disk: equally among sites, and among the transfers of each. A
+ * stranger can have dozens at a time, and keep the disk busy, so that megabytes of each would wait in memory. Senders
+ * are slowed and not cut off, as honest ones outrun a slow disk too.
+ */
+export class ReadAheadShares {
+  readonly #transfers = new Map<string, number>()
+
+  begin({ stream, site }: Incoming): void {
+    this.#transfers.set(site, (this.#transfers.get(site) ?? 0) + 1)
+    SHARES.set(stream, () => OF_ALL_BYTES / this.#transfers.size / (this.#transfers.get(site) ?? 1))
+  }
+
+  end({ stream, site }: Incoming): void {
+    SHARES.delete(stream)
+    const left = (this.#transfers.get(site) ?? 1) - 1
+    if (left > 0) this.#transfers.set(site, left)
+    else this.#transfers.delete(site)
+  }
+}
+
+const SHARES = new WeakMap<Stream, () => number>()
+
+function shareOf(stream: Stream): number | undefined {
+  const share = SHARES.get(stream)?.()
+  return share === undefined ? undefined : Math.min(READ_AHEAD.most, Math.max(READ_AHEAD.least, Math.floor(share)))
+}
+
+/** Holds a transfer to the share that it has now. */
+export function keepToShare({ stream, reader }: Incoming): void {
+  reader.highWaterMark = shareOf(stream) ?? READ_AHEAD.least
+  limitWindow(stream, reader.highWaterMark)
+}
+
+/**
+ * What the share of a transfer leaves unread at most: its reader's part, and two windows; 0 for any other stream. A
+ * sender can have more, by saving up the room that it was granted while its share was larger.
+ */
+export function bytesWithinShare(stream: Stream): number {
+  return 3 * (shareOf(stream) ?? 0)
+}

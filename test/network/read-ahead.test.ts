@@ -1,0 +1,48 @@
+import { randomBytes } from 'node:crypto'
+import { expect, it, vi } from 'vitest'
+import type { BlobStore } from '../../src/model/services.ts'
+import { BLOB_STREAMS_PER_PEER } from '../../src/network/blob-server.ts'
+import { startNode, type TestNode, until } from './support/nodes.ts'
+
+const MIB = 2 ** 20
+
+it('little of each transfer waits in memory for a busy disk when a site has many, and all of them end', async () => {
+  const worker = await startNode()
+  const newSender = async () => await startNode({ role: 'coordinator', peers: [worker.address] })
+  const [others, last] = [await Promise.all(Array.from({ length: 6 }, newSender)), await newSender()]
+  await until(() => worker.ups.length === others.length + 1)
+  const disk = Promise.withResolvers<void>()
+  let waiting = 0
+  const put: BlobStore['put'] = async (data, options) => {
+    async function* heldUp(): AsyncGenerator<Uint8Array> {
+      for await (const part of data as AsyncIterable<Uint8Array>) {
+        waiting++
+        await disk.promise
+        yield part
+      }
+    }
+    return await worker.blobs.put(heldUp(), options)
+  }
+  const fetch = async (from: TestNode, bytes: number): Promise<void> => {
+    const ref = await from.blobs.put(randomBytes(bytes))
+    await worker.transport.fetch(from.transport.self, ref, { ...worker.blobs, put }, new AbortController().signal)
+  }
+  const fetches = others.flatMap(from =>
+    Array.from({ length: BLOB_STREAMS_PER_PEER }, async () => await fetch(from, 9))
+  )
+  await until(() => waiting === fetches.length)
+
+  fetches.push(fetch(last, 8 * MIB))
+  let came = 0
+  await vi.waitFor(
+    () => {
+      const before = came
+      came = worker.transport.traffic()
+      expect(came > MIB / 2 && came === before).toBe(true)
+    },
+    { timeout: 10_000, interval: 200 }
+  )
+  disk.resolve()
+  await Promise.all(fetches)
+  expect(came).toBeLessThan(3.5 * MIB)
+})
