@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest'
 import { RETURN_MS } from '../../src/coordinator/state.ts'
 import { reason } from '../../src/model/reasons.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { unfairTo } from '../../src/worker/coordinator-fairness.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -224,4 +225,20 @@ it('nor do two classes in turns, where the app gives another result each time', 
   net.quiet(120_000)
   expect([record.state, record.reason?.code]).toEqual(['STALLED', 'NUMERIC_CLASS_DIFFERS'])
   expect(record.executions).toBeLessThan(60)
+})
+
+it('two strangers that claim the class of the coordinator one after the other do not check each other', () => {
+  const net = withUsualHosts({ numericClass: 'rare' })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
+  const liar = { taskMs: 50, slots: 8, numericClass: 'rare', coalition: 'x', lies: true }
+  net.addWorker('x0', { ...liar, taskMs: 3000, network: 'x0' })
+  // with a few right results, two that agree are credible
+  const apps = { [appClass(record.spec.app)]: { passes: 4, at: net.now } }
+  for (const name of LIARS) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+  net.quiet(500)
+  net.submit(record, 16)
+  net.run(500)
+  net.addWorker('x1', { ...liar, network: 'x1' })
+  net.run(200_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })

@@ -1,8 +1,9 @@
+import { hostOf, revealedAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
-import type { WorkerView } from '../state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { byNumericClass, chunkNumericClass, comparesByClass } from './comparability.ts'
-import { hostsThere, waitingVoters } from './credit.ts'
+import { byNumericClass, chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
+import { hostsThere, waitingVoters, workersThere } from './credit.ts'
 import { awardedWorkers } from './eligibility.ts'
 import {
   canRunReference,
@@ -20,9 +21,7 @@ import {
  */
 export function decisiveClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Job): ReadonlySet<string> {
   const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.wanting)])]
-  // a chunk stays in its class: hosts that are back later could not check it
-  const expected = comparesByClass(job) ? (job.lately?.hosts ?? 0) : 0
-  const most = COALITION * Math.max(independentAmong(awarded), hostsThere(state, job), expected)
+  const most = mostLiars(state, job, independentAmong(awarded))
   const fixed = fixedReplicas(job)
   const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
     if (workers.some(({ peer }) => decidesAlone(state, job, peer, now))) return true
@@ -38,6 +37,23 @@ export function decisiveClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job
   if (untried.length > 0) return new Set(untried)
   // only one: else a chunk that no class can decide would go from one to the other without end, and without pay
   return new Set([...job.avoidedClasses].filter(numericClass => all.includes(numericClass)).slice(0, 1))
+}
+
+function mostLiars(state: CoordinatorState, job: Job, hosts = 0): number {
+  // a chunk stays in its class: hosts that are back later could not check it
+  const expected = comparesByClass(job) ? (job.lately?.hosts ?? 0) : 0
+  return COALITION * Math.max(hosts, hostsThere(state, job), expected)
+}
+
+/**
+ * True for a chunk in the coordinator's class while that may be of liars alone. One stranger may begin chunks there, as
+ * the coordinator checks it, and its accomplices could then claim the class to do that instead.
+ */
+export function needsCheckHere(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  const begun = chunkNumericClass(chunk)
+  if (!comparesByClass(job) || !canRunReference(state, job, begun)) return false
+  const alike = workersThere(state, job).filter(worker => workerClass(job, worker) === begun)
+  return new Set([...alike, ...revealedAttempts(chunk)].map(hostOf)).size <= mostLiars(state, job)
 }
 
 /** True when a chunk could begin again in one of these classes. */

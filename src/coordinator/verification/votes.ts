@@ -6,14 +6,14 @@ import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/wor
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
 import { heldBack, workersThere } from '../scheduling/credit.ts'
-import { decisiveClasses, hasOtherClass } from '../scheduling/decisive-classes.ts'
+import { decisiveClasses, hasOtherClass, needsCheckHere } from '../scheduling/decisive-classes.ts'
 import { mayRun, participants } from '../scheduling/eligibility.ts'
 import { checksForOne, leftOut, restsOnFew } from '../scheduling/left-out.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, independentAmong, isAdaptive, isProven, weighedVote } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
-import { checksTakenAway, withMissed } from './unable-hosts.ts'
+import { checksTakenAway, failuresHere, withMissed } from './unable-hosts.ts'
 
 // How many strangers have to agree on a result, where nothing but their word can decide.
 
@@ -29,7 +29,7 @@ export const NEWCOMERS = 3
  */
 export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
-  if (voters.length < 2) return false
+  if (voters.length < 2 || (needsCheckHere(state, job, chunk) && failuresHere(state, chunk) === 0)) return false
   // a run too many would fail the chunk
   if (chunk.quorum < MOST_CONTESTED && restsOnFew(state, job, chunk)) return false
   const lost = chunk.quorum < MOST_CONTESTED ? checksTakenAway(state, job, withMissed(chunk), value) : 0
