@@ -79,6 +79,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.expiries.clear()
   job.secondWorkers.clear()
   job.avoidedClasses.clear()
+  job.lacks.clear()
   job.deliveredAt.clear()
   job.hostMs.clear()
   job.paidPaces.clear()

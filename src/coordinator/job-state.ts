@@ -62,6 +62,15 @@ export interface Chunk {
   error?: JobError
 }
 
+/** How long a chunk has lacked its next result. Not the age of a run: two strangers can hand it to each other. */
+export interface Lack {
+  readonly numericClass: string | undefined
+  /** the most that it has had in this class: a stranger can take one back, and give it again */
+  readonly results: number
+  readonly ms: number
+  readonly seenAt: number
+}
+
 /** Every chunk begins with these: a job may have a million. */
 const NONE: readonly never[] = []
 
@@ -286,6 +295,8 @@ export interface Job {
   readonly avoidedClasses: Set<string>
   /** when the last of them came, how often they were forgotten in vain, and the chunks that were done by then */
   readonly avoidance: { since: number; inVain: number; verified: number }
+  /** by chunk that is under way, where results compare within a class */
+  readonly lacks: Map<number, Lack>
   /** by host: when it last gave a result, milliseconds */
   readonly deliveredAt: Map<string, number>
   /** since when half of `record.mostHosts` are waited for */

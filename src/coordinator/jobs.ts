@@ -215,6 +215,7 @@ export function newJob(record: JobRecord): Job {
     awards: new Awards(),
     secondWorkers: new Map(),
     avoidedClasses: new Set(),
+    lacks: new Map(),
     avoidance: { since: 0, inVain: 0, verified: 0 },
     deliveredAt: new BoundedMap(MOST_HOSTS),
     expiries: new BoundedMap(MOST_EXPIRIES),

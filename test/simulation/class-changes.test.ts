@@ -47,6 +47,33 @@ it.each([undefined, 2])(
   }
 )
 
+it.each([undefined, 2])('nor do two that hand a chunk without any result to each other, with replicas %s', replicas => {
+  const net = new SimulatedNetwork(1, { numericClass: 'rare', unchecked: true })
+  const config = { replicas, estimate: 10, taskTimeout: 20 }
+  const record = simulatedJob(ID, config, 50_000_000_000n, { determinism: 'class' })
+  for (const name of ['a', 'b', 'c', 'd', 'e'])
+    net.addWorker(name, { taskMs: 10_000, slots: 1, network: name, numericClass: 'usual' })
+  proveAll(net, record)
+  const addKey = (key: number): void =>
+    net.addWorker(`x${key}`, { ...RARE, slots: 1, network: `x${key % 2}`, taskMs: 1e9 })
+  addKey(0)
+  // without replicas, only one that is alone there begins a chunk
+  if (replicas !== undefined) addKey(1)
+  net.quiet(500)
+  net.submit(record, 6)
+  net.run(1000)
+  if (replicas === undefined) addKey(1)
+  const { chunks } = net.coordinator.jobs.get(ID) as Job
+  for (let key = 0; key < 50 && record.state !== 'COMPLETED'; key++) {
+    addKey(key + 2)
+    net.run(8000)
+    for (const { index, attempts } of chunks)
+      for (const { epoch } of attempts) net.onCoordinator(declined(`x${key}`, { jobId: ID, chunk: index, epoch }))
+    cut(net, [`x${key}`])
+  }
+  expect(record.state).toBe('COMPLETED')
+})
+
 it('a chunk leaves the class of a liar, however many of its leases have come to nothing before', () => {
   const { net, record } = pool(2)
   net.addWorker('x', { ...RARE, taskMs: 5, lies: true })

@@ -1,7 +1,7 @@
 import { reason } from '../../model/reasons.ts'
 import { attemptIsLive, attemptIsOpen } from '../../model/states.ts'
 import { type Attempt, attemptsIn, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
-import { type Chunk, chunksAt, type Job } from '../job-state.ts'
+import { type Chunk, chunksAt, type Job, type Lack } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { auditWholeBatch } from '../verification/audits.ts'
 import { filesDueMs } from '../verification/awaited-files.ts'
@@ -63,8 +63,15 @@ function patienceMs(job: Job): number {
   return 2 * filesDueMs(job)
 }
 
-/** When the latest result of a chunk was first seen to lack another: one that is audited has waited before. */
-const lackedSince = new WeakMap<Attempt, number>()
+function lackOf({ state, now }: Turn, chunk: Chunk, before: Lack | undefined): Lack {
+  const [numericClass, results] = [chunkNumericClass(chunk), resultsOf(chunk).length]
+  if (before === undefined || before.numericClass !== numericClass || results > before.results)
+    return { numericClass, results, ms: 0, seenAt: now }
+  // one that is audited has waited for its batch before
+  const moreMs = lacksResult(chunk) ? Math.max(0, now - before.seenAt) : 0
+  // after a break workers need their time again
+  return { ...before, ms: Math.min(before.ms + moreMs, now - state.heardSince), seenAt: now }
+}
 
 /**
  * Moves chunks whose next result only a few hosts could give, and has not come in twice the time of a task, while a
@@ -84,13 +91,13 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
   const first = chunksAt(job, job.avoidedClasses.size > 0 ? job.wanting : []).find(({ state }) => state === 'PENDING')
   if (first !== undefined && classes().size > 0 && classesFor(turn, job, first, classes()).length === 0)
     job.avoidedClasses.clear()
+  for (const index of job.lacks.keys()) if (!job.active.has(index)) job.lacks.delete(index)
   for (const chunk of chunksAt(job, job.active)) {
-    const latest = resultsOf(chunk).at(-1)
-    if (chunk.state !== 'ACTIVE' || latest === undefined || !lacksResult(chunk)) continue
-    const since = Math.max(lackedSince.get(latest) ?? now, state.heardSince)
-    lackedSince.set(latest, since)
+    const lack = lackOf(turn, chunk, job.lacks.get(chunk.index))
+    job.lacks.set(chunk.index, lack)
+    if (chunk.state !== 'ACTIVE' || !lacksResult(chunk)) continue
     const begun = chunkNumericClass(chunk) ?? ''
-    const isOverdue = now - since > patienceMs(job)
+    const isOverdue = lack.ms > patienceMs(job)
     const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && mayGoAtOnce(turn, job, chunk)
     if (!(isOverdue || isAvoided) || !isLeftToFew(turn, job, chunk)) continue
     const hasMoved = hasOtherClass(idleClasses(), chunk) && changeClass(turn, job, chunk, classes())
@@ -119,12 +126,13 @@ function resultsOf(chunk: Chunk): readonly Attempt[] {
 }
 
 function lacksResult(chunk: Chunk): boolean {
-  return resultsOf(chunk).length < chunk.quorum && !openAttempts(chunk).some(({ trusted }) => trusted)
+  const open = openAttempts(chunk)
+  return open.length > 0 && resultsOf(chunk).length < chunk.quorum && !open.some(({ trusted }) => trusted)
 }
 
 /** Audits and disputes that are cut short would be left to accomplices, which answer at once. */
 function mayGoAtOnce({ state }: Turn, job: Job, chunk: Chunk): boolean {
-  if (!chunk.disputed) return chunk.audit === undefined
+  if (!chunk.disputed) return chunk.audit === undefined && resultsOf(chunk).length > 0
   return !chunk.attempts.some(attempt => attemptIsLive(attempt.state)) && !canBeTaken(state, job, chunk)
 }
 
