@@ -99,7 +99,8 @@ it('newcomers go on beyond their share where no proven worker is in a class that
 /** Two proven hosts of the usual class, a newcomer of another, and a proven stranger that claims the newcomer's. */
 function besideNewcomer(
   stranger: Partial<WorkerBehaviour>,
-  options: ConstructorParameters<typeof SimulatedNetwork>[1]
+  options: ConstructorParameters<typeof SimulatedNetwork>[1],
+  avoided: readonly string[] = []
 ) {
   const net = new SimulatedNetwork(1, { ...options, unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
@@ -109,7 +110,10 @@ function besideNewcomer(
   net.addWorker('rare', { taskMs: 1000, slots: 1, network: 'rare', numericClass: 'rare' })
   net.quiet(500)
   net.submit(record, 10)
-  net.run(100_000)
+  const job = net.coordinator.jobs.get(ID) as Job
+  for (const numericClass of avoided) job.avoidedClasses.add(numericClass)
+  job.avoidance.since = net.now
+  net.run(avoided.length > 0 ? 400_000 : 100_000)
   return [record.state, net.wrong(ID).length]
 }
 
@@ -117,8 +121,25 @@ it('a proven liar does not win against the only other host of its class, while a
   expect(besideNewcomer({ lies: true }, { numericClass: 'usual' })).toEqual(['COMPLETED', 0])
 })
 
+it('nor while it has that class avoided', () => {
+  expect(besideNewcomer({ lies: true }, { numericClass: 'usual' }, ['usual'])).toEqual(['COMPLETED', 0])
+})
+
 it('nor do its keys fail a chunk in the class of a coordinator that cannot run the app', () => {
   expect(besideNewcomer({ failsWith: 'app' }, { numericClass: 'rare', platforms: [] })).toEqual(['COMPLETED', 0])
+})
+
+it('two hosts of eight do not fail a chunk by claiming a class in which nobody else is left to run it', () => {
+  const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
+  for (const name of ['a', 'b', 'c', 'd', 'r', 's'])
+    net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: name >= 'r' ? 'rare' : 'usual' })
+  net.addWorker('x', { ...RARE, taskMs: 50, failsWith: 'app' })
+  net.addWorker('y', { ...RARE, network: 'y', taskMs: 3000, failsWith: 'app' })
+  net.quiet(500)
+  net.submit(record, 6)
+  net.run(300_000)
+  expect(record.state).toBe('COMPLETED')
 })
 
 it('a liar whose audits end in a tie has none of the other lies of its batches accepted', () => {

@@ -1,5 +1,5 @@
 import { reason } from '../../model/reasons.ts'
-import { attemptIsLive, attemptIsOpen } from '../../model/states.ts'
+import { attemptIsLive } from '../../model/states.ts'
 import { type Attempt, attemptsIn, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { type Chunk, chunksAt, type Job, type Lack } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
@@ -7,7 +7,7 @@ import { auditWholeBatch } from '../verification/audits.ts'
 import { filesDueMs } from '../verification/awaited-files.ts'
 import { doubtWorker } from '../verification/strikes.ts'
 import { endAttempt, requeue, runHereInstead } from './attempts.ts'
-import { chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
+import { chunkNumericClass, comparesByClass, withoutOpen, workerClass } from './comparability.ts'
 import { hostsThere, workersThere } from './credit.ts'
 import { decisiveClasses, hasOtherClass } from './decisive-classes.ts'
 import { awardedWorkers, canBeTaken, mayRun } from './eligibility.ts'
@@ -53,7 +53,7 @@ function doubtContradicted(turn: Turn, job: Job, chunk: Chunk): void {
 
 /** Those of these classes in which a worker may begin the chunk. */
 function classesFor({ state }: Turn, job: Job, chunk: Chunk, classes: ReadonlySet<string>): readonly string[] {
-  const anew = { ...chunk, attempts: chunk.attempts.filter(attempt => !attemptIsOpen(attempt.state)) }
+  const anew = withoutOpen(chunk)
   const able = awardedWorkers(state, job).filter(worker => mayRun(job, anew, worker, Infinity))
   return able.map(worker => workerClass(job, worker)).filter(numericClass => classes.has(numericClass))
 }

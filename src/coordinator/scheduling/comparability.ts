@@ -1,4 +1,5 @@
 import { classFor } from '../../model/machine.ts'
+import { attemptIsOpen } from '../../model/states.ts'
 import { openAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
@@ -41,6 +42,11 @@ export function chunkNumericClass(chunk: Chunk): string | undefined {
 export function isComparable(chunk: Chunk, numericClass: string): boolean {
   const begun = chunkNumericClass(chunk)
   return begun === undefined || begun === numericClass
+}
+
+/** The chunk as it would be if it began again in another class. */
+export function withoutOpen(chunk: Chunk): Chunk {
+  return { ...chunk, attempts: chunk.attempts.filter(attempt => !attemptIsOpen(attempt.state)) }
 }
 
 export function byNumericClass(job: Job, workers: readonly WorkerView[]): ReadonlyMap<string, readonly WorkerView[]> {

@@ -17,9 +17,9 @@ import {
 /**
  * Numeric classes in which the workers with an award could decide a chunk if they all agreed. A lease in any other
  * class would be for nothing. Workers say themselves which is theirs: a class with no more of the hosts than may cheat
- * together may be theirs alone, and no other worker could check it. Those that the job avoids come last.
+ * together may be theirs alone, and no other worker could check it.
  */
-export function decisiveClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Job): ReadonlySet<string> {
+export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Job): readonly string[] {
   const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.wanting)])]
   const most = mostLiars(state, job, independentAmong(awarded))
   const fixed = fixedReplicas(job)
@@ -32,7 +32,12 @@ export function decisiveClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job
     if (size <= most && !isCheckedHere) return false
     return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
   }
-  const all = [...byNumericClass(job, awarded)].filter(isDecisive).map(([numericClass]) => numericClass)
+  return [...byNumericClass(job, awarded)].filter(isDecisive).map(([numericClass]) => numericClass)
+}
+
+/** Those of `ableClasses` in which chunks begin: the ones that the job avoids come last. */
+export function decisiveClasses(turn: Pick<Turn, 'state' | 'now'>, job: Job): ReadonlySet<string> {
+  const all = ableClasses(turn, job)
   const untried = all.filter(numericClass => !job.avoidedClasses.has(numericClass))
   if (untried.length > 0) return new Set(untried)
   // only one: else a chunk that no class can decide would go from one to the other without end, and without pay
@@ -49,10 +54,12 @@ function mostLiars(state: CoordinatorState, job: Job, hosts = 0): number {
  * True for a chunk in the coordinator's class while that may be of liars alone. One stranger may begin chunks there, as
  * the coordinator checks it, and its accomplices could then claim the class to do that instead.
  */
-export function needsCheckHere(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+export function needsCheckHere(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
   const begun = chunkNumericClass(chunk)
   if (!comparesByClass(job) || !canRunReference(state, job, begun)) return false
   const alike = workersThere(state, job).filter(worker => workerClass(job, worker) === begun)
+  // beside a trusted worker many strangers may begin chunks, more than the coordinator could check
+  if (alike.some(({ peer }) => decidesAlone(state, job, peer, now))) return false
   return new Set([...alike, ...revealedAttempts(chunk)].map(hostOf)).size <= mostLiars(state, job)
 }
 

@@ -1,12 +1,13 @@
 import type { Reason } from '../../model/reasons.ts'
 import { attemptsIn, countedValue, hostOf, revealedAttempts } from '../attempt.ts'
 import { pausedWorkers } from '../scheduling/check-draws.ts'
+import { isComparable, withoutOpen, workerClass } from '../scheduling/comparability.ts'
 import { workersThere } from '../scheduling/credit.ts'
 import { mayRun } from '../scheduling/eligibility.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, isAdaptive } from '../scheduling/trust.ts'
 import type { Chunk, Found, Job } from '../job-state.ts'
-import type { CoordinatorState } from '../state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 
 // On a chunk that honest hosts fail on, or have no room for, no result can contradict a lie. So these hosts count
 // against the results that it has. Else the lot would be drawn again until it falls on an accomplice.
@@ -91,7 +92,11 @@ export function mayBeSabotage(state: CoordinatorState, job: Job, chunk: Chunk): 
   // those that failed may have left, to make the hosts look few
   const hosts = new Set([...others, ...revealedAttempts(chunk), ...attempts].map(hostOf))
   if (failed.size > Math.max(COALITION * hosts.size, mostLiars(state, job, chunk))) return false
-  return hostsAreMissing(job) || others.some(worker => mayRun(job, chunk, worker, Infinity))
+  // they can claim a numeric class in which nobody else is left, and the chunk can begin again in another
+  const anew = withoutOpen(chunk)
+  const mayTake = (worker: WorkerView): boolean =>
+    mayRun(job, isComparable(chunk, workerClass(job, worker)) ? chunk : anew, worker, Infinity)
+  return hostsAreMissing(job) || others.some(mayTake)
 }
 
 /** The lot falls on a coalition so many times in a row in less than 1 % of its tries. */

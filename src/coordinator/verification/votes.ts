@@ -6,7 +6,7 @@ import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/wor
 import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
 import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
 import { heldBack, workersThere } from '../scheduling/credit.ts'
-import { decisiveClasses, hasOtherClass, needsCheckHere } from '../scheduling/decisive-classes.ts'
+import { ableClasses, hasOtherClass, needsCheckHere } from '../scheduling/decisive-classes.ts'
 import { mayRun, participants } from '../scheduling/eligibility.ts'
 import { checksForOne, leftOut, restsOnFew } from '../scheduling/left-out.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
@@ -29,7 +29,7 @@ export const NEWCOMERS = 3
  */
 export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
-  if (voters.length < 2 || (needsCheckHere(state, job, chunk) && failuresHere(state, chunk) === 0)) return false
+  if (voters.length < 2 || (needsCheckHere(state, job, chunk, now) && failuresHere(state, chunk) === 0)) return false
   // a run too many would fail the chunk
   if (chunk.quorum < MOST_CONTESTED && restsOnFew(state, job, chunk)) return false
   const lost = chunk.quorum < MOST_CONTESTED ? checksTakenAway(state, job, withMissed(chunk), value) : 0
@@ -50,8 +50,8 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
-  // a proven liar can claim the numeric class in which only a newcomer is there to contradict it
-  if (!hasMajority && hasOtherClass(decisiveClasses({ state, now }, job), chunk)) return false
+  // a proven liar can claim the numeric class in which only a newcomer can contradict it, and have others avoided
+  if (!hasMajority && hasOtherClass(ableClasses({ state, now }, job), chunk)) return false
   const mayAnswer = (peer: string): boolean => mayStillAnswer(job, chunk, state.workers.get(peer))
   return !unheard.some(mayAnswer) && !othersMayCome(state, job, chunk, now)
 }
