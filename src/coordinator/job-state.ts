@@ -67,6 +67,8 @@ export interface Lack {
   readonly numericClass: string | undefined
   /** the most that it has had in this class: a stranger can take one back, and give it again */
   readonly results: number
+  /** runs that had failed or run out by then */
+  readonly lostBefore: number
   readonly ms: number
   readonly seenAt: number
 }

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
+import { jobEnded } from '../../src/model/states.ts'
 import { declined } from './accomplices.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -139,6 +140,25 @@ it('two hosts of eight do not fail a chunk by claiming a class in which nobody e
   net.quiet(500)
   net.submit(record, 6)
   net.run(300_000)
+  expect(record.state).toBe('COMPLETED')
+})
+
+it('nor does one whose keys let the last check of a class run out again and again', () => {
+  const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
+  const config = { replicas: undefined, estimate: 1, taskTimeout: 600 }
+  const record = simulatedJob(ID, config, 50_000_000_000n, { determinism: 'class' })
+  for (const name of ['a', 'b', 'c', 'd', 'r', 's', 't'])
+    net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: name >= 'r' ? 'rare' : 'usual' })
+  const addKey = (key: number): void => net.addWorker(`x${key}`, { ...RARE, taskMs: 1e9, isSilent: () => true })
+  addKey(0)
+  net.quiet(500)
+  net.submit(record, 4)
+  for (let key = 0; key < 120 && !jobEnded(record.state); key++) {
+    net.run(9000)
+    addKey(key + 1)
+    net.run(1250)
+    cut(net, [`x${key}`])
+  }
   expect(record.state).toBe('COMPLETED')
 })
 

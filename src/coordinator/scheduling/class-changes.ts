@@ -63,10 +63,17 @@ function patienceMs(job: Job): number {
   return 2 * filesDueMs(job)
 }
 
+/** Runs that a class may lose for one result. A stranger could wear a chunk out long before the time is over. */
+const MOST_LOST = 8
+
+function lostRuns(chunk: Chunk): number {
+  return attemptsIn(chunk, 'FAILED', 'EXPIRED').length
+}
+
 function lackOf({ state, now }: Turn, chunk: Chunk, before: Lack | undefined): Lack {
   const [numericClass, results] = [chunkNumericClass(chunk), resultsOf(chunk).length]
   if (before === undefined || before.numericClass !== numericClass || results > before.results)
-    return { numericClass, results, ms: 0, seenAt: now }
+    return { numericClass, results, lostBefore: lostRuns(chunk), ms: 0, seenAt: now }
   // one that is audited has waited for its batch before
   const moreMs = lacksResult(chunk) ? Math.max(0, now - before.seenAt) : 0
   // after a break workers need their time again
@@ -76,7 +83,7 @@ function lackOf({ state, now }: Turn, chunk: Chunk, before: Lack | undefined): L
 /**
  * Moves chunks whose next result only a few hosts could give, and has not come in twice the time of a task, while a
  * worker of another class has nothing to do. In a class that is avoided already, only audits have that time.
- * Else the coordinator runs them, if it can.
+ * Else the coordinator runs them, if it can. One that loses many runs there is moved at once.
  */
 export function leaveSlowClasses(turn: Turn, job: Job): void {
   if (!comparesByClass(job)) return
@@ -99,8 +106,9 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
     const begun = chunkNumericClass(chunk) ?? ''
     const isOverdue = lack.ms > patienceMs(job)
     const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && mayGoAtOnce(turn, job, chunk)
-    if (!(isOverdue || isAvoided) || !isLeftToFew(turn, job, chunk)) continue
-    const hasMoved = hasOtherClass(idleClasses(), chunk) && changeClass(turn, job, chunk, classes())
+    const isWearingOut = lostRuns(chunk) - lack.lostBefore >= MOST_LOST
+    if (!(isOverdue || isAvoided || isWearingOut) || !isLeftToFew(turn, job, chunk)) continue
+    const hasMoved = (isWearingOut || hasOtherClass(idleClasses(), chunk)) && changeClass(turn, job, chunk, classes())
     if (isOverdue && !hasMoved) runHereInstead(turn, job, chunk)
   }
 }
