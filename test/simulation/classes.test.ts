@@ -242,3 +242,14 @@ it('two strangers that claim the class of the coordinator one after the other do
   net.run(200_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
+
+it('a stranger that joins the only worker of the class of the coordinator does not stop a job that rests on it', () => {
+  const net = new SimulatedNetwork(1, { numericClass: 'w0', unchecked: true })
+  for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: name })
+  net.addWorker('x', { taskMs: 50, network: 'x', numericClass: 'w0', lies: true })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
+  net.quiet(500)
+  net.submit(record, 4)
+  net.run(60_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})

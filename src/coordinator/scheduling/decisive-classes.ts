@@ -32,7 +32,11 @@ export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Jo
     if (size <= most && !isCheckedHere) return false
     return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
   }
-  return [...byNumericClass(job, awarded)].filter(isDecisive).map(([numericClass]) => numericClass)
+  const classes = byNumericClass(job, awarded)
+  const able = [...classes].filter(isDecisive).map(([numericClass]) => numericClass)
+  if (able.length > 0 || fixed !== undefined || !comparesByClass(job)) return able
+  // else one more host in its class would stop the job, see `needsCheckHere`
+  return [...classes.keys()].filter(numericClass => canRunReference(state, job, numericClass))
 }
 
 /** Those of `ableClasses` in which chunks begin: the ones that the job avoids come last. */
