@@ -5,6 +5,7 @@ import type { Service } from '../service/service.ts'
 import type { FeedFormat } from './lasting-answer.ts'
 import { Rounds } from './rounds.ts'
 import { jobNews } from './routes/job-shapes.ts'
+import { UntoldJobs } from './untold-jobs.ts'
 
 /** Messages of tasks that are kept for a slow reader. */
 const MAX_WAITING = 1000
@@ -21,6 +22,8 @@ interface Message {
   readonly event: 'job' | 'task'
   readonly text: string
 }
+
+type Messages = readonly (readonly [key: string, message: Message])[]
 
 /** Text that is encoded for one reader at a time, characters. */
 const PIECE_CHARS = 64 * 1024
@@ -119,11 +122,11 @@ export class JobFeed {
   readonly #rounds: Rounds<JobReader>
   /** by job: the tasks that readers were told of, as they were then */
   readonly #tasks = new Map<string, Map<string, RunningTask>>()
-  /** jobs with more news of tasks than went into the last round */
-  #unfinished: readonly string[] = []
+  readonly #untold: UntoldJobs
 
   constructor(service: Service) {
     this.#service = service
+    this.#untold = new UntoldJobs(service.coordinator.jobs)
     this.#rounds = new Rounds(service.coordinator.jobs, (changed, readers) => this.#tell(changed, readers))
   }
 
@@ -145,9 +148,12 @@ export class JobFeed {
   #tell(ids: readonly string[], readers: readonly JobReader[]): void {
     const { jobList } = this.#service
     if (readers.length === 0) this.#tasks.clear()
-    const due = new Set([...this.#unfinished, ...ids])
-    this.#unfinished = []
-    const news = [...due].map(id => [id, this.#messagesOf(id, readers)] as const)
+    const news: (readonly [id: string, messages: Messages])[] = []
+    this.#untold.takeRound(ids, id => {
+      const messages = this.#messagesOf(id, readers)
+      news.push([id, messages])
+      return messages.reduce((chars, [, { text }]) => chars + text.length, 0)
+    })
     const rounds = new Map<string, Round>()
     for (const reader of readers) {
       const { user } = reader
@@ -165,7 +171,7 @@ export class JobFeed {
   }
 
   /** The job as it is, and what happened to its tasks since the last time; nothing where it was removed. */
-  #messagesOf(id: string, readers: readonly JobReader[]): readonly (readonly [key: string, message: Message])[] {
+  #messagesOf(id: string, readers: readonly JobReader[]): Messages {
     const { coordinator, jobList } = this.#service
     if (!coordinator.jobs.has(id)) this.#tasks.delete(id)
     const reader = readers.find(({ user }) => coordinator.jobs.has(id) && jobList.isVisible(user, id))
@@ -173,7 +179,7 @@ export class JobFeed {
     return [[id, messageOf('job', jobNews(jobList.get(reader.user, id)))], ...this.#taskMessages(id)]
   }
 
-  #taskMessages(jobId: string): (readonly [key: string, message: Message])[] {
+  #taskMessages(jobId: string): Messages {
     const running = this.#service.coordinator.jobs.running(jobId)
     const now = new Map(running.map(task => [`${task.id}/${task.attempt}`, task]))
     const known = this.#tasks.get(jobId) ?? new Map<string, RunningTask>()
@@ -182,7 +188,7 @@ export class JobFeed {
       .map(([key, task]) => [key, { ...task, state: ENDED }] as const)
     const changed = [...now].filter(([key, { state }]) => known.get(key)?.state !== state)
     const news = [...ended, ...changed]
-    if (news.length > TASKS_A_ROUND) this.#unfinished = [...this.#unfinished, jobId]
+    if (news.length > TASKS_A_ROUND) this.#untold.add(jobId)
     const told = news.slice(0, TASKS_A_ROUND)
     for (const [key, task] of told) {
       if (task.state === ENDED) known.delete(key)

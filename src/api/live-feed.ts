@@ -4,18 +4,13 @@ import type { User } from '../service/people.ts'
 import type { Service } from '../service/service.ts'
 import { jobNews } from './routes/job-shapes.ts'
 import { Rounds } from './rounds.ts'
+import { UntoldJobs } from './untold-jobs.ts'
 
 /** Rounds that are kept for a slow reader. The connection of a slower one ends, and its page connects again. */
 const MAX_WAITING = 20
 
 /** An event with jobs ends after so many characters: a reader that stops in the middle of one has it in memory. */
 const EVENT_CHARS = 64 * 1024
-
-/**
- * What a round tells of the jobs of one user, characters; the others come in the next ones. Thousands may have changed,
- * and slow readers keep many rounds in memory.
- */
-const USER_CHARS = 1024 * 1024
 
 /** An open page. */
 interface Page {
@@ -49,11 +44,11 @@ export class LiveFeed {
   /** each machine as JSON text, as it was told last */
   #machines: ReadonlyMap<string, string> = new Map()
   readonly #chunks = new Map<string, ChunkWatch>()
-  /** jobs that have changed, and were not told yet */
-  readonly #untold = new Set<string>()
+  readonly #untold: UntoldJobs
 
   constructor(service: Service) {
     this.#service = service
+    this.#untold = new UntoldJobs(service.coordinator.jobs)
     this.#rounds = new Rounds(service.jobList, async (changed, pages) => await this.#tell(changed, pages))
   }
 
@@ -129,19 +124,13 @@ export class LiveFeed {
   #dueJobs(changed: readonly string[], pages: readonly Page[]): Map<string, string> {
     const { jobList, coordinator } = this.#service
     const due = new Map<string, string>()
-    const charsOf = new Map<string, number>()
-    for (const id of changed) this.#untold.add(id)
-    for (const id of this.#untold) {
-      const owner = coordinator.jobs.record(id)?.user ?? ''
-      const chars = charsOf.get(owner) ?? 0
-      if (chars > USER_CHARS) continue
-      this.#untold.delete(id)
+    this.#untold.takeRound(changed, id => {
       const page = pages.find(({ user }) => coordinator.jobs.has(id) && jobList.isVisible(user, id))
-      if (page === undefined) continue
+      if (page === undefined) return 0
       const text = JSON.stringify(jobNews(jobList.get(page.user, id)))
       due.set(id, text)
-      charsOf.set(owner, chars + text.length)
-    }
+      return text.length
+    })
     return due
   }
 

@@ -22,6 +22,7 @@ describe('the stream of jobs and tasks', () => {
     const jobs = {
       has: () => true,
       running,
+      record: (id: string) => ({ user: id.startsWith('eve') ? 'eve' : id }),
       onChange: (listener: (id: string) => void) => {
         change = listener
         return () => undefined
@@ -81,6 +82,17 @@ describe('the stream of jobs and tasks', () => {
       if (told.length < ids.length) text = next()
     }
     expect(told).toEqual(ids)
+  })
+
+  it('tells only some jobs of one user in a round, as all of them change when the disk is full', async () => {
+    const ids = [...Array.from({ length: 150 }, (_, i) => `eve-${i}`), 'ana-0']
+    const { next, change } = openFeed(() => [], { text: 'a'.repeat(15_000) })
+    const first = next()
+    for (const id of ids) change(id)
+    const told = messagesIn(await first).map(({ data }) => data.id)
+    while (told.length < ids.length) told.push(...messagesIn(await next()).map(({ data }) => data.id))
+    expect(told.indexOf('ana-0')).toBeLessThan(80)
+    expect(told.toSorted()).toEqual(ids.toSorted())
   })
 
   it('ends for a reader that takes nothing, as jobs can be made and removed without end', async () => {
