@@ -17,3 +17,18 @@ it('a change of a tag makes no new copy of the blocks, of which each request wou
   expect(after?.active).toBe(false)
   expect(after?.block).toBe(before?.block)
 })
+
+it.each([
+  ['main.py', 4, 'twice'],
+  ['main.py/inner', 4, 'both as a file and as a folder'],
+  ['large', 2 ** 40, 'bytes']
+])('a block whose files make no folder of an app is refused: %s', async (path, size, why) => {
+  const bench = await Bench.open()
+  onTestFinished(async () => {
+    await bench.close()
+  })
+  const file = { ...(await bench.put('pass')), path: 'main.py' }
+  const manifest = { ...simulatedJob('j-any').spec.app.manifest, entrypoint: file.path }
+  const pushing = bench.io.blocks.push({ manifest, files: [file, { ...file, path, size }], register: false })
+  await expect(pushing).rejects.toMatchObject({ code: 'NS_E_BLOCK_INVALID', message: expect.stringContaining(why) })
+})

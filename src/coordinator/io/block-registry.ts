@@ -1,10 +1,11 @@
 import pLimit from 'p-limit'
-import { blockHash, withoutCredentials } from '../../blocks/block-folder.ts'
+import { blockHash, BUNDLE_LIMITS, withoutCredentials } from '../../blocks/block-folder.ts'
 import { checkSchema } from '../../blocks/params.ts'
 import { resolveTag } from '../../blocks/tags.ts'
 import type { Credentials } from '../../images/registry.ts'
 import { type Block, checkResultChecker } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { fileListProblem } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { BlobStore, Store, Write } from '../../model/services.ts'
@@ -61,6 +62,12 @@ export class BlockRegistry {
     const { files, paramsSchema, register } = pushed
     const { manifest, credentials = pushed.credentials } = withoutCredentials(pushed.manifest)
     for (const file of files) checkRelativePath(file.path)
+    // no worker would take it, and the coordinator's own sandboxes would have to place it
+    const problem = fileListProblem(files, { outputFiles: BUNDLE_LIMITS.files, outputBytes: BUNDLE_LIMITS.bytes })
+    if (problem !== undefined)
+      throw new NightshiftError('NS_E_BLOCK_INVALID', `${manifest.name} ${problem}`, {
+        remedy: "list the files of one folder, and move large data into the job's input"
+      })
     if (!files.some(file => file.path === manifest.entrypoint)) {
       throw new NightshiftError(
         'NS_E_MANIFEST_INVALID',
