@@ -69,9 +69,9 @@ run() {
     fi
     code=$?
     now
-    printf '\\n%s\\n' "$token" >>"$out"
-    printf '\\n%s\\n' "$token" >>"$err"
-    echo "$PARALLEL_SEQ $code $try $start $time" >>"$logs/ends"
+    printf '\\n%s\\n' "$token" >>"$out" || exit 1
+    printf '\\n%s\\n' "$token" >>"$err" || exit 1
+    echo "$PARALLEL_SEQ $code $try $start $time" >>"$logs/ends" || exit 1
     [ "$code" -ne 0 ] && [ "$try" -lt "$tries" ] || return 0
     try=$((try + 1))
   done
@@ -81,10 +81,13 @@ run() {
 show() {
   pipes=$(mktemp -d) && mkfifo "$pipes/out" "$pipes/err" || exit 1
   tee -a "$out" <"$pipes/out" &
+  out_copy=$!
   tee -a "$err" <"$pipes/err" >&2 &
+  err_copy=$!
   "$@" </dev/null >"$pipes/out" 2>"$pipes/err"
   set -- $?
-  wait
+  # The command does not notice when a full disk cuts the copy off, and it would seem whole.
+  wait "$out_copy" && wait "$err_copy" || exit 1
   rm -r "$pipes"
   return "$1"
 }
@@ -104,7 +107,7 @@ rm -f "$old"
 # Links, pipes and sockets are no results.
 find . ! -type f ! -type d -exec rm -f {} +
 # Results travel without their modes.
-find . -path ./.nightshift -prune -o -type f -perm -u=x -print | sed 's/^..//' >"$logs/programs"
+find . -path ./.nightshift -prune -o -type f -perm -u=x -print | sed 's/^..//' >"$logs/programs" || exit 1
 [ -s "$logs/programs" ] || rm "$logs/programs"
 # Names with control characters or backslashes cannot travel: they go in a file beside the content.
 find . -type f -path '*[[:cntrl:]\\\\]*' -exec sh -c '

@@ -117,6 +117,13 @@ async function contents(folder: string): Promise<Record<string, string>> {
 }
 
 describe('the runner of commands', () => {
+  it.each(['out', 'err'])('has no result where a full disk cuts off its copy of %s', async stream => {
+    await own('a.txt', 'a')
+    await own('bin/tee', `#!/bin/sh\ncase $2 in */${stream}) cat; exit 1 ;; esac\ncat >>"$2"\n`, 0o755)
+    const env = { PATH: `${join(home, 'bin')}:${process.env['PATH'] ?? ''}` }
+    await expect(runCommands(await commandsOn(['a.txt'], ['cat', '{}']), { env })).rejects.toMatchObject({ code: 1 })
+  })
+
   it('gives each command its file, and takes what the commands leave', async () => {
     for (const name of ['in/a b.txt', "in/it's.txt", 'in/ü🌙.txt', '-n.txt']) await own(name, `content of ${name}`)
     const commands = await commandsOn(['in/*', '-n.txt'], ['cp', '{}', '{/.}.copy'])
