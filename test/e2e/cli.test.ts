@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { access, readdir, readFile, writeFile } from 'node:fs/promises'
+import { access, mkdir, readdir, readFile, stat, writeFile } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -52,6 +52,7 @@ describe('the command', () => {
     const tested = await nightshift(['app', 'test', 'hello', '--input', 'numbers.txt'])
     expect(tested, tested.stderr).toMatchObject({ code: 0 })
 
+    await mkdir(join(dir, 'result'), { mode: 0o700 })
     const ran = await nightshift([
       'job',
       'run',
@@ -77,6 +78,8 @@ describe('the command', () => {
     const total = JSON.parse(await readFile(join(dir, 'result', 'total.json'), 'utf8')) as { lines: number }
     expect(total.lines).toBe(1000)
     expect((await nightshift(['receipt', 'verify', 'result.receipt.json', '--outputs', 'result'])).code).toBe(0)
+    // it lies beside the folder, and is as closed to others
+    expect((await stat(join(dir, 'result.receipt.json'))).mode & 0o077).toBe(0)
     expect(await folder.processes()).toEqual([])
     expect(await readdir(join(dir, 'tmp'))).toEqual([])
   })

@@ -137,10 +137,16 @@ function chunkFolder({ jobId, chunk }: ChunkView): string {
   return join(`job-${jobId}`, `chunk-${chunk}`)
 }
 
-export async function saveReceipt(client: Nightshift, id: string, file: string, signal?: AbortSignal): Promise<void> {
+export async function saveReceipt(
+  client: Nightshift,
+  id: string,
+  file: string,
+  signal?: AbortSignal,
+  mostMode?: number
+): Promise<void> {
   const path = `/v1/computing/jobs/${id}/receipt`
   if (await isOtherFile(file)) await setAside(file)
-  await saveNamed(file, async () => await client.stream(path, signal))
+  await saveNamed(file, async () => await client.stream(path, signal), mostMode)
 }
 
 /** Whether something is there that is no receipt of a job, and no link, which is replaced at no loss. */

@@ -1,3 +1,5 @@
+import { stat } from 'node:fs/promises'
+import { resolve } from 'node:path'
 import { findCoordinator } from '../../api/client/connect.ts'
 import { followJob } from '../../api/client/follow.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
@@ -105,7 +107,9 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   if (command.isStep === true) return EXIT.done
   // the receipt of any other job can be had from its coordinator later
   const receipt = isLocal ? `${out}.receipt.json` : undefined
-  if (receipt !== undefined) await saveReceipt(client, job.id, receipt, leaving.signal)
+  // it has the parameters and the names of the files, and lies outside of a folder that may be closed to others
+  if (receipt !== undefined)
+    await saveReceipt(client, job.id, receipt, leaving.signal, (await stat(resolve(out))).mode & 0o666)
   if (output === 'json') printReport(job, out)
   else {
     print(`done: ${counted(files.length, 'file')} in ${out}, ${costText(job)}`)

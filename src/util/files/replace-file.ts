@@ -52,12 +52,12 @@ export async function addFile(path: string, data: string | Uint8Array): Promise<
 }
 
 /** Writes data as it comes to a file, which has its name only once it is whole, or into a named pipe of this user. */
-async function saveStream(path: string, data: AsyncIterable<Uint8Array>): Promise<void> {
+async function saveStream(path: string, data: AsyncIterable<Uint8Array>, mostMode: number): Promise<void> {
   const there = await lstat(path).catch(() => undefined)
   if (there?.isFIFO() === true && there.uid === process.getuid?.()) return await fillPipe(path, data)
   const part = `${path}.part`
   try {
-    await pipeline(data, (await openNew(part, modeAfter(there))).createWriteStream())
+    await pipeline(data, (await openNew(part, modeAfter(there) & mostMode)).createWriteStream())
     await rename(part, path)
   } catch (error) {
     await rm(part, { force: true })
@@ -80,15 +80,20 @@ const DEVICE = /^\/dev\/(pts\/)?[^/]+$/
  * As `saveStream`, for a file that a user named. It takes the place of a link, which may be another user's or a
  * stranger's.
  * @param read called once the file is open: an answer that is not read would keep the command from ending
+ * @param mostMode the file gets no permissions but these
  * @throws NS_E_PATH_UNSAFE where another user has led the way to it elsewhere, or NS_E_OUTPUT_UNWRITABLE
  */
-export async function saveNamed(path: string, read: () => Promise<AsyncIterable<Uint8Array>>): Promise<void> {
+export async function saveNamed(
+  path: string,
+  read: () => Promise<AsyncIterable<Uint8Array>>,
+  mostMode = 0o666
+): Promise<void> {
   const data = (async function* () {
     yield* await read()
   })()
   try {
     if (OF_SHELL.test(path) || DEVICE.test(resolve(path))) await pipeline(data, createWriteStream(resolve(path)))
-    else await withHeldFolder(path, async held => await saveStream(held, data))
+    else await withHeldFolder(path, async held => await saveStream(held, data, mostMode))
   } catch (cause) {
     const { path: file, syscall } = cause as NodeJS.ErrnoException
     // the source of the data may have failed
