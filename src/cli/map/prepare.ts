@@ -94,6 +94,9 @@ export async function prepareMap(words: MapWords, options: MapCommand, cwd: stri
     const files = [...filesIn(args.values), ...beside]
     commands.push({ args, command: { seq: args.seq, words: fill(template, args), files: distinct(files) } })
   }
+  // an input, which others may have named, would take the place of a script from another folder
+  const basePaths = new Set(base.map(({ path }) => path))
+  distinct([...base, ...commands.flatMap(({ command }) => command.files.filter(({ path }) => basePaths.has(path)))])
   return {
     template,
     commands,

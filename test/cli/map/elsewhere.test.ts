@@ -39,3 +39,12 @@ it('files of the current folder keep their names, and so does one whose name the
   expect(await pathsOf(['work/a.py', 'work/a.txt'], ['*.py'], '{.}.txt')).toEqual(['a.py', 'a.py', 'a.txt'])
   expect(await pathsOf(['a/rules.txt'], [':::', 'a'], '../{}/rules.txt')).toEqual(['a', 'rules.txt'])
 })
+
+it('no input takes the place of a --basefile from another folder', async () => {
+  const dir = await folder({ 'helper.py': 'mine', 'inbox/helper.py': 'theirs' })
+  const words = { all: [], inputs: ['*'], command: ['python3', '-m', 'helper', '{}'] }
+  const withBase = async (name: string) =>
+    await prepareMap(words, { basefile: [name], output: 'table', retries: 1 }, join(dir, 'inbox'))
+  await expect(withBase('../helper.py')).rejects.toThrow('would find both as helper.py')
+  expect((await withBase('helper.py')).commands).toHaveLength(1)
+})
