@@ -223,3 +223,26 @@ it('the coordinator gives a check that a stranger holds back in its class, where
   takeInTurns(net, record, 2, 500)
   expect(record.state).toBe('COMPLETED')
 })
+
+it('strangers whose copies of a check overlap do not keep a chunk in a class whose honest hosts have all voted', () => {
+  const net = new SimulatedNetwork(15, { numericClass: 'a', unchecked: true, trusted: ['w9'] })
+  const config = { replicas: undefined, estimate: 1, taskTimeout: 20 }
+  const record = simulatedJob(ID, config, 50_000_000_000n, { determinism: 'class' })
+  for (const [place, numericClass] of [...'aaaaabbccd'].entries())
+    net.addWorker(`w${place}`, { taskMs: 7000, slots: 1, network: `w${place}`, numericClass })
+  const hiders = [500, 500, 25_000].map(taskMs => ({ taskMs, hides: true }))
+  const addKeys = (key: number): void => {
+    for (const [host, ways] of [{ taskMs: 500, withholds: true }, ...hiders].entries())
+      net.addWorker(`x${host}-${key}`, { ...RARE, slots: 1, network: `x${host}`, numericClass: 'b', ...ways })
+  }
+  addKeys(0)
+  proveAll(net, record)
+  net.quiet(500)
+  net.submit(record, 10)
+  for (let key = 1; key < 16 && !jobEnded(record.state); key++) {
+    net.run(28_000)
+    addKeys(key)
+    net.run(2000)
+  }
+  expect(record.state).toBe('COMPLETED')
+})

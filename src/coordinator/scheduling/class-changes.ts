@@ -135,7 +135,9 @@ function resultsOf(chunk: Chunk): readonly Attempt[] {
 
 function lacksResult(chunk: Chunk): boolean {
   const open = openAttempts(chunk)
-  return open.length > 0 && resultsOf(chunk).length < chunk.quorum && !open.some(({ trusted }) => trusted)
+  if (open.length === 0 || open.some(({ trusted }) => trusted)) return false
+  // the quorum does not grow while a copy runs, and strangers can see to it that one always does
+  return resultsOf(chunk).length < Math.max(chunk.quorum, open.length)
 }
 
 /** Audits and disputes that are cut short would be left to accomplices, which answer at once. */
