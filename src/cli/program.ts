@@ -1,6 +1,6 @@
 import { lstat, readdir } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
-import { errorView, NightshiftError } from '../model/errors.ts'
+import { errorMessage, errorView, NightshiftError } from '../model/errors.ts'
 import { claimOwnFolders, enterCurrentFolder } from '../util/files/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { Run } from './options.ts'
@@ -80,8 +80,9 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
     return exitCode
   } catch (error) {
     if (!(error instanceof CommanderError)) {
-      if (wantsJson(argv)) printJson({ error: errorView(error) })
-      return printError(error)
+      const told = withFullDisk(error)
+      if (wantsJson(argv)) printJson({ error: errorView(told) })
+      return printError(told)
     }
     if (error.exitCode === 0) return EXIT.done
     // commander has printed the error already
@@ -89,6 +90,16 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
       printJson({ error: errorView(new NightshiftError('NS_E_USAGE', error.message.replace(/^error: /, ''))) })
     return EXIT.usage
   }
+}
+
+/** Any write of any command can meet a full disk, which is no defect of the program. */
+function withFullDisk(cause: unknown): unknown {
+  const { code = '' } = (cause ?? {}) as NodeJS.ErrnoException
+  if (!['ENOSPC', 'EDQUOT', 'EFBIG'].includes(code)) return cause
+  return new NightshiftError('NS_E_DISK', `a file could not be written: ${errorMessage(cause)}`, {
+    remedy: 'free some space, and call the command again',
+    cause
+  })
 }
 
 /**

@@ -1,5 +1,5 @@
 import { createCipheriv, createHmac, randomBytes } from 'node:crypto'
-import { open, stat } from 'node:fs/promises'
+import { open, rm, stat } from 'node:fs/promises'
 import type { MessageStream } from '@libp2p/interface'
 import { byteStream } from '@libp2p/utils'
 import { NightshiftError } from '../model/errors.ts'
@@ -101,6 +101,10 @@ export async function createNetworkKey(file: string): Promise<void> {
   try {
     await handle.writeFile(keyText(randomBytes(32)))
     await handle.sync()
+  } catch (error) {
+    // half a key would be in the way of the next try
+    await rm(file, { force: true })
+    throw error
   } finally {
     await handle.close()
   }

@@ -47,6 +47,13 @@ describe('the command', () => {
     return await folder.run(args, input)
   }
 
+  it('says that the disk is full, and leaves no half of a key in the way of the next try', async () => {
+    expect((await folder.runWithLittleRoom(['app', 'new', 'no-room'], 'said', 0)).stderr).toContain('NS_E_DISK')
+    const words = ['key', 'network', '--out', 'full.key']
+    expect((await folder.runWithLittleRoom(words, 'said', 0)).code).toBe(1)
+    expect((await nightshift(words)).code).toBe(0)
+  })
+
   // without FULL, the commands of the README do the same
   it.runIf(FULL)('makes an app that runs unchanged, alone and in a throw-away cluster', async () => {
     const tested = await nightshift(['app', 'test', 'hello', '--input', 'numbers.txt'])

@@ -55,9 +55,9 @@ export class CommandFolder {
     return spawn(process.execPath, [MAIN, ...args], { cwd: this.dir, env: this.#env, stdio: ['pipe', 'pipe', 'pipe'] })
   }
 
-  /** Runs it with its output in this file, as on a disk that takes only 16 KiB of each file. */
-  async runWithLittleRoom(args: readonly string[], out: string): Promise<Ended> {
-    const words = ['-c', 'ulimit -f 16; exec "$@" >"$0"', out, process.execPath, MAIN, ...args]
+  /** Runs it with its output in this file, as on a disk that takes only so much of each file. */
+  async runWithLittleRoom(args: readonly string[], out: string, roomKiB = 16): Promise<Ended> {
+    const words = ['-c', `ulimit -f ${roomKiB}; exec "$@" >"$0"`, out, process.execPath, MAIN, ...args]
     return await endOf(spawn('bash', words, { cwd: this.dir, env: this.#env }))
   }
 

@@ -1,8 +1,8 @@
 import { hash } from 'node:crypto'
-import { once } from 'node:events'
 import { lstat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
+import { pipeline } from 'node:stream/promises'
 import { findCoordinator } from '../../api/client/connect.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import type { ChunkView } from '../../coordinator/access/chunks.ts'
@@ -160,7 +160,7 @@ async function isOtherFile(file: string): Promise<boolean> {
 async function saveLogs(client: Nightshift, path: string, target: string): Promise<void> {
   await folderBelow(dirname(target), '.')
   const file = (await withHeldFolder(target, openNew)).createWriteStream()
-  for await (const line of client.textLines(path)) if (!file.write(`${line}\n`)) await once(file, 'drain')
-  file.end()
-  await once(file, 'finish')
+  await pipeline(async function* () {
+    for await (const line of client.textLines(path)) yield `${line}\n`
+  }, file)
 }
