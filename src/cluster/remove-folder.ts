@@ -57,7 +57,7 @@ async function removeContainers(dir: string): Promise<string | undefined> {
   if (socket === undefined || !names.some(name => existsSync(join(dir, name, 'containers')))) return undefined
   const within = deadline(ENGINE_MS)
   try {
-    await abortable(removeLeftovers(await connectEngine(socket, within), ''), within)
+    await abortable(removeLeftovers(await connectEngine(socket, within), '', within), within)
     return undefined
   } catch (error) {
     return errorMessage(error)

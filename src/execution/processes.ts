@@ -17,12 +17,29 @@ export function isAlive(mark: string): boolean {
   return seen?.mark === mark && seen.state !== 'Z'
 }
 
-function look(pid: number): { readonly mark: string; readonly state: string } | undefined {
+/** Whether any thread of the process with this mark is left. Without its first one it looks as if it had ended. */
+export function hasThreads(mark: string): boolean {
+  const seen = look(Number.parseInt(mark))
+  return seen?.mark === mark && (seen.state !== 'Z' || seen.threads > 1)
+}
+
+/** The mark of a process of this group. An id that was told a while ago may be that of another program by now. */
+export function markInGroup(pid: number, group: number | undefined): string | undefined {
+  const seen = look(pid)
+  return seen?.group === group ? seen?.mark : undefined
+}
+
+function look(pid: number): Readonly<{ mark: string; state: string; group: number; threads: number }> | undefined {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-    // Field 3 is the state, and field 22 the start time. The name before them, in parentheses, may contain spaces.
+    // Field 3 is the state, 5 the group, 20 the threads, 22 the start time. The name before them may contain spaces.
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return { mark: `${pid}-${fields[19] ?? '0'}`, state: fields[0] ?? '' }
+    return {
+      mark: `${pid}-${fields[19] ?? '0'}`,
+      state: fields[0] ?? '',
+      group: Number(fields[2]),
+      threads: Number(fields[17])
+    }
   } catch {
     return undefined
   }

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { LABEL, removeContainer } from '../../src/execution/containers/engine.ts'
 import * as processes from '../../src/execution/processes.ts'
+import { deadline } from '../../src/util/deadline.ts'
 import { folder } from '../support/folder.ts'
 import { SLOW } from '../support/full.ts'
 import { HAS_ENGINE, openRig, SOCKET, WHY_NOT } from './support/engine.ts'
@@ -74,7 +75,7 @@ describe.runIf(canRun)('a container without the first thread of its first proces
 
   it('ends when it is removed as a leftover', async ({ skip }) => {
     const { engine, id, isThere } = await start(skip)
-    await removeContainer(engine, id)
+    await removeContainer(engine, id, deadline(60_000))
     expect(isThere()).toBe(false)
   })
 

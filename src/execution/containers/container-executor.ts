@@ -12,7 +12,7 @@ import { RunningTasks } from '../running-tasks.ts'
 import { Slots } from '../../util/waiting-line.ts'
 import { inputBytes } from '../task-layout.ts'
 import { DirectContainers } from './direct-containers.ts'
-import { abortable, engineIsGone, failureOf, findSocket, killFirstProcess, LABEL, statusOf } from './engine.ts'
+import { abortable, engineIsGone, failureOf, findSocket, firstProcessOf, LABEL, statusOf } from './engine.ts'
 import { exposureToContainers, NOT_OPENED, OUT_OF_REACH } from './exposure.ts'
 import { type GpuDevice, GpuPool } from './gpu-pool.ts'
 import { KernelWatch } from './kernel-watch.ts'
@@ -293,7 +293,7 @@ export class ContainerExecutor implements Executor {
       })
     const image = await importEmptyImage(workspace.engine, this.#mark)
     const beforeStart: TaskHost['beforeStart'] = async container => {
-      this.#canEndAll = name === 'docker' || (await killFirstProcess(container, 0))
+      this.#canEndAll = name === 'docker' || (await firstProcessOf(container)) !== undefined
     }
     const run = async (task: Task, io: TaskIo): Promise<TaskOutcome> =>
       await runInContainer({ ...this.#host(workspace), beforeStart }, task, io, image, SELF_TEST_CONTAINER)

@@ -32,7 +32,7 @@ const VOLUME_MIB = 16
 const MAX_VOLUMES = 16
 
 /**
- * Docker forgets a container so long after its runtime has said that there is nothing to kill, see `killFirstProcess`.
+ * Docker forgets a container so long after its runtime has said that there is nothing to kill, see `killProcesses`.
  * The usual ten seconds are over before it kills the first process by itself.
  */
 const GIVE_UP_SECONDS = 60

@@ -14,7 +14,7 @@ import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { nanoCpus } from './container-spec.ts'
-import { abortable, engineGone, type EngineInfo, engineIsGone, killFirstProcess, statusOf } from './engine.ts'
+import { abortable, engineGone, type EngineInfo, engineIsGone, killProcesses, statusOf } from './engine.ts'
 import type { Full, ResultArea } from '../result-area.ts'
 import type { SocketLimits } from './socket-limits.ts'
 import type { UsageReader } from './usage.ts'
@@ -228,7 +228,7 @@ class RunningContainer implements Watched {
   async #hasEnded(): Promise<boolean> {
     if (existsSync(`/proc/${this.#firstProcess ?? 0}/ns/net`)) return false
     // it looks the same where only its first thread has ended
-    await killFirstProcess(this.#container)
+    await killProcesses(this.#container)
     return await this.#endsWithin(END_KNOWN_MS)
   }
 
@@ -265,7 +265,7 @@ class RunningContainer implements Watched {
 
   /** The wait for its end tells what goes wrong. */
   async kill(): Promise<void> {
-    await Promise.allSettled([killFirstProcess(this.#container), this.#container.kill({ signal: 'SIGKILL' })])
+    await Promise.allSettled([killProcesses(this.#container), this.#container.kill({ signal: 'SIGKILL' })])
   }
 
   async #fullness(): Promise<Full | undefined> {

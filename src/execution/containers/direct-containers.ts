@@ -88,6 +88,8 @@ export class DirectContainers {
     await mkdir(scratchDir, { recursive: true, mode: 0o700 })
     const shared = await openSharedFolder(scratchDir)
     try {
+      // first, as it ends the apps of a killed node, whose folders are removed next
+      const groups = await ControlGroups.open()
       const areas = await openScratch(shared.path, OWNER, isRoot ? OWNER.gid : undefined)
       const store = await FolderImageStore.open(join(shared.path, IMAGES_FOLDER))
       return new DirectContainers(options, {
@@ -95,7 +97,7 @@ export class DirectContainers {
         store,
         areas,
         images: await TaskImages.open({ store, rules, names: imageNames, dir: shared.path, log }),
-        groups: await ControlGroups.open()
+        groups
       })
     } catch (error) {
       await shared.close()

@@ -8,7 +8,8 @@ import Docker from 'dockerode'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { cancelledFailure, diskFull, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
-import { isAlive, processFile, signalProcess } from '../processes.ts'
+import { endAllProcesses } from '../first-process.ts'
+import { hasThreads, isAlive, processFile, processMark, signalProcess } from '../processes.ts'
 
 /** Properties of an engine that change how containers are created. */
 export interface EngineInfo {
@@ -207,12 +208,16 @@ export const LABEL = {
  * Removes containers that a killed node left: all of this node, which must run none now, and those of any node whose
  * process is gone. Returns the ids of their tasks.
  */
-export async function removeLeftovers(engine: ContainerEngine, node: string): Promise<readonly string[]> {
+export async function removeLeftovers(
+  engine: ContainerEngine,
+  node: string,
+  signal: AbortSignal
+): Promise<readonly string[]> {
   const found = await engine.api.listContainers({ all: true, filters: { label: [LABEL.node] } })
   const removed: string[] = []
   for (const { Id, Labels } of found) {
     if (Labels[LABEL.node] !== node && isAlive(Labels[LABEL.process] ?? '')) continue
-    await removeContainer(engine, Id)
+    await removeContainer(engine, Id, signal)
     removed.push(Labels[LABEL.task] ?? Id.slice(0, 12))
   }
   return removed
@@ -229,29 +234,54 @@ export async function createContainer(
   return await engine.api.createContainer({ _query: {}, _body: spec } as Docker.ContainerCreateOptions)
 }
 
-/**
- * Kills the first process of a container, and with it all others. An app can end only the first thread of that process.
- * Runtimes then take the container for ended and kill nothing, so it would run on for good.
- * @param signal 0 only asks whether it could
- * @returns false where it has ended, or is out of this node's reach
- */
-export async function killFirstProcess(
-  container: Docker.Container,
-  signal: 'SIGKILL' | 0 = 'SIGKILL'
-): Promise<boolean> {
+/** The mark of the first process of a container; undefined where that has ended, or is out of this node's reach. */
+export async function firstProcessOf(container: Docker.Container): Promise<string | undefined> {
   const pid = (await container.inspect().catch(() => undefined))?.State.Pid ?? 0
   const [, parent = 0] = /\nPPid:\t(\d+)/.exec((await processFile(pid, 'status')) ?? '') ?? []
   // an engine in a virtual machine has other processes than this node
-  return (await processFile(parent, 'cmdline'))?.includes(container.id) === true && signalProcess(pid, signal)
+  const isHere = (await processFile(parent, 'cmdline'))?.includes(container.id) === true
+  return isHere && signalProcess(pid, 0) ? processMark(pid) : undefined
+}
+
+/** A container that is paused does not end, however often it is killed. */
+const KILLING_MS = 30_000
+
+/**
+ * Kills the processes of a container. Runtimes kill only the first one, and not even that once an app has ended its
+ * first thread: they take the container for ended then, so it would run on for good.
+ */
+export async function killProcesses(container: Docker.Container): Promise<void> {
+  const first = await firstProcessOf(container)
+  if (first !== undefined) await endAllProcesses(first, deadline(KILLING_MS)).catch(() => undefined)
 }
 
 /** Podman fails to remove a container that is just ending. A paused one may not end before it is removed. */
 const ENDING_MS = 1000
 
-/** Removes a container with its volumes. A container that is gone already is no error. */
-export async function removeContainer(engine: ContainerEngine, id: string): Promise<void> {
+/**
+ * Removes a container with its volumes, and resolves once nothing of it runs. One that is gone already is no error.
+ * @param signal ends the wait: an app can have the kernel take minutes to close its files
+ */
+export async function removeContainer(engine: ContainerEngine, id: string, signal: AbortSignal): Promise<void> {
   const container = engine.api.getContainer(id)
-  if (await killFirstProcess(container)) await abortable(container.wait(), deadline(ENDING_MS)).catch(() => undefined)
+  const first = await firstProcessOf(container)
+  const over = new AbortController()
+  const ended = first === undefined ? undefined : endAllProcesses(first, over.signal).catch(() => undefined)
+  try {
+    if (ended !== undefined) await abortable(container.wait(), deadline(ENDING_MS)).catch(() => undefined)
+    await removeFromEngine(container).catch(async () => {
+      // an engine does not wait for a slow end
+      await abortable(Promise.allSettled([container.wait()]), signal)
+      await removeFromEngine(container)
+    })
+    // Podman forgets one that has not ended, which could still put links into the folders that are removed next
+    if (first !== undefined && hasThreads(first)) await abortable(Promise.resolve(ended), signal)
+  } finally {
+    over.abort()
+  }
+}
+
+async function removeFromEngine(container: Docker.Container): Promise<void> {
   try {
     await container.remove({ force: true, v: true })
   } catch (error) {
@@ -271,14 +301,22 @@ const ask = (method, path, then = () => {}) => {
       answer.on('data', part => (text += part)).on('end', () => then(text)))
     .end()
 }
-const read = (pid, file) => require('node:fs').readFileSync('/proc/' + pid + '/' + file, 'utf8')
+const fs = require('node:fs')
+const read = (pid, file) => fs.readFileSync('/proc/' + pid + '/' + file, 'utf8')
+const kill = pid => {
+  try {
+    process.kill(pid, 'SIGKILL')
+    for (const thread of fs.readdirSync('/proc/' + pid + '/task'))
+      for (const child of read(pid, 'task/' + thread + '/children').match(/[0-9]+/g) ?? []) kill(Number(child))
+  } catch {}
+}
 ask('GET', '/containers/json?all=1&filters=' + encodeURIComponent(filters), text => {
   for (const { Id } of JSON.parse(text))
     ask('GET', '/containers/' + Id + '/json', text => {
       try {
         const { Pid } = JSON.parse(text).State
         const [, parent] = /\\nPPid:.([0-9]+)/.exec(read(Pid, 'status'))
-        if (read(parent, 'cmdline').includes(Id)) process.kill(Pid, 'SIGKILL')
+        if (read(parent, 'cmdline').includes(Id)) kill(Pid)
       } catch {}
       setTimeout(ask, ${ENDING_MS}, 'DELETE', '/containers/' + Id + '?force=1&v=1')
     })

@@ -17,7 +17,7 @@ export const NOT_OPENED: Exposure = {
     '(after "up" or "join": "nightshift service install ROLE --containers-of-others")'
 }
 
-/** Docker ends any container after a while. Under Podman the node has to, see `killFirstProcess`. */
+/** Docker ends any container after a while. Under Podman the node has to, see `killProcesses`. */
 export const OUT_OF_REACH: Exposure = {
   text: "the node cannot end the processes of Podman's containers here, so one could run on after its task",
   remedy: 'use Docker, or run the node on the Linux of Podman itself, outside of a container'

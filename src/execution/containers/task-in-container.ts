@@ -9,7 +9,7 @@ import { taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'
 import type { ReadyImage } from './image-store.ts'
-import { abortable, createContainer, failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
+import { createContainer, failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
 import type { GpuDevice, GpuPool } from './gpu-pool.ts'
 import type { KernelWatch } from './kernel-watch.ts'
@@ -225,13 +225,7 @@ class ContainerRun {
   async #remove(id: string): Promise<void> {
     const { workspace, closing, log } = this.#input.host
     try {
-      await removeContainer(workspace.engine, id).catch(async () => {
-        // an app can have the kernel take minutes to close its files, and an engine does not wait so long
-        const container = workspace.engine.api.getContainer(id)
-        // Podman has forgotten it by now
-        await abortable(Promise.allSettled([container.wait()]), closing)
-        await removeContainer(workspace.engine, id)
-      })
+      await removeContainer(workspace.engine, id, closing)
     } catch (error) {
       this.mayLiveOn = true
       log(`The container ${id.slice(0, 12)} could not be removed yet: ${errorMessage(error)}`)

@@ -93,7 +93,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
       { remedy: 'use an engine without userns-remap, or a rootless one' }
     )
   }
-  const removed = await removeLeftovers(engine, options.node)
+  const removed = await removeLeftovers(engine, options.node, signal)
   for (const task of removed) log(`Removed the container of ${task}, left by a node that was killed`)
   await removeLeftSelfTests(engine)
   const { user, owner } = userOf(engine)

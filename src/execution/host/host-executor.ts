@@ -46,6 +46,8 @@ export async function createHostExecutor(options: HostExecutorOptions): Promise<
   const root = options.scratchDir ?? join(cacheFolder(), 'host')
   const dir = join(root, `${mark}.${++opened}.${HOST_TAG}`)
   await mkdir(root, { recursive: true, mode: 0o700 })
+  // first, as it ends the apps of a killed node, whose folders are removed next
+  const groups = await ControlGroups.open()
   for (const name of await readdir(root)) {
     const [owner = '', , machine] = name.split('.')
     if (machine !== HOST_TAG || isAlive(owner)) continue
@@ -56,7 +58,7 @@ export async function createHostExecutor(options: HostExecutorOptions): Promise<
   }
   for (const name of ['inputs', 'results', 'tmp']) await mkdir(join(dir, name), { recursive: true, mode: 0o700 })
   await writeOwnSettings(join(dir, 'settings'))
-  return new MachineExecutor(options, dir, await ControlGroups.open())
+  return new MachineExecutor(options, dir, groups)
 }
 
 /** executors of this process so far */

@@ -6,8 +6,9 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { addOrphans } from '../../hardware/usage.ts'
 import type { Limits, LogStream, RunGate, TaskIo, Variables } from '../../model/task.ts'
 import { areaFull, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
+import { endAllProcesses } from '../first-process.ts'
 import type { LogCapture } from '../log-capture.ts'
-import { GIVE_WAY, isAlive, LOCKED_KIB, processMark, stepBack } from '../processes.ts'
+import { GIVE_WAY, LOCKED_KIB, markInGroup, stepBack } from '../processes.ts'
 import type { ResultArea } from '../result-area.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { endSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
@@ -122,28 +123,30 @@ async function runIn(
     // only the process group holds a program's processes together where there are no namespaces, or not yet
     detached: true
   })
-  const ended = endOf(child, logs)
+  const program = new RunningProgram(child.pid, group, bounds)
+  const ended = endOf(child, logs, first => (program.first ??= first))
   const [, , , , filterPipe, insidePipe] = child.stdio as readonly unknown[]
   feed(filterPipe, command.filter)
   feed(insidePipe, inside)
   stepBack(child.pid, niceness)
-  const program = new RunningProgram(child.pid, group, bounds)
   const watch = new RunWatch(bounds, program)
   // what it left running would keep its output open
   child.once('exit', () => {
     if (!command.inNamespaces) return endSandbox(child.pid)
-    // a sandbox that was made ends with bubblewrap, and its last words are still on their way
+    void program.endInside()
+    // its last words are still on their way
     const drained = Promise.race([ended, delay(LAST_OUTPUT_MS, undefined, { ref: false })])
     void drained.then(() => endSandbox(child.pid))
   })
   try {
-    const { code, signal, status, first, failure } = await ended
+    const { code, signal, status, failure } = await ended
     if (failure !== undefined) throw failure
     const wallMs = watch.ranMs
+    // The watch goes on meanwhile, as a program that it has just paused would never end.
+    await program.endInside()
     watch.end()
-    if (first !== undefined) await gone(first)
     const { cpuMs, peakBytes, oomKilled } = await program.used()
-    // see `gone`
+    // bubblewrap does not wait for the first process inside
     if (command.inNamespaces) addOrphans(cpuMs)
     // bubblewrap tells no exit code where a signal of the app to its group has ended it too
     const isTold = !command.inNamespaces || status.includes('"exit-code"')
@@ -162,18 +165,6 @@ async function runIn(
   }
 }
 
-/** A sandbox that needs longer than this to end stays in the way of its task's folders, milliseconds. */
-const MAX_END_MS = 30_000
-
-/**
- * Resolves once nothing of a sandbox runs. Its first process is the last to end, and bubblewrap does not wait for it:
- * what the app left running could still put links to files of this machine among its results.
- */
-async function gone(first: string): Promise<void> {
-  for (const started = performance.now(); isAlive(first); await delay(1))
-    if (performance.now() - started > MAX_END_MS) throw new Error('the processes of the app do not end')
-}
-
 /** Arguments that set an environment, as bubblewrap reads them. */
 function settingArgs(env: Variables): Buffer {
   const args = Object.entries(env).flatMap(([name, value]) => ['--setenv', name, value])
@@ -189,16 +180,14 @@ interface ChildEnd {
   readonly signal: NodeJS.Signals | null
   /** what bubblewrap said of the program */
   readonly status: string
-  /** mark of the first process in its namespaces */
-  readonly first?: string | undefined
   readonly failure?: Error
 }
 
-async function endOf(child: ChildProcess, logs: LogCapture): Promise<ChildEnd> {
+/** @param onFirst gets the mark of the first process in its namespaces, once bubblewrap has named that */
+async function endOf(child: ChildProcess, logs: LogCapture, onFirst: (mark?: string) => void): Promise<ChildEnd> {
   // without free descriptors there are no pipes; `error` follows
   const [, stdout, stderr, statusPipe] = (child.stdio as ChildProcess['stdio'] | undefined) ?? []
   let status = ''
-  let first: string | undefined
   const read = (name: LogStream, stream: Readable | null | undefined): void => {
     stream?.on('data', (bytes: Buffer) => {
       logs.add(name, bytes)
@@ -209,13 +198,13 @@ async function endOf(child: ChildProcess, logs: LogCapture): Promise<ChildEnd> {
   read('stderr', stderr)
   ;(statusPipe as Readable | undefined)?.setEncoding('utf8').on('data', (text: string) => {
     status = (status + text).slice(-4096)
-    first ??= processMark(Number(/"child-pid": (\d+)/.exec(status)?.[1]))
+    onFirst(markInGroup(Number(/"child-pid": (\d+)/.exec(status)?.[1]), child.pid))
   })
   return await new Promise(resolve => {
     child.once('error', failure => {
       if (child.pid === undefined) resolve({ code: null, signal: null, status, failure })
     })
-    child.once('close', (code, signal) => resolve({ code, signal, status, first }))
+    child.once('close', (code, signal) => resolve({ code, signal, status }))
   })
 }
 
@@ -239,6 +228,9 @@ class RunningProgram implements Watched {
   #pausedAtMs: number | undefined
   /** unset at first: less may be lent by now than when its group was made */
   #cores: number | undefined
+  #ending: Promise<void> | undefined
+  /** mark of the first process in its namespaces */
+  first: string | undefined
   cpuMs = 0
 
   constructor(root: number | undefined, group: ControlGroup | undefined, bounds: ProgramBounds) {
@@ -296,6 +288,15 @@ class RunningProgram implements Watched {
 
   kill(): void {
     endSandbox(this.#root)
+    void this.endInside()
+  }
+
+  /**
+   * Resolves once nothing runs in its namespaces, however long that takes. What is left could swap a folder of its
+   * results for a link, and have files of this machine collected or removed.
+   */
+  async endInside(): Promise<void> {
+    if (this.first !== undefined) await (this.#ending ??= endAllProcesses(this.first))
   }
 
   /** What the program used, once it has ended. */
