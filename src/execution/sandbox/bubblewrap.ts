@@ -40,8 +40,13 @@ export const PROC_ARGS: readonly string[] = [
   ...['/proc/1/fd', '/proc/1/task/1/fd'].flatMap(path => ['--tmpfs', path, '--remount-ro', path])
 ]
 
-/** Mounts the file of its first word read-only, and becomes that. Where it cannot, nothing runs. */
-const CALL_READ_ONLY = 'PATH=$PATH:/usr/bin:/bin mount -n -o bind,ro,nosuid,nodev "$0" "$0" && exec "$0" "$@"'
+/**
+ * Mounts the file of its first word read-only, and becomes that. Where it cannot, nothing runs. The `mount` of BusyBox
+ * leaves a new one writable without a word, and needs a second call.
+ */
+const CALL_READ_ONLY = `
+close() { PATH=$PATH:/usr/bin:/bin mount -n -o "$1",ro,nosuid,nodev "$0" "$0"; }
+close bind && { [ ! -w "$0" ] || close remount,bind; } && exec "$0" "$@"`
 
 /**
  * The words that call bubblewrap for a program. That reaches bubblewrap's file by `/proc`, and outlives it by a moment.
