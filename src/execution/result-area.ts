@@ -74,7 +74,8 @@ export class ResultAreas {
   /** Removes the area of a task that has ended. */
   async release({ path }: ResultArea): Promise<void> {
     this.#taken.delete(path)
-    await removeFolder(path)
+    // an engine may take a container for ended that runs on, and not all are in reach of the node
+    await removeFolder(path, { mayChange: true })
   }
 }
 

@@ -43,11 +43,13 @@ open(b'\\xff', 'wb').write(bytes(3_000_000))`
     expect(areas.bytes / MIB).toBeCloseTo(1 / 2, 1)
   })
 
-  test('tells an app nothing of a folder of the machine, to which it turns its own into links', async () => {
+  /** An area whose app turns its folders into links to one of the machine, and back, all the time. */
+  async function swapped() {
     const secret = scratch()
     mkdirSync(join(secret, 'inner'))
     for (const name of ['file', 'inner/file']) writeFileSync(join(secret, name), Buffer.alloc(2 * MIB))
-    const area = await new ResultAreas(scratch(), OWNER).acquire(SIZE)
+    const areas = new ResultAreas(scratch(), OWNER)
+    const area = await areas.acquire(SIZE)
     const swaps = `
 import ctypes, os
 for n in range(20):
@@ -65,7 +67,18 @@ while True:
       await ended
     })
     await once(app.stdout, 'data')
+    return { secret, areas, area }
+  }
+
+  test('tells an app nothing of a folder of the machine, to which it turns its own into links', async () => {
+    const { area } = await swapped()
     for (let look = 0; look < 8; look++) expect(await area.fullness()).toBeUndefined()
+  })
+
+  test('takes no file of the machine with it when it goes, also where its app runs on', async () => {
+    const { secret, areas, area } = await swapped()
+    await Promise.allSettled([areas.release(area)])
+    expect(readdirSync(secret, { recursive: true })).toHaveLength(3)
   })
 
   test('keeps its node from nothing else when it goes, however many files it has', async () => {

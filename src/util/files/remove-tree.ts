@@ -10,25 +10,29 @@ const REMOVE_MS = 300_000
 /** With more files than this a process that removes them costs less than what they keep this one busy. */
 const FEW = 512
 
-/** Removes a folder whose names and number of files strangers choose. Nothing may change it meanwhile. */
-export async function removeFolder(path: string): Promise<void> {
+/**
+ * Removes a folder whose names and number of files strangers choose.
+ * @param mayChange false only where nothing can swap a folder in it for a link meanwhile
+ */
+export async function removeFolder(path: string, { mayChange = false } = {}): Promise<void> {
   // Node's `rm` looks at all files at once: with a hundred thousand of them it does nothing else for seconds
   const isGone = await rmdir(path).then(
     () => true,
     // a link gives another error, and is not followed
     async ({ code }: NodeJS.ErrnoException) =>
-      code === 'ENOENT' || (code === 'ENOTEMPTY' && (await removeFew(path).catch(() => false)))
+      code === 'ENOENT' || (code === 'ENOTEMPTY' && (await removeFew(path, mayChange).catch(() => false)))
   )
   if (!isGone) await removeTree(path)
 }
 
-/** @returns false where it has too many, and leaves them */
-async function removeFew(root: string): Promise<boolean> {
+/** @returns false where it has too many, or a folder that may become a link, and leaves them */
+async function removeFew(root: string, mayChange: boolean): Promise<boolean> {
   const [folders, files]: [string[], string[]] = [[root], []]
   for (const folder of folders) {
     for await (const entry of await opendir(folder)) {
       // what is below a name that is not text cannot be counted
       if (folders.length + files.length > FEW || entry.name.includes('\uFFFD')) return false
+      if (mayChange && entry.isDirectory()) return false
       const kind = entry.isDirectory() ? folders : files
       kind.push(join(folder, entry.name))
     }
@@ -52,9 +56,10 @@ export async function removeTree(path: string): Promise<void> {
     // the command of a Mac does not know this option
     const oneDisk = process.platform === 'linux' ? ['--one-file-system'] : []
     const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneDisk, '--', name], options)
-    await remove().catch(async () => {
-      // an app may have closed its folders, also to a node that is not root
-      await run('chmod', ['-R', 'u+rwX', '--', name], options)
+    await remove().catch(async ({ stderr = '' }: { readonly stderr?: string }) => {
+      // Only where an app has closed its folders, which stops no root. This command can be led along a new link, so
+      // the rights that it gives are not made of those that the app chose.
+      if (/: Permission denied$/m.test(stderr)) await run('chmod', ['-R', '700', '--', name], options)
       await remove()
     })
   }
