@@ -7,9 +7,9 @@ import { deadline, Watchdog } from '../util/deadline.ts'
 import { isRelayed } from './addresses.ts'
 import { BLOB_MESSAGE_BYTES, BLOB_PROTOCOL, BLOB_STREAMS_PER_PEER, STREAM_IDLE_MS, PROGRESS_MS } from './blob-server.ts'
 import { siteAt } from './limits/connection-places.ts'
-import { type Incoming, keepToShare, READ_AHEAD, ReadAheadShares } from './limits/read-ahead.ts'
+import { type Incoming, incoming, keepToShare, ReadAheadShares } from './limits/read-ahead.ts'
 import { PeerFault } from './peer-faults.ts'
-import { framed, StreamReader, toError } from './stream-io.ts'
+import { framed, toError } from './stream-io.ts'
 
 const NOTHING = new Uint8Array(0)
 /** A piece goes to the store in parts: a peer that stops in one would keep megabytes here for each of its streams. */
@@ -277,7 +277,7 @@ class BlobStreams {
         maxOutboundStreams: BLOB_STREAMS_PER_PEER,
         runOnLimitedConnection: true
       })
-      return { stream, reader: new StreamReader(stream, READ_AHEAD.least), site: siteAt(connection), reused: false }
+      return { ...incoming(stream, siteAt(connection)), reused: false }
     } catch (error) {
       signal.throwIfAborted()
       throw unreachable(peer, toError(error).message, error)

@@ -44,7 +44,7 @@ export function unreadBytes(stream: Stream): number {
 export class StreamReader {
   highWaterMark: number
   readonly #stream: Stream
-  readonly #queue = new ByteQueue()
+  #queue = new ByteQueue()
   #paused = false
   #ended = false
   #error: Error | undefined
@@ -68,6 +68,12 @@ export class StreamReader {
   /** True when nothing more will come. */
   get ended(): boolean {
     return this.#ended && this.#queue.length === 0
+  }
+
+  /** Throws away all that is not read yet, here and in the stream. Nothing more comes then. */
+  discard(): void {
+    this.#queue = new ByteQueue()
+    void this.#stream.closeRead()
   }
 
   readonly #onMessage = (event: StreamMessageEvent): void => {

@@ -46,3 +46,32 @@ it('little of each transfer waits in memory for a busy disk when a site has many
   await Promise.all(fetches)
   expect(came).toBeLessThan(3.5 * MIB)
 })
+
+it.each([
+  ['is thrown away where it is much', 4 * MIB, false],
+  ['is stored where it is little', 200 * 1024, true]
+])('what waits for a busy disk when its sender has left %s', async (_, bytes, isStored) => {
+  const worker = await startNode()
+  const sender = await startNode({ role: 'coordinator', peers: [worker.address] })
+  await until(() => worker.ups.length === 1)
+  const ref = await sender.blobs.put(randomBytes(bytes))
+  const before = worker.transport.traffic()
+  const put: BlobStore['put'] = async (data, options) => {
+    async function* heldUp(): AsyncGenerator<Uint8Array> {
+      for await (const part of data as AsyncIterable<Uint8Array>) {
+        if (worker.downs.length === 0) {
+          await until(() => worker.transport.traffic() - before > bytes)
+          await sender.transport.close()
+          await until(() => worker.downs.length > 0)
+        }
+        yield part
+      }
+    }
+    return await worker.blobs.put(heldUp(), options)
+  }
+  const { signal } = new AbortController()
+  const fetched = worker.transport.fetch(sender.transport.self, ref, { ...worker.blobs, put }, signal)
+  if (isStored) await fetched
+  else await expect(fetched).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
+  expect(await worker.blobs.has(ref.sha256)).toBe(isStored)
+})

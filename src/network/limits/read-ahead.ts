@@ -2,10 +2,12 @@ import type { Stream } from '@libp2p/interface'
 import { LIMITS } from '../../model/limits.ts'
 import { BLOB_STREAMS_PER_PEER } from '../blob-server.ts'
 import { limitWindow } from '../muxer.ts'
-import type { StreamReader } from '../stream-io.ts'
+import { StreamReader, unreadBytes } from '../stream-io.ts'
 
 /** Of one transfer, bytes. The least is what a stream may send from its start. */
 export const READ_AHEAD = { least: 256 * 1024, most: (LIMITS.blobPiecesInFlight + 1) * LIMITS.blobPieceBytes } as const
+/** A transfer has so many times its share unread at most: its reader's part, and two windows. */
+const UNREAD_SHARES = 3
 /** One peer alone is not slowed. */
 const OF_ALL_BYTES = BLOB_STREAMS_PER_PEER * READ_AHEAD.most
 
@@ -14,6 +16,18 @@ export interface Incoming {
   readonly stream: Stream
   readonly reader: StreamReader
   readonly site: string
+}
+
+/**
+ * Begins to read a stream for content. No limit counts it once it has closed, which is up to its sender: so no more
+ * waits for the disk then than any transfer may have, or the transfer fails.
+ */
+export function incoming(stream: Stream, site: string): Incoming {
+  const reader = new StreamReader(stream, READ_AHEAD.least)
+  stream.addEventListener('close', () => {
+    if (unreadBytes(stream) > UNREAD_SHARES * READ_AHEAD.least) reader.discard()
+  })
+  return { stream, reader, site }
 }
 
 /**
@@ -51,9 +65,9 @@ export function keepToShare({ stream, reader }: Incoming): void {
 }
 
 /**
- * What the share of a transfer leaves unread at most: its reader's part, and two windows; 0 for any other stream. A
- * sender can have more, by saving up the room that it was granted while its share was larger.
+ * What the share of a transfer leaves unread at most; 0 for any other stream. A sender can have more, by saving up the
+ * room that it was granted while its share was larger.
  */
 export function bytesWithinShare(stream: Stream): number {
-  return 3 * (shareOf(stream) ?? 0)
+  return UNREAD_SHARES * (shareOf(stream) ?? 0)
 }
