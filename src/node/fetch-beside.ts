@@ -33,17 +33,19 @@ function adoptingLate(blobs: OpenBlobStore, folder: string, ref: BlobRef): Pick<
     put: async (data, options) => {
       if (data instanceof Uint8Array) return await blobs.put(data, options)
       const pieces = data[Symbol.asyncIterator]()
-      const first = await pieces.next()
-      if (first.done !== true && (await blobs.adopt(folder, ref))) {
+      try {
+        const first = await pieces.next()
+        if (first.done !== true && (await blobs.adopt(folder, ref))) return ref
+        return await blobs.put(
+          (async function* () {
+            for (let next = first; next.done !== true; next = await pieces.next()) yield next.value
+          })(),
+          options
+        )
+      } finally {
+        // else a transfer that was given up would keep its stream for good, and a peer has only a few
         await pieces.return?.()
-        return ref
       }
-      return await blobs.put(
-        (async function* () {
-          for (let next = first; next.done !== true; next = await pieces.next()) yield next.value
-        })(),
-        options
-      )
     }
   }
 }

@@ -1,0 +1,31 @@
+import { randomBytes } from 'node:crypto'
+import { expect, it } from 'vitest'
+import { BLOB_STREAMS_PER_PEER } from '../../src/network/blob-server.ts'
+import { fetchBeside } from '../../src/node/fetch-beside.ts'
+import { openBlobStore } from '../../src/storage/blob-store.ts'
+import { deadline } from '../../src/util/deadline.ts'
+import { startPair, tempDir } from '../network/support/nodes.ts'
+
+it('content still comes from a node beside this one after many transfers were given up', async () => {
+  const { a, b } = await startPair()
+  const blobs = await openBlobStore(await tempDir())
+  try {
+    let recall = new AbortController()
+    const ref = await a.blobs.put(randomBytes(2 ** 20))
+    // as on a disk without links; the task is recalled while the first part is written
+    const put = blobs.put.bind(blobs)
+    blobs.put = async (data, options) => {
+      recall.abort()
+      return await put(data, options)
+    }
+    const fetch = fetchBeside(b.transport.fetch, blobs, [{ peer: a.transport.self, dataDir: a.dataDir }])
+    for (let i = 0; i < BLOB_STREAMS_PER_PEER; i++) {
+      recall = new AbortController()
+      await expect(fetch(a.transport.self, ref, blobs, recall.signal)).rejects.toMatchObject({ code: 'NS_E_ABORTED' })
+    }
+    await fetch(a.transport.self, ref, blobs, deadline(5000))
+    expect(await blobs.has(ref.sha256)).toBe(true)
+  } finally {
+    await blobs.close()
+  }
+})
