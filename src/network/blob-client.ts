@@ -7,7 +7,7 @@ import { deadline, Watchdog } from '../util/deadline.ts'
 import { isRelayed } from './addresses.ts'
 import { BLOB_MESSAGE_BYTES, BLOB_PROTOCOL, BLOB_STREAMS_PER_PEER, STREAM_IDLE_MS, PROGRESS_MS } from './blob-server.ts'
 import { siteAt } from './limits/connection-places.ts'
-import { type Incoming, incoming, keepToShare, ReadAheadShares } from './limits/read-ahead.ts'
+import { hasSavedUp, type Incoming, incoming, keepToShare, ReadAheadShares } from './limits/read-ahead.ts'
 import { PeerFault } from './peer-faults.ts'
 import { framed, toError } from './stream-io.ts'
 
@@ -71,7 +71,6 @@ export class BlobClient {
   async *#pull(peer: string, ref: BlobRef, watchdog: Watchdog): AsyncGenerator<Uint8Array> {
     const { taken, length } = await this.#firstPiece(peer, ref, watchdog)
     let finished = false
-    this.#shares.begin(taken)
     try {
       for await (const part of pieces(taken, peer, ref, length, watchdog)) {
         keepToShare(taken)
@@ -86,17 +85,20 @@ export class BlobClient {
   }
 
   /**
-   * Asks for the first pieces and waits until one begins. An old stream may have been closed by its peer: then the next
-   * one is tried.
+   * Takes a stream with its share, asks for the first pieces and waits until one begins. An old stream may have been
+   * closed by its peer, or be of no use any more: then the next one is tried.
    */
   async #firstPiece(peer: string, ref: BlobRef, watchdog: Watchdog): Promise<{ taken: BlobStream; length: number }> {
     for (;;) {
       const taken = await this.#streams.take(peer, watchdog.signal)
+      this.#shares.begin(taken)
       try {
+        if (hasSavedUp(taken)) throw new Error('it was granted more room than is left now')
         for (let piece = 0; piece < LIMITS.blobPiecesInFlight; piece++) ask(taken, ref, piece)
         return { taken, length: await lengthOf(taken, peer, ref, 0, watchdog) }
       } catch (error) {
         const why = toError(error)
+        this.#shares.end(taken)
         this.#streams.discard(peer, taken, why)
         if (taken.reused && !(why instanceof NightshiftError) && !watchdog.signal.aborted) continue
         throw fetchError(peer, why)

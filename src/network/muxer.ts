@@ -270,6 +270,11 @@ export function limitWindow(stream: Stream, bytes: number): void {
   muxed.recvWindow = Math.min(bytes, muxed.recvWindow)
 }
 
+/** Bytes that the peer may still send without another grant. */
+export function grantedBytes(stream: Stream): number {
+  return (stream as unknown as MuxedStream).recvWindowCapacity
+}
+
 /** Shorter frames take many times their size while they are unread. */
 const CRUMB_BYTES = 32
 const MOST_CRUMBS = 16_384

@@ -1,10 +1,25 @@
 import { randomBytes } from 'node:crypto'
-import { expect, it, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import type { BlobStore } from '../../src/model/services.ts'
 import { BLOB_STREAMS_PER_PEER } from '../../src/network/blob-server.ts'
-import { startNode, type TestNode, until } from './support/nodes.ts'
+import { READ_AHEAD } from '../../src/network/limits/read-ahead.ts'
+import { startNode, startPair, type TestNode, until } from './support/nodes.ts'
 
 const MIB = 2 ** 20
+
+/** The traffic of a node once it is above so many bytes, and grows no more. */
+async function trafficAtRest({ transport }: TestNode, leastBytes: number): Promise<number> {
+  let came = 0
+  await vi.waitFor(
+    () => {
+      const before = came
+      came = transport.traffic()
+      expect(came > leastBytes && came === before).toBe(true)
+    },
+    { timeout: 10_000, interval: 200 }
+  )
+  return came
+}
 
 it('little of each transfer waits in memory for a busy disk when a site has many, and all of them end', async () => {
   const worker = await startNode()
@@ -33,15 +48,7 @@ it('little of each transfer waits in memory for a busy disk when a site has many
   await until(() => waiting === fetches.length)
 
   fetches.push(fetch(last, 8 * MIB))
-  let came = 0
-  await vi.waitFor(
-    () => {
-      const before = came
-      came = worker.transport.traffic()
-      expect(came > MIB / 2 && came === before).toBe(true)
-    },
-    { timeout: 10_000, interval: 200 }
-  )
+  const came = await trafficAtRest(worker, MIB / 2)
   disk.resolve()
   await Promise.all(fetches)
   expect(came).toBeLessThan(3.5 * MIB)
@@ -74,4 +81,30 @@ it.each([
   if (isStored) await fetched
   else await expect(fetched).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
   expect(await worker.blobs.has(ref.sha256)).toBe(isStored)
+})
+
+it('an honest sender stays within a small share although its last transfer had a large one', async () => {
+  const { a, b } = await startPair()
+  const fetch = async (put: BlobStore['put']): Promise<void> => {
+    const ref = await a.blobs.put(randomBytes(8 * MIB))
+    await b.transport.fetch(a.transport.self, ref, { ...b.blobs, put }, new AbortController().signal)
+  }
+  // a window grows only where it is used up within a few round trips
+  const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+  await fetch(b.blobs.put).finally(() => clock.mockRestore())
+  const share = vi.spyOn(READ_AHEAD as { most: number }, 'most', 'get').mockReturnValue(READ_AHEAD.least)
+  onTestFinished(() => share.mockRestore())
+
+  const before = b.transport.traffic()
+  let came = 0
+  await fetch(async (data, options) => {
+    async function* heldUp(): AsyncGenerator<Uint8Array> {
+      for await (const part of data as AsyncIterable<Uint8Array>) {
+        if (came === 0) came = (await trafficAtRest(b, before + READ_AHEAD.least)) - before
+        yield part
+      }
+    }
+    return await b.blobs.put(heldUp(), options)
+  })
+  expect(came).toBeLessThan(1.5 * MIB)
 })

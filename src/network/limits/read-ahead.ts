@@ -1,7 +1,7 @@
 import type { Stream } from '@libp2p/interface'
 import { LIMITS } from '../../model/limits.ts'
 import { BLOB_STREAMS_PER_PEER } from '../blob-server.ts'
-import { limitWindow } from '../muxer.ts'
+import { grantedBytes, limitWindow } from '../muxer.ts'
 import { StreamReader, unreadBytes } from '../stream-io.ts'
 
 /** Of one transfer, bytes. The least is what a stream may send from its start. */
@@ -70,4 +70,12 @@ export function keepToShare({ stream, reader }: Incoming): void {
  */
 export function bytesWithinShare(stream: Stream): number {
   return UNREAD_SHARES * (shareOf(stream) ?? 0)
+}
+
+/**
+ * True for a stream that has room left from calmer times, which cannot be taken back. An honest sender would use it
+ * all, and many of them would lose their connections when the disk is busy for a moment.
+ */
+export function hasSavedUp({ stream }: Incoming): boolean {
+  return grantedBytes(stream) > bytesWithinShare(stream)
 }
