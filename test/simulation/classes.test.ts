@@ -253,3 +253,19 @@ it('a stranger that joins the only worker of the class of the coordinator does n
   net.run(60_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
+
+it('workers that are away after a break do not count for liars that claim a class without a name', () => {
+  const { net, record, claim } = pool([], LIARS)
+  for (const [place, name] of HONEST.entries())
+    net.addWorker(name, { taskMs: 1500 + 50 * place, slots: 2, network: name, numericClass: 'usual' })
+  net.quiet(100)
+  net.submit(record, 50)
+  net.quiet(4000)
+  const bringBack = cut(net, HONEST)
+  // nothing of this is about the platform of the job
+  claim('; x')
+  net.quiet(8000)
+  bringBack(HONEST)
+  net.run(600_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})

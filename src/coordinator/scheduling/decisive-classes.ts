@@ -32,7 +32,9 @@ export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Jo
     if (size <= most && !isCheckedHere) return false
     return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
   }
-  const classes = byNumericClass(job, awarded)
+  // those without an offer, as after a break, would all count for an empty class, which liars can claim too
+  const known = comparesByClass(job) ? awarded.filter(({ offer }) => offer !== undefined) : awarded
+  const classes = byNumericClass(job, known)
   const able = [...classes].filter(isDecisive).map(([numericClass]) => numericClass)
   if (able.length > 0 || fixed !== undefined || !comparesByClass(job)) return able
   // else one more host in its class would stop the job, see `needsCheckHere`
