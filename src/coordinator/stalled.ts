@@ -185,7 +185,8 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
     const isForMoney = takers.length > 0 && takers.every(award => tooDear.includes(award))
     return isForMoney ? noFundsReason(turn, job, cheapestOf(takers)) : undefined
   }
-  if (restsOnFew(state, job, stuck)) return MANY_LEFT_OUT
+  // where those that were left out are back, the chunk may go on in their numeric class
+  if (restsOnFew(state, job, { ...stuck, leftOutShare: 0 })) return MANY_LEFT_OUT
   const begun = chunkNumericClass(stuck)
   if (comparesByClass(job) && begun !== undefined && !mayGoOnIn(turn, job, begun)) {
     return reason(

@@ -158,3 +158,46 @@ it.each(['COORDINATOR_UNFAIR', 'IMAGE_UNAVAILABLE', 'PRICE_SCRIPT_FAILED', 'CIRC
     expect(run(refusing(tenHosts(0, 2, ['wasm']), code), OPEN).state).toBe('COMPLETED')
   }
 )
+
+const LIAR = { lies: true, coalition: 'x', slots: 16, numericClass: 'made up' }
+
+/** A proven liar, and six honest hosts that are too dear until `lowerPrices` is called. */
+function dearForAWhile(determinism: 'bitwise' | 'class') {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism })
+  const honest = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
+  for (const name of honest)
+    net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual', priceLevel: 9000 })
+  const addLiar = (name: string, taskMs: number): void => {
+    net.addWorker(name, { ...LIAR, taskMs, network: name })
+    proveAll(net, record)
+  }
+  addLiar('x0', 50)
+  const lowerPrices = (): void => {
+    for (const name of honest) Object.assign(net.worker(name).config, { priceLevel: 1000 })
+  }
+  return { net, record, addLiar, lowerPrices }
+}
+
+it('an accomplice that was drawn while most hosts were left out cannot hold its checks until they are back', () => {
+  const { net, record, addLiar, lowerPrices } = dearForAWhile('bitwise')
+  net.quiet(500)
+  net.submit(record, 12)
+  net.quiet(2000)
+  addLiar('x1', 9000)
+  net.quiet(3000)
+  lowerPrices()
+  net.run(100_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})
+
+it('nor do results count then that liars have agreed on in a numeric class of their own', () => {
+  const { net, record, addLiar, lowerPrices } = dearForAWhile('class')
+  addLiar('x1', 50)
+  net.quiet(500)
+  net.submit(record, 12)
+  net.quiet(5000)
+  lowerPrices()
+  net.run(100_000)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})

@@ -2,6 +2,7 @@ import { hostOf, revealedAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
 import { mayRun } from './eligibility.ts'
+import { noteLeftOut } from './left-out.ts'
 import { drawByHost } from './trust.ts'
 
 // A liar that runs a coordinator can keep the other hosts busy, until the lot for a check falls on its accomplice. No
@@ -24,6 +25,7 @@ export function drawChecker(
     delete chunk.drawn
     return drawByHost(ready, state.chance)
   }
+  noteLeftOut(state, job, chunk)
   const readyHosts = new Set(ready.map(hostOf))
   let others = [...all, ...pausedWorkers(state, job)].filter(
     worker => !readyHosts.has(hostOf(worker)) && mayRun(job, chunk, worker, Infinity)

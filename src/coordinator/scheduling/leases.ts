@@ -8,7 +8,7 @@ import { attemptKey } from '../../model/task.ts'
 import { refToWire } from '../../protocol/codec.ts'
 import { lotHash, lotOf } from '../../verification/audit-draw.ts'
 import { circuitOf } from '../../verification/worker-reputation.ts'
-import { type Attempt, revealedAttempts } from '../attempt.ts'
+import { type Attempt, openAttempts, revealedAttempts } from '../attempt.ts'
 import { agreementFor, canAfford, findMoney } from '../payment/agreements.ts'
 import { takeFunds } from '../payment/funds.ts'
 import type { Award } from '../awards.ts'
@@ -22,6 +22,7 @@ import { attemptsWanted, isOnTrial } from './eligibility.ts'
 import { costTerms, ENOUGH_DURATIONS, estimateOf, paceOf, transferMs, valuePerMs, workMs } from './estimates.ts'
 import { decidesAlone, isAdaptive, isProven, passesFor, plannedReplicas, reputationOf, worksForFree } from './trust.ts'
 import { noLeaseLeft, spendLease } from './leases-in-vain.ts'
+import { noteLeftOut } from './left-out.ts'
 import { countHosts } from './missing-hosts.ts'
 import { countBegun, countRun, isFull, isNewcomer, nextChunk, provenAwards } from './next-chunk.ts'
 import { isFreeWithin, lineOf } from './work-left.ts'
@@ -202,6 +203,8 @@ export function lease(
   const isStranger = isNewcomer(turn, job, worker)
   if (isStranger) countBegun(turn, job, chunk, worker)
   expectReplicas(job, chunk, isStranger)
+  if (openAttempts(chunk).length === 0) delete chunk.leftOutShare
+  if (comparesByClass(job) || revealedAttempts(chunk).length > 0) noteLeftOut(turn.state, job, chunk)
   job.secondWorkers.delete(chunk.index)
   countRun(turn, job, worker)
   spendLease(turn, job, worker)

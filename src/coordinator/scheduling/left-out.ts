@@ -54,18 +54,33 @@ export function checksForOne(state: CoordinatorState, job: Job, chunk: Chunk): n
   return shareLeftOut(state, job, chunk) > COALITION ? 3 : 1
 }
 
-/** Share of the hosts that are left out; 0 once more agree on a result of the chunk than may cheat together. */
+/**
+ * To be called when a chunk gets its numeric class, or a worker is drawn for its check. Those that are left out now had
+ * no part in that, also once they are back: liars could hold their checks until then.
+ */
+export function noteLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): void {
+  const { share } = hostsOf(state, job, chunk, 0)
+  if (isAdaptive(job) && share > (chunk.leftOutShare ?? MOST_LEFT_OUT.contested)) chunk.leftOutShare = share
+}
+
+/** Share of the hosts that are or were left out; 0 once more agree on a result of the chunk than may cheat together. */
 function shareLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): number {
   const voters = revealedAttempts(chunk)
   if (!isAdaptive(job) || voters.length === 0) return 0
-  const out = new Set(leftOut(state, job))
-  const expected = hostsExpected(job)
-  if (out.size + expected === 0) return 0
-  // each round asks those again that are too dear
-  const there = new Set([...workersThere(state, job).filter(worker => !out.has(worker)), ...voters].map(hostOf))
-  const hosts = Math.max(expected, new Set([...there, ...[...out].map(hostOf)]).size)
+  const { hosts, share } = hostsOf(state, job, chunk, hostsExpected(job))
   const votes = [...countsOf(voters.map(countedValue)).values()]
-  return Math.max(...votes) > COALITION * hosts ? 0 : (hosts - there.size) / hosts
+  return Math.max(...votes) > COALITION * hosts ? 0 : Math.max(share, chunk.leftOutShare ?? 0)
+}
+
+/** All hosts, and the share of them that is left out now. They are not counted where nobody is or was. */
+function hostsOf(state: CoordinatorState, job: Job, chunk: Chunk, expected: number) {
+  const out = new Set(leftOut(state, job))
+  if (out.size + expected === 0 && chunk.leftOutShare === undefined) return { hosts: 0, share: 0 }
+  // each round asks those again that are too dear
+  const taking = workersThere(state, job).filter(worker => !out.has(worker))
+  const there = new Set([...taking, ...revealedAttempts(chunk)].map(hostOf))
+  const hosts = Math.max(expected, new Set([...there, ...[...out].map(hostOf)]).size)
+  return { hosts, share: (hosts - there.size) / hosts }
 }
 
 /** After a break those that are left out may not be back yet. Nobody is missed before a round has ended. */
