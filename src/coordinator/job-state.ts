@@ -41,6 +41,8 @@ export interface Chunk {
   audit?: 'any' | 'trusted'
   /** workers on which the lot fell since a result was shown, in that order: see scheduling/check-draws.ts */
   drawn?: readonly string[]
+  /** most hosts were held up at one of these draws */
+  wasDrawnAmongFew?: true
   /** the largest share of the hosts that was left out of its lots, where that matters: see scheduling/left-out.ts */
   leftOutShare?: number
   /** answers of the app's result checker, by the value it was shown, or the two in order */

@@ -63,3 +63,32 @@ it('an honest job does not pay for busy hosts while half of the hosts deliver', 
   // five runs for each chunk of twenty newcomers, and a few copies
   expect(record.executions).toBeLessThan(6 * 60)
 })
+
+it('nor when the liars keep the others busy only until their accomplice has the check', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const record = simulatedJob(ID, { ...CONFIG, estimate: 1 }, BUDGET)
+  const chunksOf = () => net.coordinator.jobs.get(ID)?.chunks ?? []
+  let heldUp: (() => void)[] | undefined
+  const madeUp = new Set<number>()
+  const makesUp = ({ chunk }: { chunk: number }): boolean =>
+    heldUp !== undefined && chunksOf()[chunk]?.attempts.length === 1 && madeUp.add(chunk).has(chunk)
+  const liar = { slots: 1, coalition: 'x' }
+  net.addWorker('x0', { ...liar, taskMs: () => (heldUp === undefined ? 1000 : 50), network: 'x0', lies: makesUp })
+  net.addWorker('x1', { ...liar, taskMs: 1000, slots: 8, network: 'x1', lies: ({ chunk }) => madeUp.has(chunk) })
+  addHosts(net, 'w', 8, { taskMs: 1000 })
+  proveAll(net, record)
+  const handle = net.onWorker.bind(net)
+  net.onWorker = (name, event) => {
+    if (heldUp === undefined || !name.startsWith('w') || event.kind !== 'task-done') handle(name, event)
+    else heldUp.push(() => handle(name, event))
+  }
+  net.quiet(500)
+  net.submit(record, 60)
+  net.quiet(1500)
+  const waiting: (() => void)[] = (heldUp = [])
+  net.run(200_000, () => [...madeUp].some(index => chunksOf()[index]?.attempts.some(({ isCheck }) => isCheck)))
+  heldUp = undefined
+  for (const finish of waiting) finish()
+  net.run(200_000)
+  expect([record.state, madeUp.size > 0, net.wrong(ID).length]).toEqual(['COMPLETED', true, 0])
+})

@@ -1,7 +1,10 @@
-import { hostOf, revealedAttempts } from '../attempt.ts'
-import type { Chunk, Job } from '../job-state.ts'
+import { attemptsIn, hostOf, revealedAttempts } from '../attempt.ts'
+import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
+import type { Turn } from '../turn.ts'
+import { workersThere } from './credit.ts'
 import { mayRun } from './eligibility.ts'
+import { usualMsOf } from './estimates.ts'
 import { noteLeftOut } from './left-out.ts'
 import { drawByHost } from './trust.ts'
 
@@ -14,7 +17,7 @@ import { drawByHost } from './trust.ts'
  * @param ready those of them that may have the chunk
  */
 export function drawChecker(
-  state: CoordinatorState,
+  { state, now }: Turn,
   job: Job,
   chunk: Chunk,
   all: readonly WorkerView[],
@@ -23,6 +26,7 @@ export function drawChecker(
   if (ready.length === 0) return undefined
   if (revealedAttempts(chunk).length === 0) {
     delete chunk.drawn
+    delete chunk.wasDrawnAmongFew
     return drawByHost(ready, state.chance)
   }
   noteLeftOut(state, job, chunk)
@@ -37,10 +41,24 @@ export function drawChecker(
     drawn.set(hostOf(worker), worker.peer)
     if (readyHosts.has(hostOf(worker))) {
       chunk.drawn = [...drawn.values()]
+      if (drawn.size > 1 && areMostHeldUp(state, job, now)) chunk.wasDrawnAmongFew = true
       return worker
     }
     others = others.filter(other => hostOf(other) !== hostOf(worker))
   }
+}
+
+/** A host is held up when it has a run, and has given no result, for so many times as long as a chunk takes. */
+const HELD_UP_TIMES = 2
+
+/** Who delivers before or after says nothing of this: a liar can keep the others busy just while the lots are drawn. */
+function areMostHeldUp(state: CoordinatorState, job: Job, now: number): boolean {
+  const there = workersThere(state, job)
+  const since = now - HELD_UP_TIMES * (usualMsOf(job, there) ?? Infinity)
+  const runs = chunksAt(job, job.active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
+  const late = runs.filter(run => Math.max(run.leasedAt, job.deliveredAt.get(hostOf(run)) ?? 0) < since)
+  const heldUp = new Set([...late, ...pausedWorkers(state, job)].map(hostOf))
+  return 2 * heldUp.size > new Set([...heldUp, ...there.map(hostOf)]).size
 }
 
 /**

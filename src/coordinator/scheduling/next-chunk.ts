@@ -299,7 +299,7 @@ function isTurnOf(
       takesPart(turn, job, candidate.peer) &&
       mayBegin(turn, job, chunk, candidate, proven)
   )
-  const drawn = drawChecker(turn.state, job, chunk, able, able)
+  const drawn = drawChecker(turn, job, chunk, able, able)
   if (drawn === undefined) return true
   job.secondWorkers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
   return drawn.peer === worker.peer

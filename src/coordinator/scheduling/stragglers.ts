@@ -138,6 +138,6 @@ function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[], isC
   const checkers = new Set(able.length > 1 ? allProven() : [])
   const proven = able.filter(worker => checkers.has(worker))
   const [all, ready] = proven.length > 0 ? [[...checkers], proven] : [participants(turn.state, job), able]
-  const drawn = isCheck ? drawChecker(turn.state, job, chunk, all, ready) : drawByHost(ready, turn.state.chance)
+  const drawn = isCheck ? drawChecker(turn, job, chunk, all, ready) : drawByHost(ready, turn.state.chance)
   return drawn === undefined ? undefined : job.awards.get(drawn.peer)
 }

@@ -96,7 +96,8 @@ function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
   // one that has given its leases back since then is in no lot, whatever it has delivered
   const away = new Set(paused.map(hostOf))
   const delivering = [...hosts].filter(host => !away.has(host) && (job.deliveredAt.get(host) ?? -Infinity) >= begunAt)
-  if (agreeing.size > COALITION * hosts.size || 2 * delivering.length >= hosts.size) return []
+  const doHalfDeliver = 2 * delivering.length >= hosts.size && chunk.wasDrawnAmongFew !== true
+  if (agreeing.size > COALITION * hosts.size || doHalfDeliver) return []
   return passed.map(({ peer }) => peer)
 }
 
