@@ -56,18 +56,14 @@ const CONNECTION_ERRORS: Readonly<Record<string, readonly [status: string, why: 
 const LINGER_MS = 2000
 
 /** Bytes that are no HTTP request never reach the framework, so the answer is written by hand. */
-export function answerBrokenRequest(error: Error & { readonly code?: string }, socket: Socket): void {
-  // without a handshake the answer would wait for good, and the connection with it
-  if (
-    error.code === 'ECONNRESET' ||
-    error.code === 'ERR_TLS_HANDSHAKE_TIMEOUT' ||
-    socket.destroyed ||
-    !socket.writable
-  ) {
+export function answerBrokenRequest({ code = '' }: Error & { readonly code?: string }, socket: Socket): void {
+  // TLS that has failed, or not begun, carries no answer, and would keep all that still comes in memory
+  const isOfHttp = code.startsWith('HPE_') || code in CONNECTION_ERRORS
+  if (!isOfHttp || socket.destroyed || !socket.writable) {
     socket.destroy()
     return
   }
-  const [status, why] = CONNECTION_ERRORS[error.code ?? ''] ?? ['400 Bad Request', 'it cannot be read']
+  const [status, why] = CONNECTION_ERRORS[code] ?? ['400 Bad Request', 'it cannot be read']
   const body = JSON.stringify(
     errorBody(new NightshiftError('NS_E_USAGE', `the request is not valid HTTP: ${why}`), Number(status.slice(0, 3)))
   )

@@ -306,3 +306,17 @@ it('takes no large groups of Diffie-Hellman, for which one greeting costs up to 
   await expect(greet('ffdhe8192')).rejects.toThrow('handshake failure')
   for (const curve of ['X25519', 'P-256', 'P-384']) await greet(curve)
 })
+
+it('ends a connection at once whose TLS has failed, as all that still comes on it would stay in memory', async () => {
+  const pem = ownCertificate()
+  const server = createApi('coordinator', createLogger('error', {}), { tls: { cert: pem, key: pem } })
+  onTestFinished(async () => await server.close())
+  const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
+  const tcp = connect(Number(port), '127.0.0.1')
+  tls.connect({ socket: tcp, host: '127.0.0.1', ca: pem }).on('error', () => undefined)
+  await once(server.server, 'secureConnection')
+  const isEnded = new Promise(resolve => server.server.once('clientError', (_, socket) => resolve(socket.destroyed)))
+  // a record of content that no key opens
+  tcp.write(Buffer.concat([Buffer.from([23, 3, 3, 0, 40]), Buffer.alloc(40)]))
+  expect(await isEnded).toBe(true)
+})
