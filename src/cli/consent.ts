@@ -200,6 +200,22 @@ export async function requireTrustInBlock({ dir, block }: Pick<BlockFolder, 'dir
 }
 
 /**
+ * Asks each time before the app of a receipt gets the network. Its place says nothing of who made it: "job get" puts
+ * what a coordinator sends into trusted folders too, and in the place of an earlier receipt.
+ * @throws NS_E_ISOLATION without a yes
+ */
+export async function requireTrustInReceipt(file: string, { manifest }: BlockFolder['block']): Promise<void> {
+  if ((manifest.platform_config.network ?? 'none') === 'none') return
+  const [place] = await trustedPlace(file)
+  if (place !== undefined && (await namedPlaces()).includes(place)) return
+  say(`${file} asks for the internet: its app could send away all that it is given, and reach all that you reach`)
+  if (await saysYes('Do you trust who made it?')) return
+  throw new NightshiftError('NS_E_ISOLATION', `you have not said that you trust who made ${file}`, {
+    remedy: `if you do, say yes at a terminal, or set ${TRUSTED}=${place ?? file} for this one command`
+  })
+}
+
+/**
  * Asks before a coordinator with workers of strangers gets a block that would hand them things of this user: its maker
  * may be among them. The trust of one job does not matter, as the template of another can name the block by its hash.
  * @param isOwnImage whether the coordinator has an image of this name that no registry gives to all

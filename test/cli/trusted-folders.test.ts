@@ -210,10 +210,16 @@ it("a stranger's receipt has no app run here with the internet before its user t
   const rerun = async (): Promise<unknown> => await rerunChunks(sample, receipt, {}, new Problems())
   // "job get" puts it into the folder in which the user works
   await trustFolder(dir)
-  type('n\n')
-  await expect(rerun()).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-  expect(told).toContain('asks for the internet')
   type('y\n')
+  await expect(rerun()).rejects.toMatchObject({ message: 'the input of the job is missing' })
+  expect(told).toContain('asks for the internet')
+  // and the next one in its place
+  for (const named of ['', dir]) {
+    vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', named)
+    type('n\n')
+    await expect(rerun()).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  }
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', receipt.file)
   await expect(rerun()).rejects.toMatchObject({ message: 'the input of the job is missing' })
 })
 

@@ -22,7 +22,7 @@ import type { ChunkLine, JobStatement } from '../../verification/job-receipt.ts'
 import type { Problems } from '../../verification/sealed-file.ts'
 import { openBlockRunner } from '../app/block-sandbox.ts'
 import { fileSha256, sha256Of } from '../../util/files/file-hash.ts'
-import { requireTrustInBlock } from '../consent.ts'
+import { requireTrustInReceipt } from '../consent.ts'
 import { say } from '../output.ts'
 
 /** Where to find the app and the input of a job, to run some of it again. */
@@ -99,7 +99,7 @@ export async function rerunChunks(
   }))
   for (const { recipe: of } of apps) {
     checkComparable(of)
-    await requireTrustInBlock({ dir: file, block: of.app })
+    await requireTrustInReceipt(file, of.app)
   }
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-rerun-'))
   try {
