@@ -171,7 +171,8 @@ export async function openLinkOfAddress(): Promise<void> {
   await signIn({ link }).catch(async (error: unknown) => {
     if (!(error instanceof Refusal) || error.code !== 'NS_E_USAGE') throw error
     if (!confirm(`${error.message}. Change to that user?`)) return
-    await signOut()
+    // without its cookie the session cannot be ended
+    await signOut().catch(() => localStorage.removeItem(PROOF))
     await signIn({ link })
   })
 }

@@ -126,6 +126,12 @@ export class Sessions {
     return timingSafeEqual(Buffer.from(session.proof), Buffer.from(hashOf(proof))) ? session : undefined
   }
 
+  /** The session of which a page keeps this secret. That alone gives no right. */
+  withProof(proof: string): Session | undefined {
+    const [hash, now] = [hashOf(proof), this.#context.clock.now()]
+    return [...this.#sessions.values()].find(session => session.proof === hash && session.endsAt > now)
+  }
+
   async end({ id }: Session): Promise<void> {
     await this.#context.store?.batch([SESSIONS.delete(id)])
     this.#sessions.delete(id)

@@ -87,6 +87,8 @@ describe('signing in to the page', () => {
     const own = { cookie: pair, 'x-nightshift-page': proof }
     expect((await ask('POST', '/v1/auth/session', own, { link: await newLink() })).status).toBe(200)
     expect((await ask('POST', '/v1/auth/session', own, { link })).status).toBe(400)
+    // a page of hers at another port has spoilt the cookie
+    expect((await ask('POST', '/v1/auth/session', { ...own, cookie: `${pair}x` }, { link })).status).toBe(400)
     await ask('DELETE', '/v1/auth/session', own)
     expect((await ask('POST', '/v1/auth/session', own, { link })).status).toBe(200)
   })

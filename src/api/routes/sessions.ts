@@ -100,7 +100,8 @@ async function signIn(request: FastifyRequest, access: PageAccess) {
   const isSecure = request.protocol === 'https'
   // beside an API key the schema lets any value pass as a link
   if (typeof given.link === 'string') {
-    const present = sessionOf(request, access)
+    // not by the cookie: a page at any port of the machine, or of the same domain, can spoil that
+    const present = sessions.withProof(String(request.headers[PROOF_HEADER]))
     const isPresent = present !== undefined && access.isStill(present)
     return await sessions.openLink(given.link, isSecure, isPresent ? present.userId : undefined)
   }
