@@ -5,7 +5,7 @@ import { basename, dirname, isAbsolute, join, normalize, relative, resolve, sep 
 import picomatch from 'picomatch'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
-import { hidesByLink, isEnteredByHidingLink, leavesByLink } from '../../util/files/folder-files.ts'
+import { hidesByLink, isEnteredByHidingLink, leavesByLink, placeBehindLink } from '../../util/files/folder-files.ts'
 import { OF_SHELL } from '../../util/files/other-users.ts'
 import { fileApart } from './elsewhere.ts'
 import type { Value } from './replacement.ts'
@@ -183,6 +183,21 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
           'only a coordinator on this machine, with --trust private, takes it'
       }
     )
+  }
+}
+
+/**
+ * Checks the files of commands that get the network without their user's word. The script may have come with the folder
+ * of a stranger, and with it a link to a key, under any word of the command.
+ * @throws NS_E_USAGE for a link that leads away, or to something hidden
+ */
+export async function checkForNetwork(files: readonly NamedFile[]): Promise<void> {
+  for (const hostPath of new Set(files.map(file => file.hostPath))) {
+    const place = await placeBehindLink(hostPath)
+    if (place !== undefined)
+      throw new NightshiftError('NS_E_USAGE', `${hostPath} leads to ${place}, which commands could send away`, {
+        remedy: 'addresses switch the network on: remove the link, or say --network if you trust the command'
+      })
   }
 }
 

@@ -13,7 +13,7 @@ import { Leaving } from '../leaving.ts'
 import { EXIT, formatDuration, print, printError, printJson, say } from '../output.ts'
 import { Collector } from './collector.ts'
 import { FROM_OUTSIDE } from './elsewhere.ts'
-import { checkForOthers } from './files.ts'
+import { checkForNetwork, checkForOthers } from './files.ts'
 import { openJoblog } from './joblog.ts'
 import { isHalted, type MapCommand } from './options.ts'
 import { isInOthersImage, mapManifest, mayGoToOthers, programOf, provideImage } from './manifest.ts'
@@ -37,6 +37,7 @@ export async function runMap(words: MapWords, options: MapCommand): Promise<numb
   }
   const sent = [...prepared.commands.flatMap(({ command }) => command.files), ...prepared.base, ...prepared.lists]
   if (mayGoToOthers(options)) await checkForOthers(sent, cwd)
+  if (prepared.isOnline && options.network !== true) await checkForNetwork(sent)
   if (options.results !== undefined) await claimResultFolder(options.results)
   const record = await CommandRecord.open(cwd, [prepared.template, options.image ?? ''])
   const goesOn = options.resume === true || options.resumeFailed === true

@@ -27,3 +27,23 @@ it.each([
   expect(told).toContain(`which is ${why}`)
   expect((await record()).exitCodeOf('a')).toBe(3)
 })
+
+it.each(['{}', 'sh', 'urls.txt'])('addresses give no script the network and a key by a link named %s', async name => {
+  const home = await folder({
+    '.credentials': 'https://me:secret@a.example\n',
+    'cloned/get.sh': '',
+    ...(name === 'urls.txt' ? {} : { 'cloned/urls.txt': 'https://a.example/1\n' })
+  })
+  await symlink('../.credentials', join(home, 'cloned', name))
+  const before = process.cwd()
+  process.chdir(join(home, 'cloned'))
+  onTestFinished(() => process.chdir(before))
+  let told = ''
+  hear('stderr', text => {
+    told += text
+  })
+  // no coordinator runs there, so a call that passes the check ends in another way
+  const words = ['map', '--data', home, '--lines', 'urls.txt', '--', 'sh', 'get.sh', '{}']
+  expect(await runCommand(['node', 'nightshift', ...words])).toBe(2)
+  expect(told).toContain('.credentials, which commands could send away')
+})
