@@ -1,6 +1,7 @@
-import { chmod, lchown, readdir, stat, symlink } from 'node:fs/promises'
+import { chmod, chown, lchown, readdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { fileText } from '../../src/util/files/other-users.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 
@@ -36,6 +37,18 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
       ['image', 'import', link, '--data', mine]
     ])
       expect.soft((await nightshift(...words)).stderr).toContain("by way of another user's folder or link")
+  })
+
+  it('leads to the file of a group only if they are in it, and not by the group that a drop box gave it', async () => {
+    const team = await folder({ file: 'secret' })
+    await Promise.all([chmod(team, 0o755), chmod(join(team, 'file'), 0o640)])
+    const link = await theirLinkTo(team)
+    const readAs = async (gid: number): Promise<string> => {
+      await Promise.all([chown(join(team, 'file'), 4321, gid), lchown(link, 65534, gid)])
+      return await fileText(join(link, 'file'))
+    }
+    expect(await readAs(65534)).toBe('secret')
+    await expect(readAs(4321)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 })
 

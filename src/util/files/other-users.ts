@@ -192,7 +192,8 @@ export async function checkWay(
   place: string,
   files: readonly { readonly hostPath: string; readonly rights: Rights }[]
 ): Promise<void> {
-  for (const { owner } of await leadingAway(named, place)) {
+  for (const passed of await leadingAway(named, place)) {
+    const owner = (await mayBeInGroup(passed.owner)) ? passed.owner : { ...passed.owner, gid: UNKNOWN }
     let isOpen = files.every(({ rights }) => rights.uid !== process.getuid?.() && allows(rights, owner, READ))
     const folders = new Set(files.map(({ hostPath }) => dirname(hostPath)))
     for (const folder of folders) {
@@ -270,7 +271,21 @@ function ledAway(named: string, place: string): NightshiftError {
   })
 }
 
-/** Whether the owner of something has a right to a file or folder. The group that they gave it counts as theirs. */
+/** By user. One whom the system does not know has none: many users can act under such ids, for their containers. */
+const groupsOf = new Map<number, readonly number[]>()
+
+/** A drop box gives its group to all that is made in it, also by users who are not in that group. */
+async function mayBeInGroup({ uid, gid }: Rights): Promise<boolean> {
+  if (uid === UNKNOWN) return true
+  if (!groupsOf.has(uid)) {
+    // it asks a directory service too, which /etc/group does not show
+    const told = await promisify(execFile)('id', ['-G', String(uid)], { cwd: sep }).catch(() => undefined)
+    groupsOf.set(uid, told?.stdout.split(' ').map(Number) ?? [])
+  }
+  return groupsOf.get(uid)?.includes(gid) === true
+}
+
+/** Whether the owner of something has a right to a file or folder. */
 function allows({ uid, gid, mode }: Rights, owner: Rights, right: number): boolean {
   return uid === owner.uid || ((gid === owner.gid ? mode >> 3 : mode) & right) !== 0
 }
