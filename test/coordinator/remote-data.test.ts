@@ -73,6 +73,23 @@ it.each([
   }
 )
 
+it('makes no folder of a bucket a repository that git obeys', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const file = await bench.put('')
+  const written: string[] = []
+  const write: RemoteStore['write'] = async path => {
+    written.push(path)
+  }
+  const job = await bench.job('j-a', 'DELIVERING')
+  Object.assign(job.record, { outputs: 3, spec: { ...job.record.spec, dataDestination: {} } })
+  const files = ['.git/config', 'a.txt', 'bare/HEAD'].map(path => ({ ...file, path }))
+  await bench.io.store.batch([OUTPUTS.put('j-a', files)])
+  const openPlace = async () => ({ name: 'bucket', store: { write } as RemoteStore })
+  await deliverOutputs({ ...bench.io, openPlace }, job, new AbortController().signal)
+  expect(written.sort()).toEqual(['.git.off/config', 'a.txt', 'bare/HEAD.off'])
+})
+
 it('has few long lists of input of one user in memory while a server is slow, and short ones beside them', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())

@@ -3,6 +3,7 @@ import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
+import { keptName } from '../../model/paths.ts'
 import { readRemoteFile, untilDone } from '../../sources/remote-stores.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
@@ -74,7 +75,8 @@ async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, s
       const leave =
         size > SMALL_BYTES ? await takeTurn(io, `send ${kind} ${user}`, SENT_AT_ONCE[kind], stop) : undefined
       try {
-        await store.write(path, step.count(io.blobs.open(sha256)), size, stop)
+        // a bucket is mounted, or copied to a folder
+        await store.write(keptName(path), step.count(io.blobs.open(sha256)), size, stop)
       } finally {
         leave?.()
       }
