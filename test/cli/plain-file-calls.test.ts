@@ -16,6 +16,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   // within `withHeldFolder`, or on an open file
   'api/client/job.ts': 'open',
   'api/client/lent-file.ts': 'link rm symlink',
+  'cli/job/job-wait.ts': 'mkdir',
   'cli/job/result-folder.ts': 'open rename rm rmdir',
   'cli/job/result-record.ts': 'writeFile',
   'cli/main.ts': 'fstatSync writeFileSync',

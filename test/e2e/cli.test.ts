@@ -121,9 +121,11 @@ describe('the command', () => {
       'data\n'
     )
     expect(failed.code).toBe(3)
-    const report = JSON.parse(failed.stdout) as { state: string; error: { code: string; message: string } }
+    const report = JSON.parse(failed.stdout) as { id: string; error: { message: string } }
     expect(report).toMatchObject({ state: 'FAILED', error: { code: 'NS_E_CHUNK_FAILED' } })
     expect(report.error.message).toContain('no cheese')
+    // the chunk is saved there unasked, so only for this user
+    expect((await stat(join(dir, `job-${report.id}`))).mode & 0o077).toBe(0)
     await writeFile(join(dir, 'broken', 'manifest.json'), '{ "name": ')
     expect((await nightshift(['app', 'validate', 'broken'])).code).toBe(2)
   })

@@ -1,4 +1,4 @@
-import { stat } from 'node:fs/promises'
+import { mkdir, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { findCoordinator } from '../../api/client/connect.ts'
 import { followJob } from '../../api/client/follow.ts'
@@ -6,6 +6,7 @@ import type { Nightshift } from '../../api/client/nightshift.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { JobView } from '../../model/job.ts'
 import { counted } from '../../model/words.ts'
+import { withHeldFolder } from '../../util/files/other-users.ts'
 import { awayText } from '../connection.ts'
 import { quoted } from '../map/shell-line.ts'
 import { type CommandOptions, EXIT, print, printJson, roundedAmount, say } from '../output.ts'
@@ -209,6 +210,8 @@ async function withWayOn({ job, connect, isLocal, appFolder = 'DIR', leaving }: 
   const lost = tasks.find(({ chunkState }) => chunkState === 'FAILED')
   if (lost === undefined) return job
   const chunk = await client.jobs.chunk(job.id, lost.chunk)
+  // nobody has asked for this copy of the input, and other users may read the current folder
+  await withHeldFolder(`job-${job.id}`, async held => await mkdir(held, { recursive: true, mode: 0o700 }))
   const { data, out } = await saveInput(client, chunk, undefined, leaving.signal)
   const params = Object.entries(chunk.environment.params ?? {}).map(
     ([name, value]) => ` --param ${quoted(`${name}=${JSON.stringify(value)}`)}`
