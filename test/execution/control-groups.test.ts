@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, rmdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { ControlGroups } from '../../src/execution/programs/control-groups.ts'
 
 const LIMITS = { memoryBytes: 64 * 1024 ** 2, cores: 1, processes: 16, niceness: 0 }
@@ -21,6 +21,19 @@ it.skipIf(groups === undefined)('the processes that a killed node left are ended
   const ended = once(left, 'exit')
   await ControlGroups.open()
   expect(await ended).toEqual([null, 'SIGKILL'])
+})
+
+it.skipIf(groups === undefined)('what the node of another user left does not keep this one from starting', async () => {
+  const group = await groups?.make(LIMITS)
+  const left = spawn('sleep', ['600'])
+  await once(left, 'spawn')
+  for (const file of group?.joins ?? []) await writeFile(file, String(left.pid))
+  const kill = vi.spyOn(process, 'kill').mockImplementation(() => {
+    left.kill()
+    throw Object.assign(new Error('kill EPERM'), { code: 'EPERM' })
+  })
+  onTestFinished(() => kill.mockRestore())
+  expect(await ControlGroups.open()).toBeDefined()
 })
 
 it.skipIf(groups === undefined)('a group of another program stays, though its name begins like theirs', async () => {

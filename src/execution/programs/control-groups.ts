@@ -2,7 +2,7 @@ import { chmod, mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promi
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { type CgroupFolder, ownCgroups } from '../../hardware/cgroup-limits.ts'
-import { isAlive, processMark, processorShares } from '../processes.ts'
+import { isAlive, processMark, processorShares, signalProcess } from '../processes.ts'
 
 /** What the kernel holds one task to. */
 export interface GroupLimits {
@@ -132,18 +132,10 @@ async function removeLeft(folder: string): Promise<void> {
       await writeFile(join(path, 'freezer.state'), 'THAWED', { flag: 'r+' }).catch(() => undefined)
       const pids = await readFile(join(path, 'cgroup.procs'), 'utf8').catch(() => '')
       // one of another namespace is listed as 0, which would name this node's own group of processes
-      for (const pid of pids.split('\n').map(Number)) if (pid > 0) endProcess(pid)
+      for (const pid of pids.split('\n').map(Number)) if (pid > 0) signalProcess(pid, 'SIGKILL')
       await removeGroups([path]).catch(() => undefined)
     })
   )
-}
-
-function endProcess(pid: number): void {
-  try {
-    process.kill(pid, 'SIGKILL')
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
-  }
 }
 
 /** A group that still has processes after this long stays until the next start of a node, milliseconds. */
