@@ -59,8 +59,9 @@ export function checksForOne(state: CoordinatorState, job: Job, chunk: Chunk): n
  * no part in that, also once they are back: liars could hold their checks until then.
  */
 export function noteLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): void {
+  if (!isAdaptive(job)) return
   const { share } = hostsOf(state, job, chunk, 0)
-  if (isAdaptive(job) && share > (chunk.leftOutShare ?? MOST_LEFT_OUT.contested)) chunk.leftOutShare = share
+  if (share > (chunk.leftOutShare ?? MOST_LEFT_OUT.contested)) chunk.leftOutShare = share
 }
 
 /** Share of the hosts that are or were left out; 0 once more agree on a result of the chunk than may cheat together. */
