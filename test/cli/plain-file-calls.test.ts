@@ -33,7 +33,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   // among the program's own files, data, settings and cache
   'cli/access/login.ts': 'mkdir rm',
   'cli/cluster-chaos.ts': 'createWriteStream rm',
-  'cli/consent.ts': 'mkdir openSync readFile',
+  'cli/consent.ts': 'openSync',
+  'cli/trusted-folders.ts': 'mkdir readFile',
   'cli/example/example-folder.ts': 'cp readFile rename rm writeFile',
   'cli/example/example-run.ts': 'cp rm writeFile',
   'cli/map/record.ts': 'appendFileSync mkdir rm writeFile',

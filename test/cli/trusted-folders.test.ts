@@ -9,12 +9,8 @@ import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { scaffoldBlock } from '../../src/blocks/scaffold.ts'
 import { testBlock } from '../../src/cli/app/app-test.ts'
-import {
-  requireTrustInPackages,
-  requireTrustInRecipe,
-  requireTrustInTemplate,
-  trustFolder
-} from '../../src/cli/consent.ts'
+import { requireTrustInPackages, requireTrustInRecipe, requireTrustInTemplate } from '../../src/cli/consent.ts'
+import { trustFolder } from '../../src/cli/trusted-folders.ts'
 import { copyExample, findExample } from '../../src/cli/example/example-folder.ts'
 import { prepareJob } from '../../src/cli/job/job-request.ts'
 import { bringImage, makeImage, recipeOf } from '../../src/cli/image.ts'

@@ -29,9 +29,9 @@ import {
   requireTrustInTemplate,
   requireTrustToReplace,
   requireTrustToSend,
-  showsName,
-  trustFolder
+  showsName
 } from '../consent.ts'
+import { trustFolder } from '../trusted-folders.ts'
 import type { TestCommand } from './app-test.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */

@@ -21,7 +21,8 @@ import {
   withoutWayUp
 } from '../../util/files/other-users.ts'
 import { modeAfter, openNew } from '../../util/files/replace-file.ts'
-import { holdsTrusted, obeyedByNightshift, saysYes } from '../consent.ts'
+import { saysYes } from '../consent.ts'
+import { holdsTrusted, obeyedByNightshift } from '../trusted-folders.ts'
 import { say } from '../output.ts'
 import {
   chosenForResults,
