@@ -124,6 +124,7 @@ describe('the command', () => {
     const report = JSON.parse(failed.stdout) as { id: string; error: { message: string } }
     expect(report).toMatchObject({ state: 'FAILED', error: { code: 'NS_E_CHUNK_FAILED' } })
     expect(report.error.message).toContain('no cheese')
+    expect(failed.stderr).toContain(`chunk 0 is saved in job-${report.id}`)
     // the chunk is saved there unasked, so only for this user
     expect((await stat(join(dir, `job-${report.id}`))).mode & 0o077).toBe(0)
     await writeFile(join(dir, 'broken', 'manifest.json'), '{ "name": ')

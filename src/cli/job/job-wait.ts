@@ -171,8 +171,9 @@ function failed({ command, isLocal }: AwaitedJob, job: JobView, exitCode: number
   say(`job ${job.id} ${job.state.toLowerCase()}`)
   if (job.error !== undefined) {
     say(`error ${job.error.code}: ${job.error.message}`)
-    // the usual remedies need the job's coordinator, which is gone then
-    if (job.error.remedy !== undefined && !isLocal) say(`  what to do: ${job.error.remedy}`)
+    // the remedies need the job's coordinator, which is gone then, but for that of `withWayOn`
+    const isOfUse = !isLocal || job.error.code === 'NS_E_CHUNK_FAILED'
+    if (job.error.remedy !== undefined && isOfUse) say(`  what to do: ${job.error.remedy}`)
   }
   return exitCode
 }
@@ -208,7 +209,7 @@ async function withWayOn({ job, connect, isLocal, appFolder = 'DIR', leaving }: 
     `/v1/computing/jobs/${job.id}/tasks?state=failed`
   )
   const lost = tasks.find(({ chunkState }) => chunkState === 'FAILED')
-  if (lost === undefined) return job
+  if (lost === undefined) return { ...job, error: { code: error.code, message: error.message } }
   const chunk = await client.jobs.chunk(job.id, lost.chunk)
   // nobody has asked for this copy of the input, and other users may read the current folder
   await withHeldFolder(`job-${job.id}`, async held => await mkdir(held, { recursive: true, mode: 0o700 }))
