@@ -1,5 +1,6 @@
-import { readdir, symlink } from 'node:fs/promises'
-import { join } from 'node:path'
+import { execFileSync } from 'node:child_process'
+import { chown, readdir, symlink } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
 import { expect, it } from 'vitest'
 import { removeFolder } from '../../src/util/files/remove-tree.ts'
 import { folder } from '../support/folder.ts'
@@ -9,4 +10,22 @@ it('removes a folder with all in it, and nothing that a link leads to', async ()
   for (const link of ['gone/a/link', 'link']) await symlink(join(dir, 'kept'), join(dir, link))
   for (const name of ['gone', 'link', 'missing']) await removeFolder(join(dir, name))
   expect((await readdir(dir, { recursive: true })).sort()).toEqual(['kept', join('kept', 'file')])
+})
+
+it.runIf(process.platform === 'linux')('removes a closed folder whose path takes a megabyte to tell', async () => {
+  const dir = await folder()
+  // no closed folder stops root
+  const user = process.getuid?.() === 0 ? 65534 : undefined
+  if (user !== undefined) await chown(dir, user, user)
+  const script = `
+    const { removeTree } = await import('${resolve('src/util/files/remove-tree.ts')}')
+    const fs = await import('node:fs')
+    if (process.getuid() === 0) process.setuid(${user})
+    process.chdir('${dir}')
+    for (const name of ['app', ...Array(1100).fill('\\x01'.repeat(255))]) fs.mkdirSync(name), process.chdir(name)
+    fs.writeFileSync('file', '')
+    fs.chmodSync('.', 0o500)
+    await removeTree('${dir}/app')`
+  execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
+  expect(await readdir(dir)).toEqual([])
 })

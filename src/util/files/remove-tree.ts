@@ -57,9 +57,10 @@ export async function removeTree(path: string): Promise<void> {
     const oneDisk = process.platform === 'linux' ? ['--one-file-system'] : []
     const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneDisk, '--', name], options)
     await remove().catch(async ({ stderr = '' }: { readonly stderr?: string }) => {
-      // Only where an app has closed its folders, which stops no root. This command can be led along a new link, so
-      // the rights that it gives are not made of those that the app chose.
-      if (/: Permission denied$/m.test(stderr)) await run('chmod', ['-R', '700', '--', name], options)
+      // An app may have closed its folders, which seldom stops root. A long path leaves the error no room to say so.
+      const mayBeClosed = process.getuid?.() !== 0 || /: Permission denied$/m.test(stderr)
+      // this command can be led along a new link, so the rights that it gives are not made of those that the app chose
+      if (mayBeClosed) await run('chmod', ['-R', '700', '--', name], options)
       await remove()
     })
   }
