@@ -27,7 +27,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'blocks/block-archive.ts': 'mkdir mkdtemp writeFile',
   'cli/app/app-determinism.ts': 'mkdtemp',
   'cli/app/app-test.ts': 'mkdtemp rm',
-  'cli/app/block-sandbox.ts': 'mkdtemp rm',
+  'cli/app/block-sandbox.ts': 'mkdtemp',
   'cli/receipt/receipt-rerun.ts': 'createWriteStream mkdtemp rm',
   'sources/input-files.ts': 'mkdtemp open rm writeFile',
   // among the program's own files, data, settings and cache

@@ -1,4 +1,4 @@
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type BlockFolder, sandboxFile } from '../../blocks/block-folder.ts'
@@ -27,6 +27,7 @@ import type {
 import { openBlobStore } from '../../storage/blob-store.ts'
 import { openDurableStore } from '../../storage/durable-store.ts'
 import { deadline } from '../../util/deadline.ts'
+import { removeTree } from '../../util/files/remove-tree.ts'
 import { createLogger } from '../../util/logger.ts'
 import { withByteProgress } from '../progress.ts'
 import { requireConsent } from '../consent.ts'
@@ -207,7 +208,8 @@ async function openContainerExecutor(block: Block, blockDir: string | undefined)
     { dataDir: dir, node: `block-test-${process.pid}`, slots: 1, cores: hardware.cores, gpus: hardware.gpus, log }
   )
   const undo: (() => Promise<void>)[] = [
-    async () => await rm(dir, { recursive: true, force: true }),
+    // a container out of this command's reach may run on in it
+    async () => await removeTree(dir),
     async () => await executor.close()
   ]
   const close = async (): Promise<void> => {

@@ -1,0 +1,38 @@
+import { execFileSync } from 'node:child_process'
+import { once } from 'node:events'
+import { readdirSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { readBlock } from '../../src/blocks/block-folder.ts'
+import { openBlockSandbox } from '../../src/cli/app/block-sandbox.ts'
+import { detectIsolation } from '../../src/execution/sandbox/isolation.ts'
+import { folder } from '../support/folder.ts'
+
+// No path leads to so deep a folder. What goes by paths would follow the links of a container that runs on.
+const DEEP = `${'x'.repeat(200)}/`.repeat(25)
+
+it.runIf((await detectIsolation()) === 'namespaces')(
+  'what a tried container has left is not removed by its paths',
+  async () => {
+    const tmp = await folder()
+    // the folder of the try is there when its image is asked for, and goes when that is missing
+    const registry = createServer((_, answer) => {
+      execFileSync('mkdir', ['-p', DEEP], { cwd: join(tmp, readdirSync(tmp)[0] ?? '', 'containers', 'results') })
+      answer.writeHead(404).end()
+    }).listen(0, '127.0.0.1')
+    await once(registry, 'listening')
+    onTestFinished(() => {
+      vi.unstubAllEnvs()
+      registry.close()
+    })
+    const container = `127.0.0.1:${(registry.address() as AddressInfo).port}/app:1`
+    const manifest = { name: 'a', version: '1.0', type: 'app', platform: 'docker', platform_config: { container } }
+    const app = await readBlock(await folder({ 'manifest.json': manifest, 'app/main.sh': '' }))
+    vi.stubEnv('TMPDIR', tmp)
+    const options = { allowWasm: false, timeoutS: 1, memoryMiB: 64, allowProcessIsolation: false }
+    await expect(openBlockSandbox(app, options)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+    expect(readdirSync(tmp)).toEqual([])
+  }
+)
