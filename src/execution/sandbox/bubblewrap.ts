@@ -50,13 +50,15 @@ close bind && { [ ! -w "$0" ] || close remount,bind; } && exec "$0" "$@"`
 
 /**
  * The words that call bubblewrap for a program. That reaches bubblewrap's file by `/proc`, and outlives it by a moment.
- * Where the file is of its user, as it is for root, it could write its own code there, for the next start. So such a
- * one is called through a read-only mount.
+ * Where the file is of its user, as it is for root, or open to a group, it could write its own code there, for the next
+ * start. So such a one is called through a read-only mount.
  * @param uid of the program, on this machine
  */
 export function bubblewrapFor(uid = process.getuid?.()): readonly string[] {
   const file = programFile('bwrap')
-  if (file === undefined || statSync(file).uid !== uid) return ['bwrap']
+  if (file === undefined) return ['bwrap']
+  const { uid: owner, mode } = statSync(file)
+  if (owner !== uid && (mode & 0o022) === 0) return ['bwrap']
   // some systems give namespaces only to the real root
   const user = uid === 0 && mayMount() ? [] : ['--map-root-user']
   const apart = [programFile('unshare') ?? '/usr/bin/unshare', ...user, '--mount', '--propagation', 'slave']
