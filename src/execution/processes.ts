@@ -19,8 +19,11 @@ export function isAlive(mark: string): boolean {
 
 /** Whether any thread of the process with this mark is left. Without its first one it looks as if it had ended. */
 export function hasThreads(mark: string): boolean {
-  const seen = look(Number.parseInt(mark))
-  return seen?.mark === mark && (seen.state !== 'Z' || seen.threads > 1)
+  const pid = Number.parseInt(mark)
+  const seen = look(pid)
+  // without free descriptors nothing can be read of any process
+  if (seen === undefined) return signalProcess(pid, 0)
+  return seen.mark === mark && (seen.state !== 'Z' || seen.threads > 1)
 }
 
 /** The mark of a process of this group. An id that was told a while ago may be that of another program by now. */
