@@ -1,6 +1,6 @@
 import { chmod, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { afterEach, describe, expect, test, vi } from 'vitest'
+import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
 import { folder } from '../support/folder.ts'
 import { hostTask, run } from './support/tasks.ts'
@@ -62,4 +62,11 @@ describe.runIf(process.platform === 'linux')('an app that names a program of the
       expect(await seenIn(dir, 'home/tools/bin')).toEqual(['hello', 'disk/tools/lib/part'])
     }
   )
+})
+
+test.runIf(process.platform === 'linux')('an app does not see which keys its user has in the kernel', async () => {
+  const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1, scratchDir: await folder() })
+  onTestFinished(async () => await executor.close())
+  const { outcome } = await run(executor, hostTask('[ -f /proc/keys ] || echo covered'))
+  expect(outcome.logs.stdout).toBe('covered\n')
 })

@@ -1,4 +1,3 @@
-import { existsSync } from 'node:fs'
 import type { Limits } from '../../model/task.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
@@ -46,7 +45,6 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...['--ro-bind', image.id, '/'],
     ...(hasNetwork ? ['--ro-bind-try', RESOLVER, RESOLVER] : []),
     ...PROC_ARGS,
-    ...COVERED.flatMap(path => ['--ro-bind', '/dev/null', path]),
     ...['--dev', '/dev', ...memoryFolder('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2)))],
     ...['--tmpfs', TERMINALS, '--remount-ro', TERMINALS],
     ...['--remount-ro', '/dev', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
@@ -70,9 +68,6 @@ const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/b
 
 /** Which servers know the addresses of names. */
 const RESOLVER = '/etc/resolv.conf'
-
-/** They name the keys of the node's user and, before Linux 5.13, all processes. Engines cover them too. */
-const COVERED = ['/proc/keys', '/proc/sched_debug'].filter(path => existsSync(path))
 
 /** Programs count their processors here. */
 const CPUS = '/sys/devices/system/cpu'

@@ -28,6 +28,9 @@ export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<re
   ]
 }
 
+/** They name the keys of the node's user and, before Linux 5.13, all processes. Engines cover them too. */
+const COVERED = ['/proc/keys', '/proc/sched_debug'].filter(path => existsSync(path))
+
 /**
  * The `/proc` of a sandbox for programs. It is read-only: one file there is the memory of the first process, with which
  * an app could stay after its task, and another says whom the kernel ends where memory runs out.
@@ -37,7 +40,8 @@ export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<re
  */
 export const PROC_ARGS: readonly string[] = [
   ...['--proc', '/proc', '--remount-ro', '/proc'],
-  ...['/proc/1/fd', '/proc/1/task/1/fd'].flatMap(path => ['--tmpfs', path, '--remount-ro', path])
+  ...['/proc/1/fd', '/proc/1/task/1/fd'].flatMap(path => ['--tmpfs', path, '--remount-ro', path]),
+  ...COVERED.flatMap(path => ['--ro-bind', '/dev/null', path])
 ]
 
 /**
