@@ -1,9 +1,12 @@
 import { randomBytes } from 'node:crypto'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { BlobStore } from '../../src/model/services.ts'
-import { BLOB_STREAMS_PER_PEER } from '../../src/network/blob-server.ts'
-import { READ_AHEAD } from '../../src/network/limits/read-ahead.ts'
+import { BLOB_PROTOCOL, BLOB_STREAMS_PER_PEER } from '../../src/network/blob-server.ts'
+import { incoming, READ_AHEAD } from '../../src/network/limits/read-ahead.ts'
+import { unreadBytes } from '../../src/network/stream-io.ts'
+import { carrier, FRAME, frameHead } from './support/carrier.ts'
 import { startNode, startPair, type TestNode, until } from './support/nodes.ts'
+import { rawPeer } from './support/raw-peer.ts'
 
 const MIB = 2 ** 20
 
@@ -81,6 +84,26 @@ it.each([
   if (isStored) await fetched
   else await expect(fetched).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
   expect(await worker.blobs.has(ref.sha256)).toBe(isStored)
+})
+
+it('what comes in the very frame that resets a transfer is thrown away too', async () => {
+  const RESET = 8
+  const [node, stranger] = [await rawPeer(), await rawPeer()]
+  await stranger.node.handle(BLOB_PROTOCOL, () => undefined)
+  const { stream } = incoming(await node.node.dialProtocol(stranger.node.getMultiaddrs(), BLOB_PROTOCOL), 'site')
+  // as it was granted in calmer times
+  Object.assign(stream, { recvWindowCapacity: 4 * MIB })
+  const send = async (bytes: number, flags = 0): Promise<void> => {
+    const head = frameHead(Number(stream.id), bytes, FRAME.data, flags)
+    const before = unreadBytes(stream)
+    carrier(stranger).maConn.send(Buffer.concat([head, Buffer.alloc(bytes)]))
+    await until(() => unreadBytes(stream) !== before)
+  }
+  await send(READ_AHEAD.least)
+  // it waits in the stream, which would else take no more once it is reset
+  await send(1)
+  await send(3 * MIB, RESET)
+  expect(unreadBytes(stream)).toBe(0)
 })
 
 it('an honest sender stays within a small share although its last transfer had a large one', async () => {

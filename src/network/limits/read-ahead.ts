@@ -24,9 +24,11 @@ export interface Incoming {
  */
 export function incoming(stream: Stream, site: string): Incoming {
   const reader = new StreamReader(stream, READ_AHEAD.least)
-  stream.addEventListener('close', () => {
+  const dropMuch = (): void => {
     if (unreadBytes(stream) > UNREAD_SHARES * READ_AHEAD.least) reader.discard()
-  })
+  }
+  // a moment later: the frame that closes it can have megabytes, and those come after the event
+  stream.addEventListener('close', () => queueMicrotask(dropMuch))
   return { stream, reader, site }
 }
 
