@@ -182,7 +182,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
         const host = direct === undefined ? publicNetwork(remoteAddr) : direct.hostOf(session.connection)
         events.onPeerUp(peer, hello, host, local ? undefined : sharedAddress(remoteAddr))
         // last, as the peer is down before this returns
-        if (hello.role === role && dialer.forget(peer)) void control.close(peer)
+        if (hello.role === role && dialer.forget(peer)) control.close(peer)
       },
       onDown: (session, why) => {
         connected.delete(session.peer)
@@ -196,7 +196,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     node,
     clock,
     onDead: ({ peer }, quietMs) => {
-      void control.close(peer, `no sign of life for ${Math.round(quietMs / 1000)} s`)
+      control.close(peer, `no sign of life for ${Math.round(quietMs / 1000)} s`)
     }
   })
   const reach = new Reach({
@@ -219,9 +219,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     isNamed: isNamedOrTold,
     blobs: options.blobs,
     authorize: options.authorize,
-    onFault: (peer, fault) => {
-      void control.punish(peer, fault)
-    }
+    onFault: (peer, fault) => control.punish(peer, fault)
   })
   const client = new BlobClient(node)
   const seenAt = watchSeenAt(node)
@@ -274,7 +272,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     sendBehind: async (peer, message, signal) => await control.sendBehind(peer, message, signal),
     fetch: async (peer, ref, into, signal) => await client.fetch(peer, ref, into, signal),
     secrets: secretsClient(node),
-    disconnect: async (peer, why) => await control.punish(peer, new PeerFault('MISBEHAVED', why)),
+    disconnect: (peer, why) => control.punish(peer, new PeerFault('MISBEHAVED', why)),
     close
   }
 }

@@ -88,6 +88,6 @@ export interface Transport {
    */
   secrets: (peer: string, jobId: string, signal: AbortSignal) => Promise<Variables>
   /** Closes the control stream and connection to a misbehaving peer. */
-  disconnect: (peer: string, why: string) => Promise<void>
+  disconnect: (peer: string, why: string) => void
   close: () => Promise<void>
 }

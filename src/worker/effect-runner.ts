@@ -68,7 +68,7 @@ export class WorkerEffectRunner {
   }
 
   #runEffect(effect: WorkerTurn['effects'][number]): void {
-    const { log, locks, runner, transport } = this.#services
+    const { locks, runner, transport } = this.#services
     switch (effect.kind) {
       case 'run':
         return this.#runTask(effect.key, effect.task)
@@ -91,11 +91,7 @@ export class WorkerEffectRunner {
       case 'release':
         return locks.unlock(effect.key)
       case 'disconnect':
-        transport
-          .disconnect(effect.peer, effect.why)
-          .catch((error: unknown) =>
-            log.warn({ peer: effect.peer, why: errorMessage(error) }, 'the connection to a peer could not be ended')
-          )
+        return transport.disconnect(effect.peer, effect.why)
     }
   }
 

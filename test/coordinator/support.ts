@@ -79,7 +79,7 @@ export class Bench {
         secrets: () => Promise.resolve({}),
         send: () => true,
         sendBehind: () => Promise.resolve(true),
-        disconnect: () => Promise.resolve(),
+        disconnect: () => undefined,
         close: () => Promise.resolve(),
         fetch: async (...args) => {
           await this.fetch(...args)

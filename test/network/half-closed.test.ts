@@ -1,7 +1,7 @@
-import type { Socket } from 'node:net'
-import { expect, it } from 'vitest'
-import { until } from './support/nodes.ts'
-import { type RawPeer, rawPeer } from './support/raw-peer.ts'
+import { Socket } from 'node:net'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { startNode, until } from './support/nodes.ts'
+import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 const MIB = 1024 * 1024
 
@@ -26,4 +26,20 @@ it('a stranger that closes its end and reads no more keeps no socket open', asyn
     own.destroy()
     other.destroy()
   }
+})
+
+// the system would keep what it has not sent yet for minutes, up to 4 MiB for each of ten connections a second
+it.each(['closes its end', 'breaks the protocol'])('the socket of a stranger that %s is reset', async how => {
+  const [a, stranger] = [await startNode({ role: 'coordinator' }), await rawPeer()]
+  const stream = await greet(stranger, a)
+  await until(() => a.ups.length === 1)
+  // it hears nothing from now on, and so resets nothing itself
+  const other = socketOf(stranger).removeAllListeners('data').removeAllListeners('end').removeAllListeners('error')
+  other.on('error', () => undefined)
+  const reset = vi.spyOn(Socket.prototype, 'resetAndDestroy')
+  onTestFinished(() => reset.mockRestore())
+  if (how === 'closes its end') other.end()
+  else stream.send(Buffer.alloc(5, 0xff))
+  await until(() => reset.mock.contexts.some(socket => socket !== other), 2000)
+  await until(() => a.downs.length === 1)
 })

@@ -429,7 +429,7 @@ describe('strangers cannot fill the memory', () => {
 describe('Transport.disconnect', () => {
   it('ends the connection and tells why', async () => {
     const { a, b } = await startPair()
-    await a.transport.disconnect(b.transport.self, 'it lied')
+    a.transport.disconnect(b.transport.self, 'it lied')
     expect(a.downs[0]).toEqual({ peer: b.transport.self, why: 'it lied' })
     await until(() => b.downs.length === 1)
   })

@@ -26,7 +26,7 @@ it('a node gets the content of a peer that has come back, though the end of its 
   const near = await startNode({ peers: [await withoutEnds(far)] })
   await until(() => far.ups.length === 1 && near.ups.length === 1)
   // as it does when nothing has come for a while
-  await near.transport.disconnect(far.transport.self, 'no sign of life')
+  near.transport.disconnect(far.transport.self, 'no sign of life')
   await until(() => far.ups.length === 2)
   expect(far.downs).toHaveLength(1)
   const ref = await near.blobs.put(Buffer.from('a result'))

@@ -161,6 +161,6 @@ it('a worker does not ban the coordinator that its owner named for breaking the 
   for (let time = 1; time <= 4; time++) {
     await until(() => worker.ups.length === time)
     now += 6000
-    await worker.transport.disconnect(coordinator.transport.self, 'a frame was cut off')
+    worker.transport.disconnect(coordinator.transport.self, 'a frame was cut off')
   }
 })

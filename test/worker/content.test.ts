@@ -79,7 +79,7 @@ class Worker {
         send: () => true,
         sendBehind: () => Promise.resolve(true),
         fetch: () => Promise.resolve(),
-        disconnect: () => Promise.resolve(),
+        disconnect: () => undefined,
         close: () => Promise.resolve()
       },
       post: event => {

@@ -15,7 +15,6 @@ import { toError } from '../stream-io.ts'
 export const CONTROL_PROTOCOL = '/nightshift/control/1.0.0'
 const REOPEN: Backoff = { firstMs: 100, mostMs: 5_000 }
 const OPEN_DEADLINE_MS = 10_000
-const CLOSE_DEADLINE_MS = 1_000
 
 interface ControlEvents {
   /** The control stream to a peer is ready; called again after every reconnect. */
@@ -104,20 +103,23 @@ export class ControlStreams {
    * Ends the connections to a peer for a breach of the protocol; repeated ones ban it for a while.
    * @param aside that of the breach, where it is not the one in use: a stranger may be passing it on, and holding it up
    */
-  async punish(peer: string, fault: PeerFault, aside?: Connection): Promise<void> {
+  punish(peer: string, fault: PeerFault, aside?: Connection): void {
     const { bans, log, onFault } = this.#init
     onFault(peer, fault)
     const banned = fault.offence && bans.countOffence(peer)
     log.warn({ peer, code: fault.code, reason: fault.reason, banned }, `peer disconnected: ${fault.message}`)
-    if (aside === undefined || fault.offence) await this.close(peer, fault.message)
-    else await closeConnection(aside)
+    if (aside === undefined || fault.offence) this.close(peer, fault.message)
+    else aside.abort(fault)
   }
 
-  /** Ends the control stream and all connections to a peer. */
-  async close(peer: string, why: string = 'no longer needed'): Promise<void> {
+  /**
+   * Ends the control stream and all connections to a peer, by a reset. After a gentle end the system would keep
+   * megabytes for minutes for one that reads no more, where no limit counts them.
+   */
+  close(peer: string, why: string = 'no longer needed'): void {
     this.#drop(peer, new Error(why))
     for (const connection of this.#init.node.getConnections()) {
-      if (connection.remotePeer.toString() === peer) await closeConnection(connection)
+      if (connection.remotePeer.toString() === peer) connection.abort(new Error(why))
     }
   }
 
@@ -189,7 +191,7 @@ export class ControlStreams {
     this.#running.delete(session)
     if (this.#stop.signal.aborted) return
     const isInUse = this.#sessions.get(session.peer) === session
-    if (why instanceof PeerFault) await this.punish(session.peer, why, isInUse ? undefined : session.connection)
+    if (why instanceof PeerFault) this.punish(session.peer, why, isInUse ? undefined : session.connection)
     else if (isInUse) this.#drop(session.peer, why)
   }
 
@@ -202,12 +204,13 @@ export class ControlStreams {
     if (this.#init.isHeldUp() && this.#init.context.strangeness(session.peer) > 0) return false
     const current = this.#sessions.get(session.peer)
     if (current !== undefined && !this.#prefers(session, current)) {
-      void closeConnection(session.connection)
+      session.connection.abort(new Error('another connection to the peer is kept'))
       return false
     }
     if (current !== undefined) {
-      this.#drop(session.peer, new Error('a newer connection to the peer is kept'))
-      if (current.connection !== session.connection) void closeConnection(current.connection)
+      const why = new Error('a newer connection to the peer is kept')
+      this.#drop(session.peer, why)
+      if (current.connection !== session.connection) current.connection.abort(why)
     }
     this.#sessions.set(session.peer, session)
     void this.#tell(() => this.#init.events.onUp(session))
@@ -243,13 +246,5 @@ export class ControlStreams {
     } catch (error) {
       this.#init.log.error({ err: error }, 'an event of the network could not be handled')
     }
-  }
-}
-
-async function closeConnection(connection: Connection): Promise<void> {
-  try {
-    await connection.close({ signal: deadline(CLOSE_DEADLINE_MS) })
-  } catch (error) {
-    connection.abort(toError(error))
   }
 }

@@ -62,11 +62,11 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
 
 /**
  * libp2p forgets a connection that the peer has closed, while its socket waits until all is sent. If the peer reads no
- * more that is for good, and a node with enough of those takes no connection.
+ * more that is for good, and a node with enough of those takes no connection. Also where nothing waits here, the system
+ * can have megabytes, and keep them for minutes.
  */
 function dropUnsent(socket: Socket): void {
   socket.once('end', () => {
-    if (socket.writableLength === 0) return
     // a reset frees what the system keeps as well, but fails on a socket that is ending
     if (socket.writableEnded) socket.destroy()
     else socket.resetAndDestroy()
