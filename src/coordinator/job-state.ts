@@ -41,7 +41,7 @@ export interface Chunk {
   audit?: 'any' | 'trusted'
   /** workers on which the lot fell since a result was shown, in that order: see scheduling/check-draws.ts */
   drawn?: readonly string[]
-  /** most hosts were held up at one of these draws */
+  /** fewer than half of the hosts could be had at one of these draws */
   wasDrawnAmongFew?: true
   /** the largest share of the hosts that was left out of its lots, where that matters: see scheduling/left-out.ts */
   leftOutShare?: number

@@ -1,11 +1,14 @@
 import { expect, it } from 'vitest'
 import { revealedAttempts } from '../../src/coordinator/attempt.ts'
-import type { Job } from '../../src/coordinator/job-state.ts'
+import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
+import { drawChecker } from '../../src/coordinator/scheduling/check-draws.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { WorkerBehaviour } from './simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
+const OTHER = 'j-bbbbbbbbbbbbbbbb'
 const CONFIG = { replicas: undefined, estimate: 2, taskTimeout: 600 }
 const BUDGET = 200_000_000_000n
 
@@ -51,10 +54,10 @@ it('hosts that were passed over are not forgotten in a break, after which the li
   expect([net.wrong(ID), record.reason?.code]).toEqual([[], 'TOO_FEW_WORKERS'])
 })
 
-it('an honest job does not pay for busy hosts while half of the hosts deliver', () => {
+it('an honest job does not pay for busy hosts while most hosts deliver', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
-  addHosts(net, 'free', 10, { taskMs: 2000 })
-  addHosts(net, 'busy', 10, { taskMs: 30_000, claimsMs: 2000 })
+  addHosts(net, 'free', 13, { taskMs: 2000 })
+  addHosts(net, 'busy', 7, { taskMs: 30_000, claimsMs: 2000 })
   net.quiet(100)
   const record = simulatedJob(ID, CONFIG, BUDGET)
   net.submit(record, 60)
@@ -91,4 +94,64 @@ it('nor when the liars keep the others busy only until their accomplice has the 
   for (const finish of waiting) finish()
   net.run(200_000)
   expect([record.state, madeUp.size > 0, net.wrong(ID).length]).toEqual(['COMPLETED', true, 0])
+})
+
+/** True when a lie in the last chunks of a job counts, while two accomplices and `free` of seven others check it. */
+function lastLieCounts(seed: number, free: number, busyWith: 'the liars' | 'another job'): boolean {
+  const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })
+  const record = simulatedJob(ID, { ...CONFIG, estimate: 1 }, BUDGET)
+  const chunkOf = (index = -1) => net.coordinator.jobs.get(ID)?.chunks[index]
+  let lie: number | undefined
+  const makesUp = ({ chunk }: { chunk: number }): boolean =>
+    chunk === (lie ??= chunkOf(chunk)?.attempts.length === 1 ? chunk : undefined)
+  const handle = net.onWorker.bind(net)
+  net.onWorker = (name, event) => {
+    const isBusy = name.startsWith('busy')
+    if (event.kind === 'message' && event.message.announce?.jobId === OTHER && !isBusy) return
+    if (event.kind !== 'task-done' || !isBusy || lie === undefined) handle(name, event)
+  }
+  addHosts(net, 'busy', 7 - free, { taskMs: id => (id === ID ? 1000 : 500_000) })
+  net.quiet(500)
+  if (busyWith === 'another job') net.submit(simulatedJob(OTHER, { ...CONFIG, replicas: 1 }, BUDGET), 7 - free)
+  net.quiet(500)
+  addHosts(net, 'liar', 1, { taskMs: 1950, priceLevel: 500, coalition: 'x', lies: makesUp })
+  addHosts(net, 'x', 2, { taskMs: 1000, coalition: 'x', lies: ({ chunk }) => chunk === lie })
+  addHosts(net, 'free', free, { taskMs: 1000 })
+  proveAll(net, record)
+  net.quiet(500)
+  net.submit(record, 6)
+  net.run(20_000, () => chunkOf(lie)?.value !== undefined || chunkOf(lie)?.disputed === true)
+  return net.wrong(ID).length > 0
+}
+
+it.each([
+  ['the liars', 0],
+  ['another job', 1]
+] as const)('hosts without a run of the job that are busy with %s leave liars two lots', (busyWith, free) => {
+  const seeds = Array.from({ length: 24 }, (_, i) => i + 1)
+  // one of the first two lots falls on an accomplice in five jobs of twelve
+  expect(seeds.filter(seed => lastLieCounts(seed, free, busyWith)).length).toBeLessThanOrEqual(10)
+})
+
+it('a host that only ends the run that it had when a check was leased does not count as delivering', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const record = simulatedJob(ID, { ...CONFIG, estimate: 1 }, BUDGET)
+  addHosts(net, 'w', 10, { taskMs: 1000 })
+  net.quiet(100)
+  net.submit(record, 1)
+  const isChecked = ({ chunks: [chunk] }: Job): boolean => chunk?.attempts.some(({ isCheck }) => isCheck) === true
+  net.run(20_000, isChecked)
+  const job = net.coordinator.jobs.get(ID) as Job
+  const all = [...net.coordinator.workers.values()]
+  const isAmongFew = (deliveredAfterMs: number): boolean => {
+    for (const { peer } of all) job.deliveredAt.set(peer, net.now + deliveredAfterMs)
+    const chunk = { ...(job.chunks[0] as Chunk) }
+    const ready = all.filter(({ peer }) => !chunk.attempts.some(({ worker }) => worker === peer)).slice(0, 1)
+    for (let draw = 0; draw < 5; draw++) {
+      delete chunk.drawn
+      drawChecker(new Turn(net.coordinator, net.now + 2000), job, chunk, all, ready)
+    }
+    return chunk.wasDrawnAmongFew === true
+  }
+  expect([isAmongFew(1000), isAmongFew(1900)]).toEqual([true, false])
 })

@@ -1,15 +1,16 @@
 import { attemptsIn, hostOf, revealedAttempts } from '../attempt.ts'
-import { type Chunk, chunksAt, type Job } from '../job-state.ts'
+import type { Chunk, Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { workersThere } from './credit.ts'
 import { mayRun } from './eligibility.ts'
-import { usualMsOf } from './estimates.ts'
 import { noteLeftOut } from './left-out.ts'
 import { drawByHost } from './trust.ts'
 
 // A liar that runs a coordinator can keep the other hosts busy, until the lot for a check falls on its accomplice. No
 // job can wait for each host that is drawn. So a chunk remembers them, and each that was passed over costs a check.
+
+/** Many honest jobs end with one late check, and two lots give liars less than half of the hosts being busy does. */
+const FREE_PASSES = 1
 
 /**
  * Draws a worker to run a chunk beside others. The lot falls on any host, and is drawn again until that one is ready.
@@ -34,6 +35,7 @@ export function drawChecker(
   let others = [...all, ...pausedWorkers(state, job)].filter(
     worker => !readyHosts.has(hostOf(worker)) && mayRun(job, chunk, worker, Infinity)
   )
+  const isAmongFew = areFewToBeHad(job, chunk, [...ready, ...others], readyHosts, now)
   // one key for each host that is still there: new keys cost nothing
   const drawn = new Map(workersOf(state, chunk.drawn).map(worker => [hostOf(worker), worker.peer]))
   for (;;) {
@@ -41,24 +43,35 @@ export function drawChecker(
     drawn.set(hostOf(worker), worker.peer)
     if (readyHosts.has(hostOf(worker))) {
       chunk.drawn = [...drawn.values()]
-      if (drawn.size > 1 && areMostHeldUp(state, job, now)) chunk.wasDrawnAmongFew = true
+      const passed = passedOver(state, job, chunk, [hostOf(worker)])
+      if (passed.length > FREE_PASSES && isAmongFew) chunk.wasDrawnAmongFew = true
       return worker
     }
     others = others.filter(other => hostOf(other) !== hostOf(worker))
   }
 }
 
-/** A host is held up when it has a run, and has given no result, for so many times as long as a chunk takes. */
-const HELD_UP_TIMES = 2
-
-/** Who delivers before or after says nothing of this: a liar can keep the others busy just while the lots are drawn. */
-function areMostHeldUp(state: CoordinatorState, job: Job, now: number): boolean {
-  const there = workersThere(state, job)
-  const since = now - HELD_UP_TIMES * (usualMsOf(job, there) ?? Infinity)
-  const runs = chunksAt(job, job.active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
-  const late = runs.filter(run => Math.max(run.leasedAt, job.deliveredAt.get(hostOf(run)) ?? 0) < since)
-  const heldUp = new Set([...late, ...pausedWorkers(state, job)].map(hostOf))
-  return 2 * heldUp.size > new Set([...heldUp, ...there.map(hostOf)]).size
+/**
+ * True where fewer than half of the hosts of a lot can be had. Who delivers before or after says nothing of this: a
+ * liar can keep the others busy just while the lots are drawn. Busy ones may look idle, so once one that was drawn has
+ * not answered, only those count that have delivered since.
+ */
+function areFewToBeHad(
+  job: Job,
+  chunk: Chunk,
+  lot: readonly WorkerView[],
+  readyHosts: ReadonlySet<string>,
+  now: number
+): boolean {
+  const late = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(({ isCheck }) => isCheck === true)
+  // runs that were under way at its lease end in the first two thirds of the wait, also at hosts that are busy next
+  const waits = late.map(({ leasedAt }) => now - (now - leasedAt) / 3)
+  const since = Math.max(job.secondWorkers.get(chunk.index)?.at ?? -Infinity, ...waits)
+  const voters = new Set(revealedAttempts(chunk).map(hostOf))
+  const canBeHad = (host: string): boolean =>
+    voters.has(host) || (since === -Infinity ? readyHosts.has(host) : (job.deliveredAt.get(host) ?? -Infinity) > since)
+  const hosts = [...new Set([...voters, ...[...lot, ...late].map(hostOf)])]
+  return 2 * hosts.filter(canBeHad).length < hosts.length
 }
 
 /**

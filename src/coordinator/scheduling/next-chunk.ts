@@ -299,7 +299,7 @@ function isTurnOf(
       takesPart(turn, job, candidate.peer) &&
       mayBegin(turn, job, chunk, candidate, proven)
   )
-  const drawn = drawChecker(turn, job, chunk, able, able)
+  const drawn = drawChecker(turn, job, chunk, [...able, ...passedElsewhere(turn, job, candidates)], able)
   if (drawn === undefined) return true
   job.secondWorkers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
   return drawn.peer === worker.peer
@@ -324,6 +324,16 @@ const ELSEWHERE_MS = 10_000
 
 function worksElsewhere({ state, now }: Turn, { record }: Job, worker: WorkerView): boolean {
   return worker.inFlight.ofJob(record.id) === 0 && !isFreeWithin(state, worker, ELSEWHERE_MS, now)
+}
+
+/**
+ * Those of these that work elsewhere, where that is most hosts. They stay in the lot, and cost a check when it falls on
+ * them: else a coalition that keeps itself free would be nearly all that are drawn.
+ */
+function passedElsewhere(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
+  const free = workers.filter(worker => !worksElsewhere(turn, job, worker))
+  const areMostAway = 2 * independentAmong(free) < independentAmong(workers)
+  return areMostAway ? workers.filter(worker => worksElsewhere(turn, job, worker)) : []
 }
 
 /** False where so many hosts work elsewhere that the others may all be of a coalition, which keeps itself free. */
