@@ -74,4 +74,6 @@ export function answerBrokenRequest({ code = '' }: Error & { readonly code?: str
   // the socket is not read any more, so its end would go unseen
   const linger = setTimeout(() => socket.destroy(), LINGER_MS)
   socket.once('close', () => clearTimeout(linger))
+  // Node tells only of the first error, and TLS may fail next
+  socket.once('error', () => socket.destroy())
 }

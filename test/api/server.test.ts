@@ -307,15 +307,22 @@ it('takes no large groups of Diffie-Hellman, for which one greeting costs up to 
   for (const curve of ['X25519', 'P-256', 'P-384']) await greet(curve)
 })
 
-it('ends a connection at once whose TLS has failed, as all that still comes on it would stay in memory', async () => {
+it.each([
+  ['as the first error', ''],
+  ['after a broken request', '\0']
+])('ends a connection at once whose TLS fails %s, as all that still comes would stay in memory', async (_, request) => {
   const pem = ownCertificate()
   const server = createApi('coordinator', createLogger('error', {}), { tls: { cert: pem, key: pem } })
   onTestFinished(async () => await server.close())
   const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
   const tcp = connect(Number(port), '127.0.0.1')
-  tls.connect({ socket: tcp, host: '127.0.0.1', ca: pem }).on('error', () => undefined)
-  await once(server.server, 'secureConnection')
-  const isEnded = new Promise(resolve => server.server.once('clientError', (_, socket) => resolve(socket.destroyed)))
+  const client = tls.connect({ socket: tcp, host: '127.0.0.1', ca: pem }).on('error', () => undefined)
+  const [served] = (await once(server.server, 'secureConnection')) as [tls.TLSSocket]
+  if (request !== '') {
+    client.write(request)
+    await once(server.server, 'clientError')
+  }
+  const isEnded = new Promise(resolve => served.once('error', () => resolve(served.destroyed)))
   // a record of content that no key opens
   tcp.write(Buffer.concat([Buffer.from([23, 3, 3, 0, 40]), Buffer.alloc(40)]))
   expect(await isEnded).toBe(true)
