@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
 import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -103,6 +104,23 @@ it('nor of one that it had set aside', async () => {
   await writeFile(join(dir, 'notes.txt'), 'precious')
   await saveResult(client, 'unsorted', dir)
   expect(await readFile(join(dir, 'notes.txt.old.old'), 'utf8')).toBe('precious')
+})
+
+it('nor of one that its user writes while the coordinator holds the result back', async () => {
+  const files = await client.jobs.outputs('parts')
+  server.once('request', () => writeFileSync(join(dir, 'tail'), 'mine'))
+  await saveFiles(client, 'parts', files, dir)
+  expect(await readFile(join(dir, 'tail.old'), 'utf8')).toBe('mine')
+  expect(await readFile(join(dir, 'tail'), 'utf8')).toBe('tail of parts')
+})
+
+it('such a file does not count as a result when the coordinator breaks off', async () => {
+  const files = await client.jobs.outputs('parts')
+  server.once('request', () => writeFileSync(join(dir, 'tail'), 'mine'))
+  const wrong = { path: 'wrong', size: 1, sha256: '0'.repeat(64) }
+  await expect(saveFiles(client, 'parts', [wrong, ...files], dir)).rejects.toMatchObject({ code: 'NS_E_BLOB_CORRUPT' })
+  await saveResult(client, 'tuesday', dir)
+  expect(await readFile(join(dir, 'tail'), 'utf8')).toBe('mine')
 })
 
 it('a file of the user stays theirs when a result has the same, as an app can have of its input', async () => {

@@ -70,7 +70,7 @@ export async function saveFiles(
     dir,
     jobId,
     made,
-    async files => await downloadFiles(client, files, dir, 'the result', signal)
+    async (files, onCome) => await downloadFiles(client, files, dir, 'the result', signal, onCome)
   )
   const others = await otherFiles(dir, files)
   if (others.length > 0)
@@ -84,8 +84,11 @@ export async function saveFiles(
 /** Copies the result of an app that is tried here below `dir`. */
 export async function copyResult(from: string, files: readonly FileRef[], dir: string): Promise<void> {
   const given = new Map(files.map(({ path }) => [keptName(path), path]))
-  await replaceResult(dir, 'test', files, async files => {
-    for (const { path } of files) await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir)
+  await replaceResult(dir, 'test', files, async (files, onCome) => {
+    for (const { path } of files) {
+      onCome(path)
+      await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir)
+    }
   })
 }
 
@@ -108,7 +111,7 @@ async function replaceResult(
   named: string,
   job: string,
   made: readonly FileRef[],
-  bring: (files: readonly FileRef[]) => Promise<void>
+  bring: (files: readonly FileRef[], onCome: (path: string) => void) => Promise<void>
 ): Promise<readonly FileRef[]> {
   const dir = withoutWayUp(named)
   // a result with a file of this name could have other files removed, and with a folder of it stop later results
@@ -121,9 +124,11 @@ async function replaceResult(
   const earlier = new Set((await earlierFiles(dir)).map(({ path }) => path))
   await checkObeyed(dir, files, earlier)
   const fresh = await setOwnFilesAside(dir, files, earlier)
-  await bring(files).catch(async (error: unknown) => {
+  const come = new Set<string>()
+  await bring(files, path => come.add(path)).catch(async (error: unknown) => {
     // what has come is not the user's; the reason of the break matters more than that of this
-    await writeResultRecord(dir, job, [...(await earlierFiles(dir)), ...fresh]).catch(() => undefined)
+    const brought = fresh.filter(({ path }) => come.has(path))
+    await writeResultRecord(dir, job, [...(await earlierFiles(dir)), ...brought]).catch(() => undefined)
     throw error
   })
   const renamed = made.find(({ path }) => keptName(path) !== path)
@@ -281,17 +286,30 @@ export async function downloadFiles(
   files: readonly FileRef[],
   dir: string,
   what: string,
-  signal?: AbortSignal
+  signal?: AbortSignal,
+  onCome?: (path: string) => void
 ): Promise<void> {
   await folderBelow(dir, '.')
+  // a coordinator can name thousands of likely files, and hold them back until the user has written one
+  const timesBefore = new Map<string, number | undefined>()
+  for (const { path } of files) timesBefore.set(path, await timeOf(join(dir, path)))
   const total = files.reduce((sum, { size }) => sum + size, 0)
   await withByteProgress(`fetching ${what}`, total, async counter => {
-    for (const file of files)
-      await withHeldFolder(
-        await placeBelow(dir, file.path),
-        async target => await downloadFile(client, file, target, counter, signal)
-      )
+    for (const file of files) {
+      const place = await placeBelow(dir, file.path)
+      await withHeldFolder(place, async target => {
+        const whole = await downloadBeside(client, file, target, counter, signal)
+        if (whole === undefined) return
+        if (![undefined, timesBefore.get(file.path)].includes(await timeOf(target))) await setAside(place)
+        await rename(whole, target)
+      })
+      onCome?.(file.path)
+    }
   })
+}
+
+async function timeOf(file: string): Promise<number | undefined> {
+  return (await stat(file).catch(() => undefined))?.mtimeMs
 }
 
 /** Where a file is kept until it is whole. The coordinator, who may be a stranger, makes up the hash. */
@@ -301,19 +319,20 @@ export function unfinishedName(target: string, { sha256 }: FileRef): string {
   return `${target}.${mark}.part`
 }
 
-async function downloadFile(
+/** Returns where the file is once it is whole; undefined when the target has its content already. */
+async function downloadBeside(
   client: Nightshift,
   file: FileRef,
   target: string,
   counter: ByteCounter,
   signal?: AbortSignal
-): Promise<void> {
+): Promise<string | undefined> {
   const there = await stat(target).catch(() => undefined)
   if (there !== undefined && !there.isFile())
     throw new NightshiftError('NS_E_USAGE', `${target} exists and is not a file`, { remedy: 'choose another --out' })
   if (there !== undefined && (await fileSha256(target)) === file.sha256) {
     counter.skip(file.size)
-    return
+    return undefined
   }
   const partial = unfinishedName(target, file)
   const begun = await lstat(partial).catch(() => undefined)
@@ -337,7 +356,7 @@ async function downloadFile(
       remedy: 'fetch it again with "nightshift job get"'
     })
   }
-  await rename(partial, target)
+  return partial
 }
 
 /**
