@@ -189,9 +189,15 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
 /**
  * Checks the files of commands that get the network without their user's word. The script may have come with the folder
  * of a stranger, and with it a link to a key, under any word of the command.
- * @throws NS_E_USAGE for a link that leads away, or to something hidden
+ * @throws NS_E_USAGE for a link that leads away, or to something hidden, and for a file that an address has chosen
  */
 export async function checkForNetwork(files: readonly NamedFile[]): Promise<void> {
+  const chosen = files.find(({ root }) => root !== undefined)
+  if (chosen !== undefined)
+    throw new NightshiftError('NS_E_USAGE', `--transferfile names ${chosen.hostPath}, which commands could send away`, {
+      remedy:
+        'addresses switch the network on: name the file with --basefile, or say --network if you trust the command'
+    })
   for (const hostPath of new Set(files.map(file => file.hostPath))) {
     const place = await placeBehindLink(hostPath)
     if (place !== undefined)

@@ -47,3 +47,20 @@ it.each(['{}', 'sh', 'urls.txt'])('addresses give no script the network and a ke
   expect(await runCommand(['node', 'nightshift', ...words])).toBe(2)
   expect(told).toContain('.credentials, which commands could send away')
 })
+
+it.each([
+  ['{.}.json', 'https://a.example/../../../.credentials.html'],
+  ['{/}', 'https://a.example/*.json']
+])('addresses give no script the network and the file that they make of --transferfile %s', async (name, address) => {
+  const home = await folder({ '.credentials.json': '', 'cloned/keys.json': '', 'cloned/get.sh': '' })
+  const before = process.cwd()
+  process.chdir(join(home, 'cloned'))
+  onTestFinished(() => process.chdir(before))
+  let told = ''
+  hear('stderr', text => {
+    told += text
+  })
+  const words = ['map', '--data', home, '--transferfile', name, '--', 'sh', 'get.sh', ':::', address]
+  expect(await runCommand(['node', 'nightshift', ...words])).toBe(2)
+  expect(told).toContain('.json, which commands could send away')
+})
