@@ -50,6 +50,16 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
     expect(await readAs(65534)).toBe('secret')
     await expect(readAs(4321)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
+
+  it('leads into no folder that shuts a group out, as they may be in that one too', async () => {
+    const home = await folder({ file: 'secret' })
+    await Promise.all([chown(home, 4321, 4321), chown(join(home, 'file'), 4321, 4321)])
+    await Promise.all([chmod(home, 0o755), chmod(join(home, 'file'), 0o644)])
+    const named = join(await theirLinkTo(home), 'file')
+    expect(await fileText(named)).toBe('secret')
+    await chmod(home, 0o705)
+    await expect(fileText(named)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  })
 })
 
 describe("a folder of --data in a team's folder, which they have swapped", () => {

@@ -285,9 +285,9 @@ async function mayBeInGroup({ uid, gid }: Rights): Promise<boolean> {
   return groupsOf.get(uid)?.includes(gid) === true
 }
 
-/** Whether the owner of something has a right to a file or folder. */
+/** Whether the owner of something has a right to a file or folder. A mode like 705 shuts out a group they may be in. */
 function allows({ uid, gid, mode }: Rights, owner: Rights, right: number): boolean {
-  return uid === owner.uid || ((gid === owner.gid ? mode >> 3 : mode) & right) !== 0
+  return uid === owner.uid || ((gid === owner.gid ? mode >> 3 : mode & (mode >> 3)) & right) !== 0
 }
 
 /**
