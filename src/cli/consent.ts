@@ -15,7 +15,7 @@ import { addressOf, isRemote } from '../model/address.ts'
 import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
 import { withoutMoney } from '../model/bytechip.ts'
 import { asNightshiftError, NightshiftError } from '../model/errors.ts'
-import { clusterFile } from '../util/paths.ts'
+import { unisolatedMark } from '../util/paths.ts'
 import { folderContains } from '../util/files/other-users.ts'
 import { printable, say } from './output.ts'
 import { namedPlaces, TRUSTED, trustedPlace, trustFolder, trustForNow, trustIn } from './trusted-folders.ts'
@@ -72,22 +72,27 @@ export async function warnOfApps(): Promise<void> {
  * @throws NS_E_ISOLATION without a yes
  */
 export async function requireTrustToRun(blocks: readonly (string | BlockFolder)[]): Promise<void> {
-  if ((await detectIsolation()) === 'namespaces') return
+  if ((await detectIsolation()) !== 'namespaces') await askToRun(blocks, 'without isolation')
+}
+
+async function askToRun(blocks: readonly (string | BlockFolder)[], how: string): Promise<void> {
   for (const block of blocks)
     // the block itself, or any job that names it later, can take it out of its container
     if (typeof block !== 'string' && choosePlatform(block.block.manifest, true, () => undefined) !== 'docker')
-      await askForTrust(block.dir, 'would run without isolation: it can do everything you can', { isForAll: true })
+      await askForTrust(block.dir, `would run ${how}: it can do everything you can`, { isForAll: true })
 }
 
 /**
- * The same before blocks go to a coordinator, if that is of a test cluster: no question comes for what it has.
+ * The same before blocks go to a coordinator, if that is of such a cluster: no question comes for what it has. Its
+ * nodes stay as they were started, also once bubblewrap is installed.
  * @throws NS_E_ISOLATION without a yes
  */
 export async function requireTrustToSend(
   { dataDir }: Pick<ApiClient, 'dataDir'>,
   blocks: readonly (string | BlockFolder)[]
 ): Promise<void> {
-  if (dataDir !== undefined && existsSync(clusterFile(join(dataDir, '..')))) await requireTrustToRun(blocks)
+  if (dataDir !== undefined && existsSync(unisolatedMark(join(dataDir, '..'))))
+    await askToRun(blocks, 'in a cluster that was started without isolation')
 }
 
 /**

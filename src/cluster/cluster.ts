@@ -1,11 +1,12 @@
 import { existsSync } from 'node:fs'
-import { lstat, mkdir, readdir } from 'node:fs/promises'
+import { lstat, mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { createNetworkKey } from '../network/network-key.ts'
 import type { Beside } from '../node/own-cluster.ts'
-import { clusterFile, crewMemberFolder } from '../util/paths.ts'
+import { clusterFile, crewMemberFolder, unisolatedMark } from '../util/paths.ts'
 import { checkOwner, ownText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder, privateFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
@@ -80,7 +81,7 @@ export async function readCluster(dir: string): Promise<Cluster | undefined> {
 }
 
 /** What is in the folder of a cluster, also when its first start was cut off. */
-const OWN_NAMES = /^(coordinator|workers?-[\d-]+|logs|network\.key|cluster\.json\.new)$/
+const OWN_NAMES = /^(coordinator|workers?-[\d-]+|logs|not-isolated|network\.key|cluster\.json\.new)$/
 
 /** The folder goes as a whole with the cluster, and when its first start fails. */
 async function checkFolder(dir: string): Promise<void> {
@@ -112,6 +113,8 @@ export async function clusterUp(options: Omit<ClusterOptions, 'owned'>): Promise
   }
   const cluster = await startCluster({ ...options, owned: false }, existing)
   await replaceFile(clusterFile(options.dir), JSON.stringify(cluster, undefined, 2))
+  // not earlier, as nodes of a start that was cut off may still run
+  if ((await detectIsolation()) === 'namespaces') await rm(unisolatedMark(options.dir), { force: true })
   return cluster
 }
 
@@ -129,12 +132,15 @@ export async function clusterDown(cluster: Cluster): Promise<void> {
 /**
  * Options for every node of the local cluster in `dir`: a free port each, no discovery, and a network key. Without the
  * key no other user of this machine reaches the nodes, so they only run this user's apps, and may do so unisolated.
+ * That is decided here, once: commands ask their user by it, and a node may find the machine otherwise than they do.
  */
 export async function localNetwork(dir: string): Promise<readonly string[]> {
   await privateFolder(dir)
   const key = join(dir, 'network.key')
   if (!existsSync(key)) await createNetworkKey(key)
-  const own = ['--network-key', key, '--allow-process-isolation', '--containers-of-others']
+  const isIsolated = (await detectIsolation()) === 'namespaces'
+  if (!isIsolated) await writeFile(unisolatedMark(dir), '')
+  const own = ['--network-key', key, '--containers-of-others', ...(isIsolated ? [] : ['--allow-process-isolation'])]
   return ['--listen', '/ip4/127.0.0.1/tcp/0', '--no-mdns', '--profile', 'local', ...own]
 }
 

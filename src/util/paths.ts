@@ -32,6 +32,11 @@ export function clusterFile(dir: string): string {
   return join(dir, 'cluster.json')
 }
 
+/** Is in the folder of a cluster whose nodes may run apps without isolation. */
+export function unisolatedMark(dir: string): string {
+  return join(dir, 'not-isolated')
+}
+
 /** Data folder of one worker of several that share a process. `index` counts from 0. */
 export function crewMemberFolder(dataDir: string, index: number): string {
   return join(dataDir, `worker-${index + 1}`)

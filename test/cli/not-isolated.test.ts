@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
+import { detectIsolation } from '../../src/execution/sandbox/isolation.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
 
@@ -32,7 +33,7 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
   await expect(requireTrustToRun(['lines', app])).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('can do everything you can')
   const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
-  const data = ['--data', join(await folder({ 'cluster.json': {}, 'coordinator/api.json': endpoint }), 'coordinator')]
+  const data = ['--data', join(await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint }), 'coordinator')]
   vi.stubEnv('NIGHTSHIFT_DATA', await folder())
   for (const words of [
     ['job', 'retry', 'j-aaaaaaaaaaaaaaaa', '--app', app.dir, ...data],
@@ -55,3 +56,33 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
   await requireTrustToRun([app])
   await requireTrustToRun([app])
 })
+
+it.runIf((await detectIsolation()) === 'namespaces')(
+  'a test cluster isolates apps or has them asked for, whatever has become of bubblewrap since its start',
+  async () => {
+    const { requireTrustToSend } = await import('../../src/cli/consent.ts')
+    const { clusterDown, clusterUp, localNetwork } = await import('../../src/cluster/cluster.ts')
+    vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
+    onTestFinished(() => {
+      vi.unstubAllEnvs()
+      vi.resetModules()
+    })
+    const manifest = { name: 'xy', version: '1.0', type: 'app', platform: 'host', entrypoint: 'main.sh' }
+    const app = await readBlock(await folder({ 'manifest.json': manifest, 'app/main.sh': '' }))
+    const dir = await folder()
+    const send = async (): Promise<void> => await requireTrustToSend({ dataDir: join(dir, 'coordinator') }, [app])
+    const path = process.env['PATH']
+    vi.stubEnv('PATH', '')
+    vi.resetModules()
+    const without = await import('../../src/cluster/cluster.ts')
+    expect(await without.localNetwork(dir)).toContain('--allow-process-isolation')
+    vi.stubEnv('PATH', path)
+    hear('stderr', () => undefined)
+    await expect(send()).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    const cluster = await clusterUp({ dir, workers: 1, liars: 0, slow: 0 })
+    onTestFinished(async () => await clusterDown(cluster))
+    await send()
+    // nobody is asked now, so a node in which bubblewrap fails must not go on without it
+    expect(await localNetwork(dir)).not.toContain('--allow-process-isolation')
+  }
+)
