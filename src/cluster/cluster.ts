@@ -101,7 +101,8 @@ export async function clusterIsRunning(cluster: Cluster): Promise<boolean> {
 /**
  * Starts a cluster that outlives this process. A cluster whose coordinator has ended, by a reboot for instance, goes on
  * with its identities, jobs and ledger.
- * @throws NS_E_CLUSTER when one runs in this folder already, NS_E_USAGE when the folder has other files
+ * @throws NS_E_CLUSTER when one runs in this folder already, NS_E_USAGE when the folder has other files,
+ * NS_E_ISOLATION when it would no longer isolate its apps
  */
 export async function clusterUp(options: Omit<ClusterOptions, 'owned'>): Promise<Cluster> {
   const existing = await readCluster(options.dir)
@@ -111,10 +112,16 @@ export async function clusterUp(options: Omit<ClusterOptions, 'owned'>): Promise
       remedy: 'use it, or end it with "nightshift cluster down"'
     })
   }
+  const isIsolated = (await detectIsolation()) === 'namespaces'
+  // its apps were taken without a question
+  if (existing !== undefined && !isIsolated && !existsSync(unisolatedMark(options.dir)))
+    throw new NightshiftError('NS_E_ISOLATION', 'this machine can no longer isolate the apps of this cluster', {
+      remedy: '"nightshift doctor" says what bubblewrap lacks; "nightshift cluster down" removes cluster and apps'
+    })
   const cluster = await startCluster({ ...options, owned: false }, existing)
   await replaceFile(clusterFile(options.dir), JSON.stringify(cluster, undefined, 2))
   // not earlier, as nodes of a start that was cut off may still run
-  if ((await detectIsolation()) === 'namespaces') await rm(unisolatedMark(options.dir), { force: true })
+  if (isIsolated) await rm(unisolatedMark(options.dir), { force: true })
   return cluster
 }
 

@@ -61,7 +61,7 @@ it.runIf((await detectIsolation()) === 'namespaces')(
   'a test cluster isolates apps or has them asked for, whatever has become of bubblewrap since its start',
   async () => {
     const { requireTrustToSend } = await import('../../src/cli/consent.ts')
-    const { clusterDown, clusterUp, localNetwork } = await import('../../src/cluster/cluster.ts')
+    const { clusterDown, clusterStop, clusterUp, localNetwork } = await import('../../src/cluster/cluster.ts')
     vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
     onTestFinished(() => {
       vi.unstubAllEnvs()
@@ -79,10 +79,13 @@ it.runIf((await detectIsolation()) === 'namespaces')(
     vi.stubEnv('PATH', path)
     hear('stderr', () => undefined)
     await expect(send()).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-    const cluster = await clusterUp({ dir, workers: 1, liars: 0, slow: 0 })
+    const options = { dir, workers: 1, liars: 0, slow: 0 }
+    const cluster = await clusterUp(options)
     onTestFinished(async () => await clusterDown(cluster))
     await send()
     // nobody is asked now, so a node in which bubblewrap fails must not go on without it
     expect(await localNetwork(dir)).not.toContain('--allow-process-isolation')
+    await clusterStop(cluster)
+    await expect(without.clusterUp(options)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   }
 )

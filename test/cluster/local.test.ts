@@ -27,6 +27,8 @@ describe('a cluster whose coordinator was killed', () => {
     await writeFile(join(dataDir, 'state', 'CURRENT'), 'books')
     const coordinator = { pid: 2 ** 30, peerId: 'abc', addresses: ['/ip4/127.0.0.1/tcp/4001/p2p/abc'], dataDir }
     await writeFile(join(dir, 'cluster.json'), JSON.stringify({ dir, coordinator, workers: [] }))
+    // for machines without bubblewrap
+    await writeFile(join(dir, 'not-isolated'), '')
     await expect(clusterUp({ dir, workers: 1, liars: 0, slow: 0 })).rejects.toMatchObject({ code: 'NS_E_CLUSTER' })
     expect(await readFile(join(dataDir, 'state', 'CURRENT'), 'utf8')).toBe('books')
   }, 60_000)
