@@ -16,6 +16,7 @@ import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
 import { withoutMoney } from '../model/bytechip.ts'
 import { asNightshiftError, NightshiftError } from '../model/errors.ts'
 import { unisolatedMark } from '../util/paths.ts'
+import { futurePlace } from '../util/files/folder-files.ts'
 import { folderContains } from '../util/files/other-users.ts'
 import { printable, say } from './output.ts'
 import { namedPlaces, TRUSTED, trustedPlace, trustFolder, trustForNow, trustIn } from './trusted-folders.ts'
@@ -91,7 +92,7 @@ export async function requireTrustToSend(
   { dataDir }: Pick<ApiClient, 'dataDir'>,
   blocks: readonly (string | BlockFolder)[]
 ): Promise<void> {
-  if (dataDir !== undefined && existsSync(unisolatedMark(join(dataDir, '..'))))
+  if (dataDir !== undefined && existsSync(unisolatedMark(dirname(await futurePlace(dataDir)))))
     await askToRun(blocks, 'in a cluster that was started without isolation')
 }
 

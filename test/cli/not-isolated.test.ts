@@ -1,3 +1,4 @@
+import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -34,10 +35,13 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
   expect(told).toContain('can do everything you can')
   const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
   const data = ['--data', join(await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint }), 'coordinator')]
+  const linked = join(await folder(), 'linked')
+  await symlink(data[1] ?? '', linked)
   vi.stubEnv('NIGHTSHIFT_DATA', await folder())
   for (const words of [
     ['job', 'retry', 'j-aaaaaaaaaaaaaaaa', '--app', app.dir, ...data],
     ['app', 'push', app.dir, ...data],
+    ['app', 'push', app.dir, '--data', linked],
     // a template could then name it by its hash
     ['job', 'plan', '--app', app.dir, ...data],
     ['cluster', 'chaos', '--app', app.dir, '--input', join(app.dir, 'manifest.json')]
