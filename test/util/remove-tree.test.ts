@@ -1,8 +1,8 @@
 import { execFileSync } from 'node:child_process'
-import { chown, readdir, symlink } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, stat, symlink, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
-import { expect, it } from 'vitest'
-import { removeFolder } from '../../src/util/files/remove-tree.ts'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { removeFolder, removeTree } from '../../src/util/files/remove-tree.ts'
 import { folder } from '../support/folder.ts'
 
 it('removes a folder with all in it, and nothing that a link leads to', async () => {
@@ -29,3 +29,22 @@ it.runIf(process.platform === 'linux')('removes a closed folder whose path takes
   execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
   expect(await readdir(dir)).toEqual([])
 })
+
+it.runIf(process.platform === 'linux')(
+  'removes all where rm fails, and opens nothing that a link leads to',
+  async () => {
+    const dir = await folder({ [`gone/${'a/'.repeat(40)}file`]: '', 'kept/file': '' })
+    const programs = await folder({ rm: '#!/bin/sh\necho "rm: x: Permission denied" >&2; exit 1' })
+    await chmod(join(programs, 'rm'), 0o755)
+    vi.stubEnv('PATH', programs)
+    onTestFinished(() => void vi.unstubAllEnvs())
+    await chmod(join(dir, 'kept/file'), 0o444)
+    for (const link of ['gone/a/link', 'link']) await symlink(join(dir, 'kept'), join(dir, link))
+    const noText = Buffer.concat([Buffer.from(`${dir}/gone/`), Buffer.of(0xff)])
+    await mkdir(noText)
+    await writeFile(Buffer.concat([noText, Buffer.from('/file')]), '')
+    for (const name of ['link', 'gone', 'missing']) await removeTree(join(dir, name))
+    expect(await readdir(dir)).toEqual(['kept'])
+    expect((await stat(join(dir, 'kept/file'))).mode & 0o777).toBe(0o444)
+  }
+)
