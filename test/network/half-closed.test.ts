@@ -1,6 +1,8 @@
-import { Socket } from 'node:net'
+import { once } from 'node:events'
+import { connect, createServer, Socket } from 'node:net'
+import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { startNode, until } from './support/nodes.ts'
+import { startNode, tempDir, until } from './support/nodes.ts'
 import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 const MIB = 1024 * 1024
@@ -42,4 +44,21 @@ it.each(['closes its end', 'breaks the protocol'])('the socket of a stranger tha
   else stream.send(Buffer.alloc(5, 0xff))
   await until(() => reset.mock.contexts.some(socket => socket !== other), 2000)
   await until(() => a.downs.length === 1)
+})
+
+it('a peer behind a Unix socket, which cannot be reset, leaves without an error', async () => {
+  const [a, path] = [await startNode({ role: 'coordinator' }), join(await tempDir(), 's')]
+  const tunnel = createServer(from => {
+    const to = connect(Number(a.address.split('/')[4]), '127.0.0.1')
+    from.pipe(to).pipe(from)
+    for (const end of [from, to]) end.on('error', () => undefined)
+  })
+  onTestFinished(() => void tunnel.close())
+  await once(tunnel.listen(path), 'listening')
+  const came = once(tunnel, 'connection') as Promise<[Socket]>
+  const b = await startNode({ peers: [`/unix/${encodeURIComponent(path)}`] })
+  await until(() => b.ups.length === 1)
+  const [near] = await came
+  near.end()
+  await until(() => b.downs.length === 1)
 })

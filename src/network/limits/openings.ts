@@ -33,7 +33,7 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
         const { stream, socket } = connection as { readonly stream?: Stream; readonly socket?: Socket }
         if (stream !== undefined) carriesConnection(stream)
         if (socket !== undefined) {
-          dropUnsent(socket)
+          dropUnsent(connection, socket)
           drainTruly(connection)
           writeWholePackets(connection)
         }
@@ -65,12 +65,9 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
  * more that is for good, and a node with enough of those takes no connection. Also where nothing waits here, the system
  * can have megabytes, and keep them for minutes.
  */
-function dropUnsent(socket: Socket): void {
-  socket.once('end', () => {
-    // a reset frees what the system keeps as well, but fails on a socket that is ending
-    if (socket.writableEnded) socket.destroy()
-    else socket.resetAndDestroy()
-  })
+function dropUnsent(connection: MessageStream, socket: Socket): void {
+  // libp2p's class has this method, its type does not. It knows which sockets cannot be reset
+  socket.once('end', () => (connection as MessageStream & { readonly sendReset: () => void }).sendReset())
 }
 
 /** libp2p's classes have this method, their types do not. */
