@@ -17,10 +17,10 @@ const waiting = new WeakSet<Socket>()
  * not say to those that wait when their connection closes: what answers them would stay open.
  */
 export async function answerInOrder({ raw: { socket } }: FastifyRequest, { raw }: FastifyReply): Promise<void> {
-  if (raw.socket !== null || !(socket instanceof Socket)) return
+  if (!(socket instanceof Socket) || (raw.socket !== null && !socket.destroyed)) return
   if (waiting.has(socket) || socket.destroyed) {
     socket.destroy()
-    throw new NightshiftError('NS_E_USAGE', 'more than one request waits on this connection')
+    throw new NightshiftError('NS_E_USAGE', 'this connection has ended, or more than one request waits on it')
   }
   waiting.add(socket)
   await once(raw, 'socket')
@@ -66,14 +66,30 @@ export class CountedAnswer<Request extends IncomingMessage = IncomingMessage> ex
     openAnswers.set(socket, open)
     this.once('finish', () => {
       open.count--
+      // Node calls this next, where the answer is the last of its connection
+      socket.destroySoon = this.req.complete ? () => endGently(socket) : Socket.prototype.destroySoon.bind(socket)
       // the rest of its body is dropped as fast as it comes
       if (!this.req.complete && socket instanceof Socket) readInTurns(socket)
     })
-    if (++open.count <= MOST_OPEN) return
+    if (++open.count <= MOST_OPEN && !socket.writableEnded) return
     // it would go on to the end of what was read, on hundreds of connections before the first is closed
     if (socket.parser) socket.parser.onIncoming = () => -1
     socket.destroy()
   }
+}
+
+/** Time for a client to fetch what the system still has for it, after the end of its connection, milliseconds. */
+const REST_MS = 600_000
+
+/** Leaves it to the client to close: a socket that is destroyed is reset, and the rest of a long answer is lost. */
+function endGently(socket: Socket): void {
+  socket.end().setTimeout(REST_MS)
+}
+
+/** For a connection whose time for silence is over. */
+export function endSilent(socket: Socket): void {
+  if (openAnswers.get(socket)?.count === 0 && !socket.writableEnded) endGently(socket)
+  else socket.destroy()
 }
 
 /** Ends the stream behind the answer to a HEAD request, which has no content. The framework would read all of it. */

@@ -17,6 +17,7 @@ import { type PageAccess, sessionOf } from './routes/sessions.ts'
 import {
   answerInOrder,
   CountedAnswer,
+  endSilent,
   endSilentBody,
   endWithHead,
   requireFewHeaders,
@@ -126,6 +127,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   server.setValidatorCompiler(validatorCompiler(role))
   encryptInTurns(server.server)
   const connections = new ConnectionLimit(server.server)
+  server.server.on('timeout', endSilent)
   server.addHook('preClose', async () => connections.endStrangers())
   server.addHook('onRequest', answerInOrder)
   server.addHook('onRequest', async ({ raw }) => connections.know(raw.socket, undefined))

@@ -1,0 +1,69 @@
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { connect, type Socket } from 'node:net'
+import tls from 'node:tls'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { createServer } from '../../src/api/server.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { ownCertificate } from '../support/certificate.ts'
+
+/** The system takes all of it from the server, and less than that for a client that does not read. */
+const ANSWER = 'a'.repeat(600_000)
+const pem = ownCertificate()
+
+/** Lines of the system's table for the server's side of a connection. */
+function keptFor({ localPort = 0, remotePort = 0 }: Pick<Socket, 'localPort' | 'remotePort'>): readonly string[] {
+  const [from, to] = [localPort, remotePort].map(port => port.toString(16).toUpperCase().padStart(4, '0'))
+  return readFileSync('/proc/net/tcp', 'utf8')
+    .split('\n')
+    .filter(line => line.includes(`:${from} 0100007F:${to} `))
+}
+
+describe.runIf(process.platform === 'linux').each(['without', 'with'])('%s TLS', way => {
+  /** Returns when the system has all of an answer that its client does not read yet. */
+  async function answered(headers = '') {
+    const remote = way === 'with' ? { tls: { cert: pem, key: pem } } : {}
+    const server = createServer('coordinator', createLogger('error', {}), remote)
+    onTestFinished(async () => await server.close())
+    const route = vi.fn<() => Promise<string>>(async () => ANSWER)
+    server.get('/', route)
+    const port = Number(new URL(await server.listen({ host: '127.0.0.1', port: 0 })).port)
+    const client = way === 'with' ? tls.connect({ port, host: '127.0.0.1', ca: pem }) : connect(port, '127.0.0.1')
+    onTestFinished(() => void client.destroy())
+    client.on('error', () => undefined).write(`GET / HTTP/1.1\r\nHost: localhost\r\n${headers}\r\n`)
+    const [tcp] = (await once(server.server, 'connection')) as [Socket]
+    const ends = { localPort: tcp.localPort, remotePort: tcp.remotePort }
+    const closed = new Promise(resolve => tcp.once('close', resolve))
+    const [{ socket }, answer] = (await once(server.server, 'request')) as [IncomingMessage, ServerResponse]
+    await once(answer, 'finish')
+    return { client, tcp, socket, closed, ends, route }
+  }
+
+  it.each(['closes its end', 'is sent away', 'is sent away while it ends', 'is silent for long', 'asks on'])(
+    'the system keeps nothing for a client that reads no more and %s',
+    async how => {
+      const { client, tcp, socket, closed, ends, route } = await answered()
+      expect(keptFor(ends)).toHaveLength(1)
+      if (how === 'closes its end') client.end()
+      else if (how === 'is sent away') tcp.destroy()
+      else if (how === 'is sent away while it ends') process.nextTick((ending: Socket) => ending.destroy(), tcp.end())
+      else socket.emit('timeout')
+      if (how === 'is silent for long') socket.emit('timeout')
+      if (how === 'asks on') client.write('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')
+      await closed
+      expect(keptFor(ends)).toEqual([])
+      // a browser sends a request again that has met the end of its connection
+      expect(route).toHaveBeenCalledOnce()
+    }
+  )
+
+  it.each(['asked for the end', 'was silent'])('a slow reader that %s gets all, and counts so long', async how => {
+    const { client, tcp, socket, closed } = await answered(how === 'was silent' ? '' : 'Connection: close\r\n')
+    if (how === 'was silent') socket.emit('timeout')
+    if (!socket.writableFinished && !socket.destroyed) await once(socket, 'finish')
+    expect(tcp.destroyed).toBe(false)
+    expect((await client.toArray()).join('').endsWith(`\r\n${ANSWER}`)).toBe(true)
+    await closed
+  })
+})
