@@ -123,6 +123,14 @@ it('such a file does not count as a result when the coordinator breaks off', asy
   expect(await readFile(join(dir, 'tail'), 'utf8')).toBe('mine')
 })
 
+it('nor does one that has come, and that its user writes while the coordinator holds the rest back', async () => {
+  const files = await client.jobs.outputs('tuesday')
+  server.once('request', () => server.once('request', () => writeFileSync(join(dir, 'total.txt'), 'mine')))
+  await saveFiles(client, 'tuesday', files, dir)
+  await saveResult(client, 'monday', dir)
+  expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('mine')
+})
+
 it('a file of the user stays theirs when a result has the same, as an app can have of its input', async () => {
   await mkdir(join(dir, 'old'))
   for (const path of ['total.txt', 'old/3.txt']) await writeFile(join(dir, path), `${path} of monday`)

@@ -30,6 +30,7 @@ import {
   isEmpty,
   markForResults,
   RESULT_RECORD,
+  type ResultTimes,
   writeResultRecord
 } from './result-record.ts'
 
@@ -70,7 +71,7 @@ export async function saveFiles(
     dir,
     jobId,
     made,
-    async (files, onCome) => await downloadFiles(client, files, dir, 'the result', signal, onCome)
+    async (files, times) => await downloadFiles(client, files, dir, 'the result', signal, times)
   )
   const others = await otherFiles(dir, files)
   if (others.length > 0)
@@ -84,10 +85,12 @@ export async function saveFiles(
 /** Copies the result of an app that is tried here below `dir`. */
 export async function copyResult(from: string, files: readonly FileRef[], dir: string): Promise<void> {
   const given = new Map(files.map(({ path }) => [keptName(path), path]))
-  await replaceResult(dir, 'test', files, async (files, onCome) => {
+  await replaceResult(dir, 'test', files, async (files, times) => {
     for (const { path } of files) {
-      onCome(path)
-      await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir)
+      const isOfUser = !times.has(path) && existsSync(join(dir, path))
+      await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir).finally(async () => {
+        if (!isOfUser) times.set(path, await timeOf(join(dir, path)))
+      })
     }
   })
 }
@@ -111,7 +114,7 @@ async function replaceResult(
   named: string,
   job: string,
   made: readonly FileRef[],
-  bring: (files: readonly FileRef[], onCome: (path: string) => void) => Promise<void>
+  bring: (files: readonly FileRef[], times: ResultTimes) => Promise<void>
 ): Promise<readonly FileRef[]> {
   const dir = withoutWayUp(named)
   // a result with a file of this name could have other files removed, and with a folder of it stop later results
@@ -121,14 +124,13 @@ async function replaceResult(
     .map(file => ({ ...file, path: keptName(checkRelativePath(file.path)) }))
   await checkResultFolder(dir)
   await folderBelow(dir, '.')
-  const earlier = new Set((await earlierFiles(dir)).map(({ path }) => path))
+  const times = await earlierFiles(dir)
+  const earlier = new Set(times.keys())
   await checkObeyed(dir, files, earlier)
-  const fresh = await setOwnFilesAside(dir, files, earlier)
-  const come = new Set<string>()
-  await bring(files, path => come.add(path)).catch(async (error: unknown) => {
+  await setOwnFilesAside(dir, files, earlier)
+  await bring(files, times).catch(async (error: unknown) => {
     // what has come is not the user's; the reason of the break matters more than that of this
-    const brought = fresh.filter(({ path }) => come.has(path))
-    await writeResultRecord(dir, job, [...(await earlierFiles(dir)), ...brought]).catch(() => undefined)
+    await writeResultRecord(dir, job, times).catch(() => undefined)
     throw error
   })
   const renamed = made.find(({ path }) => keptName(path) !== path)
@@ -138,7 +140,7 @@ async function replaceResult(
         'if you trust them, remove the ending .off'
     )
   const removed = await removeEarlier(dir, files)
-  await writeResultRecord(dir, job, fresh)
+  await writeResultRecord(dir, job, new Map(files.map(({ path }) => [path, times.get(path)])))
   if (removed > 0) say(`${counted(removed, 'file')} of an earlier result removed from ${dir}`)
   return files
 }
@@ -280,19 +282,21 @@ async function checkObeyed(dir: string, files: readonly FileRef[], earlier: Read
   )
 }
 
-/** Writes stored files below `dir`, and leaves all else there as it is. */
+/**
+ * Writes stored files below `dir`, and leaves all else there as it is.
+ * @param results the files that may be replaced, and gets those that come; without it, all that are there now
+ */
 export async function downloadFiles(
   client: Nightshift,
   files: readonly FileRef[],
   dir: string,
   what: string,
   signal?: AbortSignal,
-  onCome?: (path: string) => void
+  results?: ResultTimes
 ): Promise<void> {
   await folderBelow(dir, '.')
-  // a coordinator can name thousands of likely files, and hold them back until the user has written one
-  const timesBefore = new Map<string, number | undefined>()
-  for (const { path } of files) timesBefore.set(path, await timeOf(join(dir, path)))
+  const times: ResultTimes = results ?? new Map<string, number>()
+  if (results === undefined) for (const { path } of files) times.set(path, await timeOf(join(dir, path)))
   const total = files.reduce((sum, { size }) => sum + size, 0)
   await withByteProgress(`fetching ${what}`, total, async counter => {
     for (const file of files) {
@@ -300,10 +304,12 @@ export async function downloadFiles(
       await withHeldFolder(place, async target => {
         const whole = await downloadBeside(client, file, target, counter, signal)
         if (whole === undefined) return
-        if (![undefined, timesBefore.get(file.path)].includes(await timeOf(target))) await setAside(place)
+        // a coordinator can name thousands of likely files, and hold any back until the user has written one
+        if (![undefined, times.get(file.path)].includes(await timeOf(target))) await setAside(place)
+        const time = await timeOf(whole)
         await rename(whole, target)
+        times.set(file.path, time)
       })
-      onCome?.(file.path)
     }
   })
 }
@@ -359,28 +365,18 @@ async function downloadBeside(
   return partial
 }
 
-/**
- * Renames files that stand in the way of a result and are not an earlier one, or were changed since. Returns the other
- * files of the result: those that the user has already stay theirs, or the next one could have them removed.
- */
-async function setOwnFilesAside(
-  dir: string,
-  files: readonly FileRef[],
-  earlier: ReadonlySet<string>
-): Promise<readonly FileRef[]> {
-  const fresh: FileRef[] = []
+/** Renames files that stand in the way of a result and are not an earlier one, or were changed since. */
+async function setOwnFilesAside(dir: string, files: readonly FileRef[], earlier: ReadonlySet<string>): Promise<void> {
   let isRenamed = false
   for (const file of files) {
     const full = await placeBelow(dir, file.path)
     const there = await stat(full).catch(() => undefined)
-    if (there?.isFile() !== true || earlier.has(file.path)) fresh.push(file)
-    else if ((await fileSha256(full)) !== file.sha256) {
-      await setAside(full)
-      isRenamed = true
-    }
+    if (there?.isFile() !== true || earlier.has(file.path) || (await fileSha256(full)) === file.sha256) continue
+    await setAside(full)
+    isRenamed = true
   }
   // the result may have one of the new names too
-  return isRenamed ? await setOwnFilesAside(dir, files, earlier) : fresh
+  if (isRenamed) await setOwnFilesAside(dir, files, earlier)
 }
 
 /** Renames a file of the user that stands in the way, and says so. */
@@ -402,7 +398,7 @@ export async function freeName(file: string): Promise<string> {
 async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<number> {
   const kept = new Set(files.map(({ path }) => path))
   let removed = 0
-  for (const { path } of await earlierFiles(dir)) {
+  for (const path of (await earlierFiles(dir)).keys()) {
     const full = join(dir, checkRelativePath(path))
     if (kept.has(path) || (await leadsOut(dir, dirname(full)))) continue
     await withHeldFolder(full, rm)

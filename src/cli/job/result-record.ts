@@ -1,7 +1,6 @@
 import { type Dirent, existsSync } from 'node:fs'
 import { readdir, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import { existingPart } from '../../util/files/folder-files.ts'
 import { checkOwner, ownText, withHeldFolder } from '../../util/files/other-users.ts'
@@ -16,19 +15,15 @@ interface ResultRecord {
   readonly files: readonly { readonly path: string; readonly modifiedMs: number }[]
 }
 
-/** Notes those of the files that are there. */
-export async function writeResultRecord(
-  dir: string,
-  job: string,
-  files: readonly Pick<FileRef, 'path'>[]
-): Promise<void> {
-  const found = await Promise.all(
-    files.map(async ({ path }) => {
-      const info = await stat(join(dir, path)).catch(() => undefined)
-      return info?.isFile() === true ? [{ path, modifiedMs: info.mtimeMs }] : []
-    })
-  )
-  const record: ResultRecord = { job, files: found.flat() }
+/**
+ * When each file of a result was written, by its path. A file with another time, or none, is the user's: also one that
+ * has the same content as the result, or the next one could have it removed.
+ */
+export type ResultTimes = Map<string, number | undefined>
+
+export async function writeResultRecord(dir: string, job: string, times: ResultTimes): Promise<void> {
+  const files = [...times].flatMap(([path, modifiedMs]) => (modifiedMs === undefined ? [] : { path, modifiedMs }))
+  const record: ResultRecord = { job, files }
   await withHeldFolder(join(dir, RESULT_RECORD), async held => await replaceFile(held, JSON.stringify(record)))
 }
 
@@ -70,13 +65,13 @@ export async function chosenForResults(place: string): Promise<string | undefine
  * The files of an earlier result that are as it left them. The record alone proves nothing: it may have come with the
  * folder of a stranger, who can name any file, but does not know its time.
  */
-export async function earlierFiles(dir: string): Promise<readonly Pick<FileRef, 'path'>[]> {
-  const found: Pick<FileRef, 'path'>[] = []
+export async function earlierFiles(dir: string): Promise<ResultTimes> {
+  const found: ResultTimes = new Map()
   for (const [path, modifiedMs] of new Map((await readRecord(dir)).map(file => [file.path, file.modifiedMs]))) {
     const full = join(dir, checkRelativePath(path))
     if ((await stat(full).catch(() => undefined))?.mtimeMs !== modifiedMs) continue
     await checkOwner(full)
-    found.push({ path })
+    found.set(path, modifiedMs)
   }
   return found
 }
