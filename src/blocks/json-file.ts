@@ -93,6 +93,16 @@ export function toNumber(value: unknown): unknown {
   return Number(value)
 }
 
+/** Texts are measured in code units, as workers do: they would refuse every task of a job. Ajv would warn of that. */
+const OPTIONS = {
+  allErrors: true,
+  useDefaults: true,
+  strict: false,
+  verbose: true,
+  unicode: false,
+  logger: false
+} as const
+
 /**
  * A check against a schema of the model, which returns what is wrong with a value, if anything, and fills in defaults.
  * It is compiled at its first use: every command loads these schemas, and few need them.
@@ -100,7 +110,7 @@ export function toNumber(value: unknown): unknown {
 export function schemaCheck(schema: TSchema): (value: unknown) => readonly ErrorObject[] | undefined {
   let validate: ValidateFunction | undefined
   return value => {
-    validate ??= new Ajv({ allErrors: true, useDefaults: true, strict: false, verbose: true }).compile(schema)
+    validate ??= new Ajv(OPTIONS).compile(schema)
     if (validate(value)) return undefined
     const errors = validate.errors ?? []
     // they have the value in them, and would stay until the next check
