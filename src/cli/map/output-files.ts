@@ -157,6 +157,7 @@ export class OutputFiles {
       return
     }
     if (!isSame && isPlaced && first === undefined && path.startsWith(FROM_OTHERS + sep)) this.replaced.push(path)
+    let isTaken = false
     if (!isSame || (isProgram && (there.mode & 0o100) === 0))
       await withHeldFolder(target, async held => {
         const beside = unfinishedName(held, file)
@@ -167,6 +168,10 @@ export class OutputFiles {
           await pipeline(await client.download(file, 0, signal), (await openNew(beside, mode)).createWriteStream())
           if ((await fileSha256(beside)) !== file.sha256)
             throw new NightshiftError('NS_E_BLOB_CORRUPT', `${path} arrived with other content than its hash says`)
+          // a coordinator can hold it back until the user has written a file of this name
+          const now = await stat(held).catch(() => there)
+          isTaken = !isOwn && !this.#mayReplace && now?.mtimeMs !== there?.mtimeMs
+          if (isTaken) return
           if (isOwn) {
             await rename(held, await freeName(held))
             this.setAside.push(path)
@@ -176,6 +181,7 @@ export class OutputFiles {
           await rm(beside, { force: true })
         }
       })
+    if (isTaken) return await this.#write(client, file, path, from, signal)
     const { mtimeMs } = await stat(target)
     this.#count++
     this.#paths.set(writer, (this.#paths.get(writer) ?? new Set<string>()).add(path))

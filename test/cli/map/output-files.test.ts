@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
 import { mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -64,6 +65,13 @@ it('a machine of others sends nothing that runs in the place of a file of the us
   await leave(['letter.sh', 'sub/new.txt'], 'corrected', true)
   expect(await readFile(join(dir, 'letter.sh.new'), 'utf8')).toBe('corrected')
   expect(await readdir(join(dir, 'sub'))).toEqual(['new.txt'])
+})
+
+it('nor in that of one which the user writes while a coordinator holds the new one back', async () => {
+  server.once('request', () => writeFileSync(join(dir, 'letter.sh'), 'mine'))
+  await leave(['letter.sh'], 'theirs', true)
+  expect(await readFile(join(dir, 'letter.sh'), 'utf8')).toBe('mine')
+  expect(await readFile(join(dir, 'letter.sh.new'), 'utf8')).toBe('theirs')
 })
 
 it('a machine of others puts no programs where the system of the user looks for them', async () => {
