@@ -1,4 +1,5 @@
 import type { Server, Socket } from 'node:net'
+import { closeByReset } from '../util/close-by-reset.ts'
 import { mostOwnFiles } from '../util/open-files.ts'
 
 /**
@@ -73,34 +74,6 @@ export class ConnectionLimit {
       if (this.#open.get(name) === connection) this.#open.delete(name)
     })
     if (++this.#count > this.#most) endOldest(this.#strangers)
-  }
-}
-
-/**
- * Has a socket reset, whoever destroys it. The system would keep megabytes for minutes for a client that reads no more,
- * where no limit counts them. A client sees nothing of it where both have ended the connection, and all was sent.
- */
-function closeByReset(socket: Socket, isWanted: () => boolean): void {
-  const [final, destroy] = [socket._final.bind(socket), socket._destroy.bind(socket)]
-  let ending: Promise<void> | undefined
-  socket._final = done => {
-    ending = new Promise(resolve =>
-      final(error => {
-        ending = undefined
-        resolve()
-        done(error)
-      })
-    )
-  }
-  socket._destroy = (error, done) => {
-    const close = (): void => {
-      // as it counts as destroyed already, this only says how
-      if (socket.bytesWritten > 0 && isWanted()) socket.resetAndDestroy()
-      destroy(error, done)
-    }
-    // in the moment that this takes a reset fails, and leaves the socket open for good
-    if (ending === undefined) close()
-    else void ending.then(close)
   }
 }
 

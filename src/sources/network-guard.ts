@@ -5,6 +5,7 @@ import { networkInterfaces } from 'node:os'
 import type { TLSSocket } from 'node:tls'
 import type { Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
+import { resetAtClose } from '../util/close-by-reset.ts'
 import { boundedDispatcher, refusePadding } from '../util/http-client.ts'
 import { addressesOfName } from '../util/name-lookup.ts'
 import { requireSpareFiles } from '../util/open-files.ts'
@@ -161,6 +162,8 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
   const dispatcher = guardedDispatcher(check)
   const httpAgent = new HttpAgent(options)
   const httpsAgent = new HttpsAgent(options)
+  const dial = httpAgent.createConnection.bind(httpAgent)
+  httpAgent.createConnection = (...given) => resetAtClose(dial(...given) as Socket)
   shakeHandsInTurns(httpsAgent, lookup)
   for (const agent of [httpAgent, httpsAgent]) {
     checkAnswers(agent)

@@ -5,6 +5,7 @@ import type { TLSSocket } from 'node:tls'
 import { buildConnector } from 'undici'
 import { BoundedMap } from './bounded-map.ts'
 import { rest } from './breaks.ts'
+import { closeByReset, resetAtClose } from './close-by-reset.ts'
 import { TokenBucket } from './token-bucket.ts'
 
 /** Longest time until a connection is encrypted, milliseconds. */
@@ -34,7 +35,7 @@ export function connectorInTurns(options: Lookup, signal?: AbortSignal): buildCo
     const socket =
       target.protocol === 'https:'
         ? connectInTurns(address, httpSocket => dial({ ...target, httpSocket }, end))
-        : dial(target, end)
+        : resetAtClose(dial(target, end))
     if (signal?.aborted === true) giveUp()
     else signal?.addEventListener('abort', giveUp)
   }
@@ -68,6 +69,7 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
   tcp.connect(address, () => {
     // an address, or the network of a customer on IPv6
     site = (tcp.remoteAddress ?? '').split(':', 3).join()
+    closeByReset(tcp)
     stream.uncork()
   })
   const fail = (error: Error): void => void socket.destroy(error)
