@@ -54,10 +54,10 @@ it('hosts that were passed over are not forgotten in a break, after which the li
   expect([net.wrong(ID), record.reason?.code]).toEqual([[], 'TOO_FEW_WORKERS'])
 })
 
-it('an honest job does not pay for busy hosts while most hosts deliver', () => {
+it('an honest job does not pay for busy hosts while half of the hosts deliver', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
-  addHosts(net, 'free', 13, { taskMs: 2000 })
-  addHosts(net, 'busy', 7, { taskMs: 30_000, claimsMs: 2000 })
+  addHosts(net, 'free', 10, { taskMs: 2000 })
+  addHosts(net, 'busy', 10, { taskMs: 30_000, claimsMs: 2000 })
   net.quiet(100)
   const record = simulatedJob(ID, CONFIG, BUDGET)
   net.submit(record, 60)
@@ -67,33 +67,51 @@ it('an honest job does not pay for busy hosts while most hosts deliver', () => {
   expect(record.executions).toBeLessThan(6 * 60)
 })
 
-it('nor when the liars keep the others busy only until their accomplice has the check', () => {
-  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+/** Ten hosts, of which liars keep the honest ones busy, but for those that are `away` with another job. */
+function heldUpAtTheLot(seed: number, { accomplices = 1, away = 0, chunks = 60 }) {
+  const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { ...CONFIG, estimate: 1 }, BUDGET)
   const chunksOf = () => net.coordinator.jobs.get(ID)?.chunks ?? []
   let heldUp: (() => void)[] | undefined
   const madeUp = new Set<number>()
   const makesUp = ({ chunk }: { chunk: number }): boolean =>
     heldUp !== undefined && chunksOf()[chunk]?.attempts.length === 1 && madeUp.add(chunk).has(chunk)
-  const liar = { slots: 1, coalition: 'x' }
-  net.addWorker('x0', { ...liar, taskMs: () => (heldUp === undefined ? 1000 : 50), network: 'x0', lies: makesUp })
-  net.addWorker('x1', { ...liar, taskMs: 1000, slots: 8, network: 'x1', lies: ({ chunk }) => madeUp.has(chunk) })
-  addHosts(net, 'w', 8, { taskMs: 1000 })
-  proveAll(net, record)
   const handle = net.onWorker.bind(net)
   net.onWorker = (name, event) => {
+    if (event.kind === 'message' && event.message.announce?.jobId === OTHER && !name.startsWith('away')) return
     if (heldUp === undefined || !name.startsWith('w') || event.kind !== 'task-done') handle(name, event)
     else heldUp.push(() => handle(name, event))
   }
+  if (away > 0) {
+    addHosts(net, 'away', away, { taskMs: id => (id === ID ? 1000 : 20_000) })
+    net.quiet(500)
+    net.submit(simulatedJob(OTHER, { ...CONFIG, replicas: 1 }, BUDGET), away)
+    net.quiet(500)
+  }
+  const liar = { slots: 1, coalition: 'x' }
+  net.addWorker('x0', { ...liar, taskMs: () => (heldUp === undefined ? 1000 : 50), network: 'x0', lies: makesUp })
+  const accomplice = { ...liar, taskMs: 1000, slots: away > 0 ? 2 : 8 }
+  for (let i = 1; i <= accomplices; i++)
+    net.addWorker(`x${i}`, { ...accomplice, network: `x${i}`, lies: ({ chunk }) => madeUp.has(chunk) })
+  addHosts(net, 'w', 9 - accomplices - away, { taskMs: 1000 })
+  proveAll(net, record)
   net.quiet(500)
-  net.submit(record, 60)
+  net.submit(record, chunks)
   net.quiet(1500)
   const waiting: (() => void)[] = (heldUp = [])
   net.run(200_000, () => [...madeUp].some(index => chunksOf()[index]?.attempts.some(({ isCheck }) => isCheck)))
   heldUp = undefined
   for (const finish of waiting) finish()
-  net.run(200_000)
-  expect([record.state, madeUp.size > 0, net.wrong(ID).length]).toEqual(['COMPLETED', true, 0])
+  net.run(200_000, () => record.endedAt !== undefined)
+  return [record.state, madeUp.size > 0, net.wrong(ID).length]
+}
+
+it.each([
+  ['until their accomplice has the check', 1, {}],
+  ['for a single lot', 10, {}],
+  ['beside those that work on another job', 1, { accomplices: 2, away: 4, chunks: 24 }]
+])('no lie counts where liars keep the others busy just %s', (_, seed, hosts) => {
+  expect(heldUpAtTheLot(seed, hosts)).toEqual(['COMPLETED', true, 0])
 })
 
 /** True when a lie in the last chunks of a job counts, while two accomplices and `free` of seven others check it. */

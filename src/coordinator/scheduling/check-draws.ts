@@ -1,10 +1,12 @@
 import { attemptsIn, hostOf, revealedAttempts } from '../attempt.ts'
-import type { Chunk, Job } from '../job-state.ts'
+import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { workersThere } from './credit.ts'
 import { mayRun } from './eligibility.ts'
+import { usualMsOf } from './estimates.ts'
 import { noteLeftOut } from './left-out.ts'
-import { drawByHost } from './trust.ts'
+import { COALITION, drawByHost } from './trust.ts'
 
 // A liar that runs a coordinator can keep the other hosts busy, until the lot for a check falls on its accomplice. No
 // job can wait for each host that is drawn. So a chunk remembers them, and each that was passed over costs a check.
@@ -18,12 +20,13 @@ const FREE_PASSES = 1
  * @param ready those of them that may have the chunk
  */
 export function drawChecker(
-  { state, now }: Turn,
+  turn: Turn,
   job: Job,
   chunk: Chunk,
   all: readonly WorkerView[],
   ready: readonly WorkerView[]
 ): WorkerView | undefined {
+  const { state } = turn
   if (ready.length === 0) return undefined
   if (revealedAttempts(chunk).length === 0) {
     delete chunk.drawn
@@ -35,7 +38,7 @@ export function drawChecker(
   let others = [...all, ...pausedWorkers(state, job)].filter(
     worker => !readyHosts.has(hostOf(worker)) && mayRun(job, chunk, worker, Infinity)
   )
-  const isAmongFew = areFewToBeHad(job, chunk, [...ready, ...others], readyHosts, now)
+  const lot = [...ready, ...others]
   // one key for each host that is still there: new keys cost nothing
   const drawn = new Map(workersOf(state, chunk.drawn).map(worker => [hostOf(worker), worker.peer]))
   for (;;) {
@@ -44,34 +47,56 @@ export function drawChecker(
     if (readyHosts.has(hostOf(worker))) {
       chunk.drawn = [...drawn.values()]
       const passed = passedOver(state, job, chunk, [hostOf(worker)])
-      if (passed.length > FREE_PASSES && isAmongFew) chunk.wasDrawnAmongFew = true
+      if (passed.length > 0 && passed.length > freePassesOf(turn, job, chunk, lot, ready)) chunk.wasDrawnAmongFew = true
       return worker
     }
     others = others.filter(other => hostOf(other) !== hostOf(worker))
   }
 }
 
+/** The wait for one that was drawn counts as so many chunk times at least: it may have ended early. */
+const HELD_UP_TIMES = 2
+
 /**
- * True where fewer than half of the hosts of a lot can be had. Who delivers before or after says nothing of this: a
- * liar can keep the others busy just while the lots are drawn. Busy ones may look idle, so once one that was drawn has
- * not answered, only those count that have delivered since.
+ * How many may be passed over at no cost: any number where half of the hosts can be had for a lot. Who delivers before
+ * or after says nothing of that: a liar can keep the others busy just while the lots are drawn.
  */
-function areFewToBeHad(
+function freePassesOf(
+  { state, now }: Turn,
   job: Job,
   chunk: Chunk,
   lot: readonly WorkerView[],
-  readyHosts: ReadonlySet<string>,
-  now: number
-): boolean {
+  ready: readonly WorkerView[]
+): number {
   const late = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(({ isCheck }) => isCheck === true)
-  // runs that were under way at its lease end in the first two thirds of the wait, also at hosts that are busy next
-  const waits = late.map(({ leasedAt }) => now - (now - leasedAt) / 3)
-  const since = Math.max(job.secondWorkers.get(chunk.index)?.at ?? -Infinity, ...waits)
-  const voters = new Set(revealedAttempts(chunk).map(hostOf))
-  const canBeHad = (host: string): boolean =>
-    voters.has(host) || (since === -Infinity ? readyHosts.has(host) : (job.deliveredAt.get(host) ?? -Infinity) > since)
-  const hosts = [...new Set([...voters, ...[...lot, ...late].map(hostOf)])]
-  return 2 * hosts.filter(canBeHad).length < hosts.length
+  const voters = revealedAttempts(chunk)
+  const there = workersThere(state, job)
+  // a lot can leave out half of the hosts, as they work elsewhere or wait for their pay, and liars be most of the rest
+  const able = there.filter(worker => mayRun(job, chunk, worker, Infinity))
+  const hosts = new Set([...voters, ...able, ...lot, ...late].map(hostOf)).size
+  const shareOf = (workers: readonly WorkerView[]): number => new Set([...voters, ...workers].map(hostOf)).size / hosts
+  const delivering = (since: number): readonly WorkerView[] =>
+    lot.filter(worker => (job.deliveredAt.get(hostOf(worker)) ?? -Infinity) > since)
+  if (late.length > 0) {
+    // runs that were under way at its lease end in the first two thirds of the wait, also at hosts that are busy next
+    const since = Math.max(...late.map(({ leasedAt }) => now - (now - leasedAt) / 3))
+    return shareOf(delivering(since)) < 0.5 ? FREE_PASSES : Infinity
+  }
+  const drawnAt = job.secondWorkers.get(chunk.index)?.at
+  if (drawnAt === undefined) return shareOf(ready) < 0.5 ? FREE_PASSES : Infinity
+  const since = Math.min(drawnAt, now - HELD_UP_TIMES * (usualMsOf(job, there) ?? 0))
+  if (shareOf([...delivering(since), ...notHeldUp(job, ready, since)]) < 0.5) return 0
+  // busy hosts may look idle, so more have to deliver than may cheat together
+  return shareOf(delivering(since)) <= COALITION ? FREE_PASSES : Infinity
+}
+
+/** Those that have no run of another job, and none of this one from before that time. */
+function notHeldUp(job: Job, workers: readonly WorkerView[], since: number): readonly WorkerView[] {
+  const runs = chunksAt(job, job.active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
+  const heldUp = new Set(runs.filter(({ leasedAt }) => leasedAt <= since).map(hostOf))
+  return workers.filter(
+    worker => !heldUp.has(hostOf(worker)) && worker.inFlight.size === worker.inFlight.ofJob(job.record.id)
+  )
 }
 
 /**
