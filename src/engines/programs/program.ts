@@ -3,6 +3,7 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, extname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { NightshiftError } from '../../model/errors.ts'
+import { checkRelativePath } from '../../model/paths.ts'
 
 // What the programs of engines have in common. They run in a sandbox, with the environment of every engine.
 
@@ -173,9 +174,12 @@ export function onlyFile({ chunk, files }: ChunkFiles, kind: RegExp, what: strin
   )
 }
 
-/** Where an output goes. Its folder is made. */
+/**
+ * Where an output goes. Its folder is made.
+ * @throws NS_E_PATH_UNSAFE as the name may be from a stranger's template, and not every machine has a sandbox
+ */
 export function outputPath(name: string): string {
-  const path = join(variable('OUTPUT_DIR'), name)
+  const path = join(variable('OUTPUT_DIR'), checkRelativePath(name))
   mkdirSync(dirname(path), { recursive: true })
   return path
 }
