@@ -89,11 +89,19 @@ async function askToRun(blocks: readonly (string | BlockFolder)[], how: string):
  * @throws NS_E_ISOLATION without a yes
  */
 export async function requireTrustToSend(
-  { dataDir }: Pick<ApiClient, 'dataDir'>,
+  client: Pick<ApiClient, 'dataDir'>,
   blocks: readonly (string | BlockFolder)[]
 ): Promise<void> {
-  if (dataDir !== undefined && existsSync(unisolatedMark(dirname(await futurePlace(dataDir)))))
-    await askToRun(blocks, 'in a cluster that was started without isolation')
+  if (await isUnisolated(client)) await askToRun(blocks, 'in a cluster that was started without isolation')
+}
+
+/** Says so before commands go to such a cluster: their script may be a stranger's. */
+export async function warnOfCluster(client: Pick<ApiClient, 'dataDir'>): Promise<void> {
+  if (await isUnisolated(client)) say('this cluster was started without isolation: commands can do everything you can')
+}
+
+async function isUnisolated({ dataDir }: Pick<ApiClient, 'dataDir'>): Promise<boolean> {
+  return dataDir !== undefined && existsSync(unisolatedMark(dirname(await futurePlace(dataDir))))
 }
 
 /**

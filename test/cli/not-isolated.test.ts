@@ -93,3 +93,17 @@ it.runIf((await detectIsolation()) === 'namespaces')(
     await expect(without.clusterUp(options)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   }
 )
+
+it('map says that its commands have no sandbox in a cluster that was started without', async () => {
+  const { runCommand } = await import('../../src/cli/program.ts')
+  vi.stubEnv('NIGHTSHIFT_DATA', await folder())
+  onTestFinished(() => void vi.unstubAllEnvs())
+  let told = ''
+  hear('stderr', text => {
+    told += text
+  })
+  const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
+  const data = join(await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint }), 'coordinator')
+  await runCommand(['node', 'nightshift', 'map', '--data', data, '--', 'echo', ':::', 'a'])
+  expect(told).toContain('can do everything you can')
+})

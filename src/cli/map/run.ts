@@ -7,7 +7,7 @@ import type { MachineView } from '../../coordinator/reports/views.ts'
 import { counted } from '../../model/words.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
 import { ifItRuns, sayAway, sayElsewhere } from '../connection.ts'
-import { warnOfApps } from '../consent.ts'
+import { warnOfApps, warnOfCluster } from '../consent.ts'
 import { claimResultFolder } from '../job/result-folder.ts'
 import { Leaving } from '../leaving.ts'
 import { EXIT, formatDuration, print, printError, printJson, say } from '../output.ts'
@@ -104,6 +104,7 @@ async function openDestination(options: MapCommand, signal: AbortSignal): Promis
   const client = data === undefined ? await ifItRuns(findCoordinator()) : await findCoordinator(data)
   if (client !== undefined) {
     sayElsewhere(client)
+    await warnOfCluster(client)
     const { machines } = await client.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
     const own = machines.filter(({ connected, trusted }) => connected && trusted)
     const slots = own.reduce((sum, machine) => sum + machine.slots, 0)
