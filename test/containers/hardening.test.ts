@@ -362,6 +362,14 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(direct.files.get('it')).toBe('direct\n')
   })
 
+  it.runIf(HAS_ENGINE)("takes the next interpreter where Podman's init says that one is missing", async () => {
+    const missing = 'echo "ERROR (catatonit:2): failed to exec pid1: No such file or directory" >&2; exit 1'
+    const programs = ['python3', 'python'].map(name => ({ name: `bin/${name}`, content: `#!/bin/sh\n${missing}\n` }))
+    const without = makeImage([await busyboxLayer(), await tar(programs)])
+    const { outcome } = await rig.run(without, '', { entrypoint: 'main.py', bundle: { 'main.py': '' } })
+    expect(outcome.ok ? '' : outcome.message).toMatch(/could not be started .*exec python: No such file/)
+  })
+
   it('counts the time of an interpreter that works, and then says that it is missing', async () => {
     const missing = HAS_ENGINE
       ? 'echo "[FATAL tini (7)] exec python3 failed" >&2; exit 127'

@@ -141,7 +141,7 @@ async function started<T>(step: Promise<T>): Promise<T> {
 }
 
 function missingProgram(exitCode: number, logs: LogCapture): string | undefined {
-  if (exitCode !== 127 && exitCode !== 126) return undefined
+  if (![1, 126, 127].includes(exitCode)) return undefined
   const { stdout, stderr } = logs.kept
   return stdout === '' ? INIT_FAILURE.exec(stderr)?.[1] : undefined
 }
@@ -280,8 +280,8 @@ class RunningContainer implements Watched {
   }
 }
 
-/** All that stderr has when the init process could not start the program. */
-export const INIT_FAILURE = /^\[FATAL tini \(\d+\)\] (exec [^\n]*)\n$/
+/** All that stderr has when the init process could not start the program: that of Docker, or of Podman. */
+export const INIT_FAILURE = /^(?:\[FATAL tini \(\d+\)\]|ERROR \(catatonit:\d+\): failed to) (exec [^\n]*)\n$/
 
 /** Longest wait for the rest of the output after a container has ended, milliseconds. */
 const LAST_OUTPUT_MS = 5000

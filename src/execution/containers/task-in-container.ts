@@ -162,7 +162,8 @@ class ContainerRun {
             for (const { id } of created.splice(0)) await this.#remove(id)
             throw error
           }
-          why = error.message
+          // Podman's init does not name the program
+          why = error.message.replace(/^exec pid1/, () => `exec ${command[0]}`)
           spentMs = error.wallMs ?? spentMs
         }
       }
