@@ -7,6 +7,22 @@ import { folder } from '../../support/folder.ts'
 import { hear } from '../../support/heard.ts'
 import { logInElsewhere } from '../../support/login-elsewhere.ts'
 
+function enter(dir: string): void {
+  const before = process.cwd()
+  process.chdir(dir)
+  onTestFinished(() => process.chdir(before))
+}
+
+/** What a command says as it ends with code 2. */
+async function refusalOf(words: readonly string[]): Promise<string> {
+  let told = ''
+  hear('stderr', text => {
+    told += text
+  })
+  expect(await runCommand(['node', 'nightshift', ...words])).toBe(2)
+  return told
+}
+
 it.each([
   ['.env', 'a hidden file'],
   ['cat.jpg', 'a link that leaves its folder']
@@ -14,17 +30,10 @@ it.each([
   await logInElsewhere(() => JSON.stringify({ machines: [] }))
   const here = await folder({ '.env': 'KEY=1' })
   await symlink(join(await folder({ diary: 'mine' }), 'diary'), join(here, 'cat.jpg'))
-  const before = process.cwd()
-  process.chdir(here)
-  onTestFinished(() => process.chdir(before))
+  enter(here)
   const record = async (): Promise<CommandRecord> => await CommandRecord.open(here, [{ words: ['cat', '{}'] }, ''])
   ;(await record()).commandEnded('a', 3)
-  let told = ''
-  hear('stderr', text => {
-    told += text
-  })
-  expect(await runCommand(['node', 'nightshift', 'map', name, '--', 'cat', '{}'])).toBe(2)
-  expect(told).toContain(`which is ${why}`)
+  expect(await refusalOf(['map', name, '--', 'cat', '{}'])).toContain(`which is ${why}`)
   expect((await record()).exitCodeOf('a')).toBe(3)
 })
 
@@ -35,17 +44,10 @@ it.each(['{}', 'sh', 'urls.txt'])('addresses give no script the network and a ke
     ...(name === 'urls.txt' ? {} : { 'cloned/urls.txt': 'https://a.example/1\n' })
   })
   await symlink('../.credentials', join(home, 'cloned', name))
-  const before = process.cwd()
-  process.chdir(join(home, 'cloned'))
-  onTestFinished(() => process.chdir(before))
-  let told = ''
-  hear('stderr', text => {
-    told += text
-  })
+  enter(join(home, 'cloned'))
   // no coordinator runs there, so a call that passes the check ends in another way
   const words = ['map', '--data', home, '--lines', 'urls.txt', '--', 'sh', 'get.sh', '{}']
-  expect(await runCommand(['node', 'nightshift', ...words])).toBe(2)
-  expect(told).toContain('.credentials, which commands could send away')
+  expect(await refusalOf(words)).toContain('.credentials, which commands could send away')
 })
 
 it.each([
@@ -53,14 +55,7 @@ it.each([
   ['{/}', 'https://a.example/*.json']
 ])('addresses give no script the network and the file that they make of --transferfile %s', async (name, address) => {
   const home = await folder({ '.credentials.json': '', 'cloned/keys.json': '', 'cloned/get.sh': '' })
-  const before = process.cwd()
-  process.chdir(join(home, 'cloned'))
-  onTestFinished(() => process.chdir(before))
-  let told = ''
-  hear('stderr', text => {
-    told += text
-  })
+  enter(join(home, 'cloned'))
   const words = ['map', '--data', home, '--transferfile', name, '--', 'sh', 'get.sh', ':::', address]
-  expect(await runCommand(['node', 'nightshift', ...words])).toBe(2)
-  expect(told).toContain('.json, which commands could send away')
+  expect(await refusalOf(words)).toContain('.json, which commands could send away')
 })
