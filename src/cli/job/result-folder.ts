@@ -29,6 +29,7 @@ import {
   earlierFiles,
   isEmpty,
   markForResults,
+  modifiedMsOf,
   RESULT_RECORD,
   type ResultTimes,
   writeResultRecord
@@ -89,7 +90,7 @@ export async function copyResult(from: string, files: readonly FileRef[], dir: s
     for (const { path } of files) {
       const isOfUser = !times.has(path) && existsSync(join(dir, path))
       await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir).finally(async () => {
-        if (!isOfUser) times.set(path, await timeOf(join(dir, path)))
+        if (!isOfUser) times.set(path, await modifiedMsOf(join(dir, path)))
       })
     }
   })
@@ -296,7 +297,7 @@ export async function downloadFiles(
 ): Promise<void> {
   await folderBelow(dir, '.')
   const times: ResultTimes = results ?? new Map<string, number>()
-  if (results === undefined) for (const { path } of files) times.set(path, await timeOf(join(dir, path)))
+  if (results === undefined) for (const { path } of files) times.set(path, await modifiedMsOf(join(dir, path)))
   const total = files.reduce((sum, { size }) => sum + size, 0)
   await withByteProgress(`fetching ${what}`, total, async counter => {
     for (const file of files) {
@@ -305,17 +306,13 @@ export async function downloadFiles(
         const whole = await downloadBeside(client, file, target, counter, signal)
         if (whole === undefined) return
         // a coordinator can name thousands of likely files, and hold any back until the user has written one
-        if (![undefined, times.get(file.path)].includes(await timeOf(target))) await setAside(place)
-        const time = await timeOf(whole)
+        if (![undefined, times.get(file.path)].includes(await modifiedMsOf(target))) await setAside(place)
+        const time = await modifiedMsOf(whole)
         await rename(whole, target)
         times.set(file.path, time)
       })
     }
   })
-}
-
-async function timeOf(file: string): Promise<number | undefined> {
-  return (await stat(file).catch(() => undefined))?.mtimeMs
 }
 
 /** Where a file is kept until it is whole. The coordinator, who may be a stranger, makes up the hash. */

@@ -21,6 +21,10 @@ interface ResultRecord {
  */
 export type ResultTimes = Map<string, number | undefined>
 
+export async function modifiedMsOf(file: string): Promise<number | undefined> {
+  return (await stat(file).catch(() => undefined))?.mtimeMs
+}
+
 export async function writeResultRecord(dir: string, job: string, times: ResultTimes): Promise<void> {
   const files = [...times].flatMap(([path, modifiedMs]) => (modifiedMs === undefined ? [] : { path, modifiedMs }))
   const record: ResultRecord = { job, files }
@@ -69,7 +73,7 @@ export async function earlierFiles(dir: string): Promise<ResultTimes> {
   const found: ResultTimes = new Map()
   for (const [path, modifiedMs] of new Map((await readRecord(dir)).map(file => [file.path, file.modifiedMs]))) {
     const full = join(dir, checkRelativePath(path))
-    if ((await stat(full).catch(() => undefined))?.mtimeMs !== modifiedMs) continue
+    if ((await modifiedMsOf(full)) !== modifiedMs) continue
     await checkOwner(full)
     found.set(path, modifiedMs)
   }
