@@ -85,9 +85,10 @@ function freePassesOf(
   const drawnAt = job.secondWorkers.get(chunk.index)?.at
   if (drawnAt === undefined) return shareOf(ready) < 0.5 ? FREE_PASSES : Infinity
   const since = Math.min(drawnAt, now - HELD_UP_TIMES * (usualMsOf(job, there) ?? 0))
-  if (shareOf([...delivering(since), ...notHeldUp(job, ready, since)]) < 0.5) return 0
+  const delivered = delivering(since)
+  if (shareOf([...delivered, ...notHeldUp(job, ready, since)]) < 0.5) return 0
   // busy hosts may look idle, so more have to deliver than may cheat together
-  return shareOf(delivering(since)) <= COALITION ? FREE_PASSES : Infinity
+  return shareOf(delivered) <= COALITION ? FREE_PASSES : Infinity
 }
 
 /** Those that have no run of another job, and none of this one from before that time. */

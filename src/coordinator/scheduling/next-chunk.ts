@@ -331,9 +331,9 @@ function worksElsewhere({ state, now }: Turn, { record }: Job, worker: WorkerVie
  * them: else a coalition that keeps itself free would be nearly all that are drawn.
  */
 function passedElsewhere(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
-  const free = workers.filter(worker => !worksElsewhere(turn, job, worker))
-  const areMostAway = 2 * independentAmong(free) < independentAmong(workers)
-  return areMostAway ? workers.filter(worker => worksElsewhere(turn, job, worker)) : []
+  const away = new Set(workers.filter(worker => worksElsewhere(turn, job, worker)))
+  const free = workers.filter(worker => !away.has(worker))
+  return 2 * independentAmong(free) < independentAmong(workers) ? [...away] : []
 }
 
 /** False where so many hosts work elsewhere that the others may all be of a coalition, which keeps itself free. */
