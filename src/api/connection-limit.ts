@@ -1,5 +1,5 @@
 import type { Server, Socket } from 'node:net'
-import { closeByReset } from '../util/close-by-reset.ts'
+import { closeByReset } from '../util/http/close-by-reset.ts'
 import { mostOwnFiles } from '../util/open-files.ts'
 
 /**

@@ -4,10 +4,10 @@ import { asNightshiftError, errorMessage, NightshiftError } from '../model/error
 import { IDLE_MS, isInnerAddress, isPublicNeighbour } from '../sources/network-guard.ts'
 import { turnToParse } from '../util/breaks.ts'
 import { gather } from '../util/byte-queue.ts'
-import { boundedDispatcher } from '../util/http-client.ts'
+import { boundedDispatcher } from '../util/http/http-client.ts'
 import { requireSpareFiles } from '../util/open-files.ts'
-import { addressesOfName } from '../util/name-lookup.ts'
-import { connectorInTurns } from '../util/tls-turns.ts'
+import { addressesOfName } from '../util/http/name-lookup.ts'
+import { connectorInTurns } from '../util/http/tls-turns.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
 

@@ -5,11 +5,11 @@ import { networkInterfaces } from 'node:os'
 import type { TLSSocket } from 'node:tls'
 import type { Dispatcher } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
-import { resetAtClose } from '../util/close-by-reset.ts'
-import { boundedDispatcher, refusePadding } from '../util/http-client.ts'
-import { addressesOfName } from '../util/name-lookup.ts'
+import { resetAtClose } from '../util/http/close-by-reset.ts'
+import { boundedDispatcher, refusePadding } from '../util/http/http-client.ts'
+import { addressesOfName } from '../util/http/name-lookup.ts'
 import { requireSpareFiles } from '../util/open-files.ts'
-import { connectInTurns, connectorInTurns } from '../util/tls-turns.ts'
+import { connectInTurns, connectorInTurns } from '../util/http/tls-turns.ts'
 
 const INNER = new BlockList()
 for (const [address, bits] of [

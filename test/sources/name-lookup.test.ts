@@ -5,7 +5,7 @@ import { RegistryClient } from '../../src/images/registry.ts'
 import { openHttp } from '../../src/sources/http.ts'
 import { openConnections } from '../../src/sources/network-guard.ts'
 import { deadline } from '../../src/util/deadline.ts'
-import { addressesOfName } from '../../src/util/name-lookup.ts'
+import { addressesOfName } from '../../src/util/http/name-lookup.ts'
 
 /** Has the system wait for name servers until the test ends. Returns what it was asked. */
 function silenceSystem(): readonly string[] {

@@ -12,7 +12,7 @@ import { RegistryClient } from '../../src/images/registry.ts'
 import { parseReference } from '../../src/images/references.ts'
 import { type Connections, openConnections } from '../../src/sources/network-guard.ts'
 import { deadline } from '../../src/util/deadline.ts'
-import { connectInTurns } from '../../src/util/tls-turns.ts'
+import { connectInTurns } from '../../src/util/http/tls-turns.ts'
 import { ownCertificate } from '../support/certificate.ts'
 
 const pem = ownCertificate()

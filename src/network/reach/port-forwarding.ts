@@ -7,7 +7,7 @@ import { errorMessage } from '../../model/errors.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
-import { boundedDispatcher } from '../../util/http-client.ts'
+import { boundedDispatcher } from '../../util/http/http-client.ts'
 import { endpointOf, scopeOf } from '../addresses.ts'
 import type { OwnAddresses } from './own-addresses.ts'
 

@@ -3,10 +3,10 @@ import { Duplex } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { TLSSocket } from 'node:tls'
 import { buildConnector } from 'undici'
-import { BoundedMap } from './bounded-map.ts'
-import { rest } from './breaks.ts'
+import { BoundedMap } from '../bounded-map.ts'
+import { rest } from '../breaks.ts'
 import { closeByReset, resetAtClose } from './close-by-reset.ts'
-import { TokenBucket } from './token-bucket.ts'
+import { TokenBucket } from '../token-bucket.ts'
 
 /** Longest time until a connection is encrypted, milliseconds. */
 const HANDSHAKE_MS = 10_000
