@@ -67,6 +67,18 @@ it('an honest job does not pay for busy hosts while half of the hosts deliver', 
   expect(record.executions).toBeLessThan(6 * 60)
 })
 
+it('honest jobs do not pay for the hosts that they keep busy for each other', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  addHosts(net, 'w', 10, { taskMs: 1000 })
+  proveAll(net)
+  net.quiet(500)
+  const records = [ID, OTHER, 'j-cccccccccccccccc'].map(id => simulatedJob(id, { ...CONFIG, estimate: 1 }, BUDGET))
+  for (const record of records) net.submit(record, 100)
+  net.run(200_000, () => records.every(({ endedAt }) => endedAt !== undefined))
+  // two audits for each host
+  expect(records.map(({ executions }) => executions)).toEqual([120, 120, 120])
+})
+
 /** Ten hosts, of which liars keep the honest ones busy, but for those that are `away` with another job. */
 function heldUpAtTheLot(seed: number, { accomplices = 1, away = 0, chunks = 60 }) {
   const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })

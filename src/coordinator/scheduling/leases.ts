@@ -54,6 +54,12 @@ export function leaseChunks(turn: Turn): void {
   jobQueue.attend(all)
   let line = all.flatMap(({ jobId }) => lessorOf(turn, jobs.get(jobId) as Job) ?? [])
   let leased = 0
+  for (const lessor of line.length > 1 ? line : [])
+    for (const award of drawnAwards(lessor)) {
+      if (leased === MOST_IN_A_TURN || !leaseCheck(turn, lessor, award)) continue
+      jobQueue.charge(line, lessor)
+      leased++
+    }
   while (leased < MOST_IN_A_TURN) {
     const next = jobQueue.next(line)
     if (next === undefined) return
@@ -62,6 +68,24 @@ export function leaseChunks(turn: Turn): void {
       leased++
     } else line = line.filter(lessor => lessor !== next)
   }
+}
+
+/** The awards of workers that have room, and that a chunk of the job waits for. */
+function drawnAwards({ job, open }: Lessor): readonly Award[] {
+  const drawn = new Set([...job.secondWorkers.values()].map(({ peer }) => peer))
+  return open.filter(({ worker }) => drawn.has(worker))
+}
+
+/**
+ * Gives a proven worker the check that it was drawn for, ahead of the line: else other jobs keep it busy until it is
+ * passed over, which costs another run. Not a newcomer: most of its runs are checks, and the first job would wait.
+ */
+function leaseCheck(turn: Turn, { job, proven }: Lessor, award: Award): boolean {
+  const worker = turn.state.workers.get(award.worker)
+  if (worker === undefined || isNewcomer(turn, job, worker) || !hasRoom(turn, job, award)) return false
+  const chunk = nextChunk(turn, job, worker, proven, false)
+  if (chunk !== undefined) lease(turn, job, chunk, award, worker)
+  return chunk !== undefined
 }
 
 function lessorOf(turn: Turn, job: Job): Lessor | undefined {
