@@ -368,7 +368,7 @@ const FOR_PROVEN_MS = 10_000
 
 /**
  * True for a chunk that another worker has, and that a proven worker can check. It is kept for them for a while only:
- * they may be few, and hold back what they have.
+ * they may be few, and hold back what they have. Not where the lot can fall on none: the first to ask would have it.
  */
 function wantsProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly WorkerView[]): boolean {
   const open = openAttempts(chunk)
@@ -376,7 +376,7 @@ function wantsProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly 
   return (
     open.length > 0 &&
     turn.now - since < Math.max(FOR_PROVEN_MS, CHUNK_TIMES * job.durations.value) &&
-    proven().some(worker => mayRun(job, chunk, worker, Infinity))
+    proven().some(worker => mayRun(job, chunk, worker, turn.now) && takesPart(turn, job, worker.peer))
   )
 }
 

@@ -1,0 +1,41 @@
+import { expect, it } from 'vitest'
+import type { Job } from '../../src/coordinator/job-state.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const OTHER = 'j-bbbbbbbbbbbbbbbb'
+const BUDGET = 400_000_000_000n
+const CONFIG = { replicas: undefined, estimate: 60, taskTimeout: 600 }
+
+/** Ten hosts, of which two are quick and cheat together. The coordinator cannot run the app. */
+function pool(proven: readonly string[], trusted: readonly string[] = []): SimulatedNetwork {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true, trusted })
+  const apps = { [appClass(simulatedJob(ID).spec.app)]: { passes: 20, at: net.now } }
+  for (const name of proven) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+  for (let i = 0; i < 8; i++) net.addWorker(`w${i}`, { taskMs: 60_000, slots: 1, network: `w${i}` })
+  for (const name of ['x0', 'x1'])
+    net.addWorker(name, { taskMs: 20, slots: 4, network: name, lies: true, coalition: 'x' })
+  return net
+}
+
+/** The workers that have an audit, or are drawn for one. */
+function auditors({ chunks, secondWorkers }: Job): readonly (string | undefined)[] {
+  return chunks
+    .filter(({ audit }) => audit !== undefined)
+    .map(({ index, attempts }) => attempts[1]?.worker ?? secondWorkers.get(index)?.peer)
+}
+
+it('a few proven hosts do not audit each other while the trusted machine works on another job', () => {
+  const net = pool(['x0', 'x1'], ['own'])
+  net.addWorker('own', { taskMs: 500_000, slots: 1 })
+  net.quiet(300)
+  net.submit(simulatedJob(OTHER, { ...CONFIG, trust: 'private' }, BUDGET), 1)
+  net.quiet(300)
+  net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
+  net.quiet(2000)
+  const all = auditors(net.coordinator.jobs.get(ID) as Job)
+  expect(all.length).toBeGreaterThan(10)
+  expect(all.filter(peer => peer?.startsWith('x')).length).toBeLessThan(all.length / 2)
+})
