@@ -7,14 +7,14 @@ import { SimulatedNetwork } from './network.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const OTHER = 'j-bbbbbbbbbbbbbbbb'
 const BUDGET = 400_000_000_000n
-const CONFIG = { replicas: undefined, estimate: 60, taskTimeout: 600 }
+const CONFIG = { replicas: undefined, estimate: 30, taskTimeout: 60 }
 
 /** Ten hosts, of which two are quick and cheat together. The coordinator cannot run the app. */
 function pool(proven: readonly string[], trusted: readonly string[] = []): SimulatedNetwork {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true, trusted })
   const apps = { [appClass(simulatedJob(ID).spec.app)]: { passes: 20, at: net.now } }
   for (const name of proven) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
-  for (let i = 0; i < 8; i++) net.addWorker(`w${i}`, { taskMs: 60_000, slots: 1, network: `w${i}` })
+  for (let i = 0; i < 8; i++) net.addWorker(`w${i}`, { taskMs: 30_000, slots: 1, network: `w${i}` })
   for (const name of ['x0', 'x1'])
     net.addWorker(name, { taskMs: 20, slots: 4, network: name, lies: true, coalition: 'x' })
   return net
@@ -29,7 +29,7 @@ function auditors({ chunks, secondWorkers }: Job): readonly (string | undefined)
 
 it('a few proven hosts do not audit each other while the trusted machine works on another job', () => {
   const net = pool(['x0', 'x1'], ['own'])
-  net.addWorker('own', { taskMs: 500_000, slots: 1 })
+  net.addWorker('own', { taskMs: 50_000, slots: 1 })
   net.quiet(300)
   net.submit(simulatedJob(OTHER, { ...CONFIG, trust: 'private' }, BUDGET), 1)
   net.quiet(300)
@@ -38,4 +38,18 @@ it('a few proven hosts do not audit each other while the trusted machine works o
   const all = auditors(net.coordinator.jobs.get(ID) as Job)
   expect(all.length).toBeGreaterThan(10)
   expect(all.filter(peer => peer?.startsWith('x')).length).toBeLessThan(all.length / 2)
+})
+
+it('a liar has no new lots drawn by making half of the hosts proven and not in turns', () => {
+  const net = pool(['x0', 'x1', 'w0', 'w1', 'w2'])
+  net.quiet(300)
+  net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
+  net.quiet(2000)
+  const job = net.coordinator.jobs.get(ID) as Job
+  const honest = (): readonly unknown[] => auditors(job).filter(peer => peer?.startsWith('w'))
+  const before = honest()
+  expect(before.length).toBeGreaterThan(10)
+  net.onCoordinator({ kind: 'message', peer: 'x1', message: { drain: {} } })
+  net.quiet(300)
+  expect(honest()).toEqual(before)
 })

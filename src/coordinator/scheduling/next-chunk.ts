@@ -288,10 +288,8 @@ function isTurnOf(
   // a host with many cheap keys wins nearly every lease, and could hand a chunk from key to key until it fails
   if (!isCheck && (worker.network === undefined || !wasHandedAround(chunk))) return true
   if (isCheck && waitsForMoney(turn, job, worker)) return false
-  const before = job.secondWorkers.get(chunk.index)
-  const isWaitedFor =
-    before?.ofProven === ofProven && turn.now - before.at < patienceFor(turn, job) && takesPart(turn, job, before.peer)
-  if (isWaitedFor) return before.peer === worker.peer
+  const before = standingLot(turn, job, chunk)
+  if (before?.ofProven === ofProven) return before.peer === worker.peer
   const candidates = ofProven ? proven() : participants(turn.state, job)
   const able = candidates.filter(
     candidate =>
@@ -303,6 +301,13 @@ function isTurnOf(
   if (drawn === undefined) return true
   job.secondWorkers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
   return drawn.peer === worker.peer
+}
+
+/** The last lot for a chunk, while its worker is waited for. */
+function standingLot(turn: Turn, job: Job, { index }: Chunk) {
+  const lot = job.secondWorkers.get(index)
+  const stands = lot !== undefined && turn.now - lot.at < patienceFor(turn, job) && takesPart(turn, job, lot.peer)
+  return stands ? lot : undefined
 }
 
 /** The time of one that is asked for its bid begins with the end of the round, which any stranger can keep open. */
@@ -373,9 +378,10 @@ const FOR_PROVEN_MS = 10_000
 function wantsProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly WorkerView[]): boolean {
   const open = openAttempts(chunk)
   const since = Math.max(...open.map(({ leasedAt }) => leasedAt))
+  if (open.length === 0 || turn.now - since >= Math.max(FOR_PROVEN_MS, CHUNK_TIMES * job.durations.value)) return false
+  // liars can have half of the hosts proven and not in turns, and each change would be a new lot
   return (
-    open.length > 0 &&
-    turn.now - since < Math.max(FOR_PROVEN_MS, CHUNK_TIMES * job.durations.value) &&
+    standingLot(turn, job, chunk)?.ofProven ??
     proven().some(worker => mayRun(job, chunk, worker, turn.now) && takesPart(turn, job, worker.peer))
   )
 }
