@@ -119,7 +119,7 @@ function heldUpAtTheLot(seed: number, { accomplices = 1, away = 0, chunks = 60 }
 }
 
 it.each([
-  ['until their accomplice has the check', 1, {}],
+  ['until their accomplice has the check', 2, {}],
   ['for a single lot', 10, {}],
   ['beside those that work on another job', 1, { accomplices: 2, away: 4, chunks: 24 }]
 ])('no lie counts where liars keep the others busy just %s', (_, seed, hosts) => {

@@ -40,16 +40,28 @@ it('a few proven hosts do not audit each other while the trusted machine works o
   expect(all.filter(peer => peer?.startsWith('x')).length).toBeLessThan(all.length / 2)
 })
 
-it('a liar has no new lots drawn by making half of the hosts proven and not in turns', () => {
-  const net = pool(['x0', 'x1', 'w0', 'w1', 'w2'])
+/** The audits that wait for honest hosts, before and after something happens. */
+function honestAuditors(proven: readonly string[], happens: (net: SimulatedNetwork) => void) {
+  const net = pool(['x0', 'x1', ...proven])
   net.quiet(300)
   net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
   net.quiet(2000)
-  const job = net.coordinator.jobs.get(ID) as Job
-  const honest = (): readonly unknown[] => auditors(job).filter(peer => peer?.startsWith('w'))
+  const honest = () => auditors(net.coordinator.jobs.get(ID) as Job).filter(peer => peer?.startsWith('w'))
   const before = honest()
   expect(before.length).toBeGreaterThan(10)
-  net.onCoordinator({ kind: 'message', peer: 'x1', message: { drain: {} } })
-  net.quiet(300)
-  expect(honest()).toEqual(before)
+  happens(net)
+  return { before, after: honest() }
+}
+
+it('a liar has no new lots drawn by making half of the hosts proven and not in turns', () => {
+  const { before, after } = honestAuditors(['w0', 'w1', 'w2'], net => {
+    net.onCoordinator({ kind: 'message', peer: 'x1', message: { drain: {} } })
+    net.quiet(300)
+  })
+  expect(after).toEqual(before)
+})
+
+it('a liar has no new lots drawn by waiting until a check is kept for proven hosts no longer', () => {
+  const { before, after } = honestAuditors(['w0', 'w1', 'w2', 'w3', 'w4', 'w5', 'w6', 'w7'], net => net.quiet(12_000))
+  expect(after).toEqual(before)
 })

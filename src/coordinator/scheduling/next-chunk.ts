@@ -376,14 +376,15 @@ const FOR_PROVEN_MS = 10_000
  * they may be few, and hold back what they have. Not where the lot can fall on none: the first to ask would have it.
  */
 function wantsProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly WorkerView[]): boolean {
+  const { state, now } = turn
   const open = openAttempts(chunk)
+  if (open.length === 0) return false
   const since = Math.max(...open.map(({ leasedAt }) => leasedAt))
-  if (open.length === 0 || turn.now - since >= Math.max(FOR_PROVEN_MS, CHUNK_TIMES * job.durations.value)) return false
-  // liars can have half of the hosts proven and not in turns, and each change would be a new lot
-  return (
-    standingLot(turn, job, chunk)?.ofProven ??
-    proven().some(worker => mayRun(job, chunk, worker, turn.now) && takesPart(turn, job, worker.peer))
-  )
+  const isKept = now - since < Math.max(FOR_PROVEN_MS, CHUNK_TIMES * job.durations.value)
+  const lot = standingLot(turn, job, chunk)
+  // each change would be a new lot: liars can wait for the end of that while, and have half of the hosts proven or not
+  if (lot !== undefined) return lot.ofProven && (isKept || !isTrusted(state, lot.peer, now, job.record.user))
+  return isKept && proven().some(worker => mayRun(job, chunk, worker, now) && takesPart(turn, job, worker.peer))
 }
 
 /** True when half of the hosts are proven, and strangers had what is left for them. */
