@@ -54,6 +54,18 @@ export function addOrphans(cpuMs: number): void {
   orphansMs += cpuMs
 }
 
+/** By their first process: those of ours whose time a control group tells. */
+const toldApart = new Map<number, { readonly cpuMs: number }>()
+
+/**
+ * Has a process and all that it starts count as told, until the function that this returns is called. An app can keep
+ * those waiting for minutes who read its own figures, by holding up an `execve`: the node would stand still so long.
+ */
+export function countAsTold(pid: number, told: { readonly cpuMs: number }): () => void {
+  toldApart.set(pid, told)
+  return () => toldApart.delete(pid)
+}
+
 /** Processor time of this process and of all that it started, milliseconds. */
 export function ownMs(): number {
   if (process.platform !== 'linux') {
@@ -61,11 +73,12 @@ export function ownMs(): number {
     return (user + system) / 1000
   }
   let sum = orphansMs
+  for (const { cpuMs } of toldApart.values()) sum += cpuMs
   const left = [process.pid]
   for (let seen = 0; seen < MOST_PROCESSES; seen++) {
     const pid = left.pop()
     if (pid === undefined) break
-    const stat = text(`/proc/${pid}/stat`)
+    const stat = toldApart.has(pid) ? undefined : text(`/proc/${pid}/stat`)
     if (stat === undefined) continue
     sum += cpuMsOf(stat)
     left.push(

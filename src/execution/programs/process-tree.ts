@@ -50,10 +50,12 @@ export class ProcessTree {
         error.code === 'EACCES' ? undefined : []
       )
       if (open === undefined || (left -= open.length) < 0) return Infinity
-      for (const file of await Promise.all(
-        open.map(async fd => await stat(`/proc/${pid}/fd/${fd}`).catch(() => undefined))
-      ))
+      // One at a time: an app that holds up an `execve` keeps each look waiting, and with it one of the four threads
+      // that Node has for all files.
+      for (const fd of open) {
+        const file = await stat(`/proc/${pid}/fd/${fd}`).catch(() => undefined)
         if (file?.isFile() === true && file.nlink === 0 && file.dev === device) found.set(file.ino, file.blocks * 512)
+      }
     }
     return [...found.values()].reduce((sum, bytes) => sum + bytes, 0)
   }

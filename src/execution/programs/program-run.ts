@@ -3,7 +3,7 @@ import { rm } from 'node:fs/promises'
 import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
-import { addOrphans } from '../../hardware/usage.ts'
+import { addOrphans, countAsTold } from '../../hardware/usage.ts'
 import type { Limits, LogStream, RunGate, TaskIo, Variables } from '../../model/task.ts'
 import { areaFull, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
@@ -130,6 +130,7 @@ async function runIn(
   feed(insidePipe, inside)
   stepBack(child.pid, niceness)
   const watch = new RunWatch(bounds, program)
+  const uncount = program.tellsCpu && child.pid !== undefined ? countAsTold(child.pid, program) : undefined
   // what it left running would keep its output open
   child.once('exit', () => {
     if (!command.inNamespaces) return endSandbox(child.pid)
@@ -161,6 +162,7 @@ async function runIn(
     return { exitCode, oomKilled, usage, stopped: watch.stopped }
   } finally {
     watch.end()
+    uncount?.()
     for (const pipe of pipes) await rm(pipe, { force: true })
   }
 }
@@ -242,6 +244,11 @@ class RunningProgram implements Watched {
     this.#deleted = new DeletedFiles(this.folder, bounds.limits.outputBytes)
   }
 
+  /** whether `cpuMs` is kept up to date */
+  get tellsCpu(): boolean {
+    return this.#group !== undefined && this.#bounds.onCpu !== undefined
+  }
+
   async check(): Promise<Failure | undefined> {
     const { areas, limits, processes } = this.#bounds
     for (const area of areas) {
@@ -266,7 +273,7 @@ class RunningProgram implements Watched {
     const cores = this.#bounds.cores()
     if (cores !== this.#cores) await this.#group?.setCores(cores)
     this.#cores = cores
-    if (this.#group !== undefined && this.#bounds.onCpu !== undefined) await this.#readUsage(this.#group)
+    if (this.#group !== undefined && this.tellsCpu) await this.#readUsage(this.#group)
   }
 
   async setPaused(isPaused: boolean): Promise<void> {
