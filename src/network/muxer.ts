@@ -14,6 +14,7 @@ import { pace, toError } from './stream-io.ts'
 const WINDOW_BYTES = 4 * 1024 * 1024
 const HEADER_BYTES = 12
 const DATA_FRAME = 0
+const FAREWELL_FRAME = 3
 /**
  * What may wait for a peer that does not read. Streams stop before; answers of the connection itself, such as those to
  * its pings, do not.
@@ -316,7 +317,9 @@ class FrameCutter {
         this.#header[this.#headerBytes++] = packet[at++] ?? 0
       if (this.#headerBytes < HEADER_BYTES) return at
       this.#headerBytes = 0
-      this.#spend((this.#header.readUInt16BE(2) & SYN) === 0 ? COST.frame : COST.stream)
+      // nodes say farewell once, and the library makes an error for each time
+      const isCostly = (this.#header.readUInt16BE(2) & SYN) !== 0 || this.#header[1] === FAREWELL_FRAME
+      this.#spend(isCostly ? COST.stream : COST.frame)
       this.#left = this.#header[1] === DATA_FRAME ? this.#header.readUInt32BE(8) : 0
       if (this.#left > WINDOW_BYTES)
         throw new PeerFault('FRAME_TOO_LARGE', `a frame of ${this.#left} bytes is over the limit of ${WINDOW_BYTES}`)

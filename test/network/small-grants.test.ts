@@ -8,9 +8,8 @@ import type { Muxed } from './support/relayed.ts'
 
 const GRANTS = 20
 
-/** What a node counts for so much room, microseconds, while its content waits for that. */
-async function costOfGrant(bytes: number): Promise<number> {
-  const [a, stranger] = [await rawPeer(), await rawPeer()]
+/** Returns what tells the work that nodes have counted from now on, microseconds. */
+function watchCost(): () => number {
   let cost = 0
   const take = (amount: number): number => {
     cost += Math.max(0, amount)
@@ -18,6 +17,13 @@ async function costOfGrant(bytes: number): Promise<number> {
   }
   const shares = vi.spyOn(HostRates.prototype, 'shareAt').mockReturnValue({ take, end: () => undefined })
   onTestFinished(() => shares.mockRestore())
+  return () => cost
+}
+
+/** What a node counts for so much room, microseconds, while its content waits for that. */
+async function costOfGrant(bytes: number): Promise<number> {
+  const [a, stranger] = [await rawPeer(), await rawPeer()]
+  const cost = watchCost()
   let sending: Stream | undefined
   await a.node.handle('/content', stream => {
     sending = stream
@@ -27,10 +33,10 @@ async function costOfGrant(bytes: number): Promise<number> {
   Object.assign(stream, { sendWindowUpdate: () => undefined, recvWindowCapacity: Infinity })
   sending!.send(new Uint8Array(4 * 2 ** 20))
   await until(() => stream.readBufferLength > 250_000)
-  const before = cost
+  const before = cost()
   carrier(stranger).maConn.send(Buffer.alloc(GRANTS * 12, frameHead(stream.streamId, bytes, FRAME.window)))
   await stranger.node.services.ping.ping(a.node.peerId)
-  return (cost - before) / GRANTS
+  return (cost() - before) / GRANTS
 }
 
 it('a peer that makes room for a few bytes at a time is charged for sending them', async () => {
@@ -43,6 +49,15 @@ it('so is one that makes more room than nodes ever have, which it could do witho
 
 it('one that makes room as nodes do is not', async () => {
   expect(await costOfGrant(128 * 1024)).toBeLessThan(1000)
+})
+
+it('a peer that says farewell again and again is charged for each time', async () => {
+  const FAREWELLS = 1000
+  const [a, stranger] = [await rawPeer(), await rawPeer()]
+  const cost = watchCost()
+  await stranger.node.services.ping.ping(a.node.getMultiaddrs())
+  carrier(stranger).maConn.send(Buffer.alloc(FAREWELLS * 12, frameHead(0, 0, FRAME.farewell)))
+  await until(() => cost() > FAREWELLS * 100, 5000)
 })
 
 it('a node answers no short frame with room, also where the peer never agrees on its stream', async () => {

@@ -36,7 +36,7 @@ export function sendEncrypted(peer: RawPeer, content: Uint8Array, times: number)
 }
 
 /** Kinds of frames. */
-export const FRAME = { data: 0, window: 1, ping: 2 } as const
+export const FRAME = { data: 0, window: 1, ping: 2, farewell: 3 } as const
 
 export function frameHead(stream: number, length: number, type: number = FRAME.data, flags = 0): Buffer {
   const head = Buffer.alloc(12)
