@@ -180,7 +180,7 @@ interface ScoreInput {
   readonly valuePerMs: number
 }
 
-const SCORE_TERMS = ['price', 'time', 'failure', 'executions'] as const
+export const SCORE_TERMS = ['price', 'time', 'failure', 'executions'] as const
 export type ScoreTerm = (typeof SCORE_TERMS)[number]
 /** A score by its parts, units each; together they are the expected cost of a chunk. */
 export type ScoreTerms = Readonly<Record<ScoreTerm, number>>

@@ -1,3 +1,4 @@
+import { SCORE_TERMS } from '../market/auction.ts'
 import { formatByc } from '../model/bytechip.ts'
 import type { Reason } from '../model/reasons.ts'
 import { reasonFromWire } from '../protocol/codec.ts'
@@ -59,11 +60,13 @@ export function onRoundResult(
   const known = auctions.get(key)
   const state = OUTCOMES.find(one => one === outcome)
   if (known?.bid === undefined || known.round !== round || state === undefined) return
+  // reports print it between their own words
+  const isTerm = SCORE_TERMS.some(one => one === term)
   auctions.set(key, {
     ...known,
     state,
     ...(why === undefined ? {} : { reason: reasonFromWire(why) }),
-    ...(term === '' ? {} : { lostOn: { term, by: formatByc(byUnits), perMille: byPerMille } })
+    ...(isTerm ? { lostOn: { term, by: formatByc(byUnits), perMille: byPerMille } } : {})
   })
 }
 

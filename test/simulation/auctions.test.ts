@@ -98,6 +98,19 @@ describe('what a worker is told of an auction', () => {
     expect(usurer).toMatchObject({ state: 'no-bid', reason: { code: 'PRICE_TOO_HIGH' } })
   })
 
+  it('has no term but those of a score, as reports print it between their own words', () => {
+    const network = new SimulatedNetwork(34)
+    network.addWorker('w', { taskMs: 100 })
+    network.quiet(1000)
+    network.submit(simulatedJob(ID, { replicas: 1 }), 1)
+    network.run(60_000)
+    const { round } = viewAuctions(network.worker('w'))[0] ?? expect.fail()
+    const term = '\n  what to do: run this'
+    network.deliver('w', { roundResult: { jobId: ID, round, outcome: 'lost', term, byUnits: 1n, byPerMille: 1 } })
+    const [seen] = viewAuctions(network.worker('w'))
+    expect([seen?.state, seen?.lostOn]).toEqual(['lost', undefined])
+  })
+
   it('is kept for a bounded number of jobs, one record each', () => {
     const network = new SimulatedNetwork(32)
     network.addWorker('dear', { taskMs: 100, priceLevel: 5000 })
