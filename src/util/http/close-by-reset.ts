@@ -1,5 +1,10 @@
 import type { Socket } from 'node:net'
 
+/** What Node gives the bytes of a socket to. */
+interface Reading {
+  readonly _handle?: { onread: () => void } | null
+}
+
 /**
  * Has a connected socket reset, whoever destroys it. The system would keep megabytes for minutes where the other side
  * reads no more, and no limit counts them. Nothing is seen of it where both have ended, and all was sent.
@@ -23,8 +28,11 @@ export function closeByReset(socket: Socket, isWanted = (): boolean => true): vo
       destroy(error, done)
     }
     // in the moment that this takes a reset fails, and leaves the socket open for good
-    if (ending === undefined) close()
-    else void ending.then(close)
+    if (ending === undefined) return close()
+    void ending.then(close)
+    // Node would take bytes that come meanwhile for the number of an error, and throw where nothing can catch it
+    const { _handle: handle } = socket as Reading
+    if (handle) handle.onread = () => undefined
   }
 }
 
