@@ -5,6 +5,7 @@ import { createInterface } from 'node:readline/promises'
 import { ReadStream } from 'node:tty'
 import { isDeepStrictEqual } from 'node:util'
 import type { ApiClient } from '../api/client/api-client.ts'
+import { isUnisolated, staysInContainer } from '../api/client/isolation.ts'
 import type { Nightshift } from '../api/client/nightshift.ts'
 import { goesToOthers } from '../api/client/sent-files.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
@@ -15,8 +16,6 @@ import { addressOf, isRemote } from '../model/address.ts'
 import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
 import { withoutMoney } from '../model/bytechip.ts'
 import { asNightshiftError, NightshiftError } from '../model/errors.ts'
-import { unisolatedMark } from '../util/paths.ts'
-import { futurePlace } from '../util/files/folder-files.ts'
 import { folderContains } from '../util/files/other-users.ts'
 import { printable, say } from './output.ts'
 import { namedPlaces, TRUSTED, trustedPlace, trustFolder, trustForNow, trustIn } from './trusted-folders.ts'
@@ -78,8 +77,7 @@ export async function requireTrustToRun(blocks: readonly (string | BlockFolder)[
 
 async function askToRun(blocks: readonly (string | BlockFolder)[], how: string): Promise<void> {
   for (const block of blocks)
-    // the block itself, or any job that names it later, can take it out of its container
-    if (typeof block !== 'string' && choosePlatform(block.block.manifest, true, () => undefined) !== 'docker')
+    if (typeof block !== 'string' && !staysInContainer(block))
       await askForTrust(block.dir, `would run ${how}: it can do everything you can`, { isForAll: true })
 }
 
@@ -98,10 +96,6 @@ export async function requireTrustToSend(
 /** Says so before commands go to such a cluster: their script may be a stranger's. */
 export async function warnOfCluster(client: Pick<ApiClient, 'dataDir'>): Promise<void> {
   if (await isUnisolated(client)) say('this cluster was started without isolation: commands can do everything you can')
-}
-
-async function isUnisolated({ dataDir }: Pick<ApiClient, 'dataDir'>): Promise<boolean> {
-  return dataDir !== undefined && existsSync(unisolatedMark(dirname(await futurePlace(dataDir))))
 }
 
 /**

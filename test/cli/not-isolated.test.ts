@@ -107,3 +107,19 @@ it('map says that its commands have no sandbox in a cluster that was started wit
   await runCommand(['node', 'nightshift', 'map', '--data', data, '--', 'echo', ':::', 'a'])
   expect(told).toContain('can do everything you can')
 })
+
+it('the library sends such a cluster no folder unless its program allows that', async () => {
+  const { findCoordinator } = await import('../../src/api/client/connect.ts')
+  const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
+  const cluster = await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint })
+  const client = await findCoordinator(join(cluster, 'coordinator'))
+  const appOf = async (about: object): Promise<string> =>
+    await folder({ 'manifest.json': { name: 'xy', version: '1.0', ...about }, 'app/main.py': '' })
+  const app = await appOf({ platform: 'python-wasm' })
+  const [refused, sent] = [{ code: 'NS_E_ISOLATION' }, { code: 'NS_E_NO_COORDINATOR' }]
+  await expect(client.run({ app })).rejects.toMatchObject(refused)
+  await expect(client.blocks.push(app)).rejects.toMatchObject(refused)
+  await expect(client.run({ app, allowProcessIsolation: true })).rejects.toMatchObject(sent)
+  await expect(client.blocks.push(app, { allowProcessIsolation: true })).rejects.toMatchObject(sent)
+  await expect(client.run({ app: await appOf({ container: 'debian' }) })).rejects.toMatchObject(sent)
+})

@@ -1,7 +1,8 @@
 import { join } from 'node:path'
-import type { Page } from 'playwright-core'
-import { beforeAll, describe, expect, it, vi } from 'vitest'
-import { hasBrowser, openBrowser, openPage, signIn } from '../support/browser.ts'
+import type { Dialog, Page } from 'playwright-core'
+import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { askNode, hasBrowser, openBrowser, openPage, signIn } from '../support/browser.ts'
+import { folder } from '../support/folder.ts'
 import { localNetwork } from '../support/network.ts'
 import type { Api } from '../support/nodes.ts'
 import { compileWat, NOOP } from '../support/wasm.ts'
@@ -72,3 +73,40 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
     expect(await saved()).toMatchObject({ templateId: 'fast', config: { trust: 'private' } })
   })
 })
+
+it.skipIf(!hasBrowser)(
+  'the page asks before a folder goes to a cluster that was started without isolation',
+  async () => {
+    const app = await folder({
+      'manifest.json': { name: 'theirs', version: '1.0', platform: 'python-wasm' },
+      'app/main.py': ''
+    })
+    const browser = await openBrowser()
+    onTestFinished(async () => await browser.close())
+    // there is no bubblewrap, and what other tests found out about this machine is forgotten
+    vi.resetModules()
+    const { clusterDown, clusterUp } = await import('../../src/cluster/cluster.ts')
+    vi.stubEnv('PATH', await folder())
+    const cluster = await clusterUp({ dir: await folder(), workers: 1, liars: 0, slow: 0 }).finally(vi.unstubAllEnvs)
+    onTestFinished(async () => await clusterDown(cluster))
+    const { dataDir } = cluster.coordinator
+    const { page } = await openPage(browser)
+    await signIn(page, dataDir)
+    const drop = async (): Promise<Dialog> => {
+      await page.goto(new URL('/apps', page.url()).href)
+      const asked = page.waitForEvent('dialog')
+      // it may not return before the question is answered
+      page
+        .getByLabel('Folder of an app or engine', { exact: true })
+        .setInputFiles(app)
+        .catch(() => undefined)
+      return await asked
+    }
+    await (await drop()).dismiss()
+    const again = await drop()
+    expect(await askNode(dataDir, 'GET', '/v1/dev/apps')).toMatchObject({ apps: [] })
+    await again.accept()
+    await page.getByRole('link', { name: 'Run theirs@1.0' }).waitFor()
+  },
+  300_000
+)

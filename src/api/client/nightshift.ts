@@ -202,6 +202,10 @@ export interface ListedBlock {
   readonly hash: string
 }
 
+interface PushOptions extends Pick<RunRequest, 'hidden' | 'allowProcessIsolation'> {
+  readonly replace?: boolean
+}
+
 /** Apps and engines that were pushed; the built-in engines are the same everywhere. */
 class Blocks {
   readonly #client: ApiClient
@@ -236,15 +240,19 @@ class Blocks {
 
   /**
    * Pushes a folder, and the template in it. `replace` takes the tag from a block with other content, and `hidden`
-   * sends hidden files where machines of others may get them too.
+   * sends hidden files where machines of others may get them too. For `allowProcessIsolation` see `RunRequest`.
    */
   async push(
     dir: string,
-    { replace = false, hidden = false }: { readonly replace?: boolean; readonly hidden?: boolean } = {}
+    { replace = false, hidden = false, allowProcessIsolation }: PushOptions = {}
   ): Promise<{ readonly tag: string }> {
     const read = await (await import('../../blocks/block-folder.ts')).readBlock(dir)
     const { sentBlockWithWarning } = await import('./run-request.ts')
-    const folder = await sentBlockWithWarning(this.#client, read, { trust: undefined, withHidden: hidden })
+    const folder = await sentBlockWithWarning(this.#client, read, {
+      trust: undefined,
+      withHidden: hidden,
+      allowProcessIsolation
+    })
     return await pushBlock(this.#client, folder, replace ? 'replace' : true)
   }
 

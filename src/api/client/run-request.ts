@@ -7,6 +7,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { openSource } from '../../sources/input-files.ts'
 import type { ApiClient } from './api-client.ts'
+import { requireIsolation } from './isolation.ts'
 import type { JobRequest } from './nightshift.ts'
 import { sentBlock, sentFiles } from './sent-files.ts'
 import { uploadBlock, uploadFile } from './uploads.ts'
@@ -21,12 +22,14 @@ export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> 
   readonly secret?: string
   /** sends hidden files of the input and the app to machines of others too; without it they are left out there */
   readonly hidden?: boolean
+  /** sends folders to a local cluster without isolation too, where they can do everything you can */
+  readonly allowProcessIsolation?: boolean
 }
 
 /** Uploads what a job needs of this machine, and names it as the coordinator knows it. */
 export async function requestOf(
   client: ApiClient,
-  { input, output, secret, hidden = false, ...request }: RunRequest
+  { input, output, secret, hidden = false, allowProcessIsolation, ...request }: RunRequest
 ): Promise<JobRequest> {
   const dataSource = typeof input === 'string' ? locationOf(input, secret) : undefined
   const dataDestination = output === undefined ? undefined : locationOf(output, secret)
@@ -35,7 +38,7 @@ export async function requestOf(
       remedy: 'leave it out, and save the results: for (const file of await job.results()) await file.save(PATH)'
     })
   return {
-    ...(await withBlocks(client, request, hidden)),
+    ...(await withBlocks(client, request, { withHidden: hidden, allowProcessIsolation })),
     ...(input === undefined || dataSource !== undefined
       ? {}
       : { files: await uploaded(client, input, { trust: request.config?.trust, withHidden: hidden }) }),
@@ -73,15 +76,29 @@ function warnOfHidden(dir: string, leftOut: readonly Pick<FileRef, 'path'>[]): v
   )
 }
 
-/** For programs, which are told by a warning of the process what is left out. */
-export async function sentBlockWithWarning(...args: Parameters<typeof sentBlock>): Promise<BlockFolder> {
-  const { sent, leftOut } = await sentBlock(...args)
+type BlockOptions = Parameters<typeof sentBlock>[2] & Pick<RunRequest, 'allowProcessIsolation'>
+
+/**
+ * For programs, which are told by a warning of the process what is left out.
+ * @throws as `requireIsolation`
+ */
+export async function sentBlockWithWarning(
+  client: ApiClient,
+  folder: BlockFolder,
+  options: BlockOptions
+): Promise<BlockFolder> {
+  if (options.allowProcessIsolation !== true) await requireIsolation(client, folder)
+  const { sent, leftOut } = await sentBlock(client, folder, options)
   warnOfHidden(sent.dir, leftOut)
   return sent
 }
 
 /** Uploads blocks that are folders. What the template of an app says holds where the request says nothing. */
-async function withBlocks(client: ApiClient, request: JobRequest, withHidden: boolean): Promise<JobRequest> {
+async function withBlocks(
+  client: ApiClient,
+  request: JobRequest,
+  options: Omit<BlockOptions, 'trust'>
+): Promise<JobRequest> {
   const named: { [K in BlockKind]?: string } = {}
   let template: Template | undefined
   for (const kind of ['app', 'partitioner', 'assembler'] as const) {
@@ -91,7 +108,7 @@ async function withBlocks(client: ApiClient, request: JobRequest, withHidden: bo
     // the folder may be a stranger's, and must not open up what a stored template keeps private
     if (kind === 'app' && (request.templateId ?? '') === '') template = folder.template
     const trust = request.config?.trust ?? template?.config.trust
-    const sent = await sentBlockWithWarning(client, folder, { trust, withHidden })
+    const sent = await sentBlockWithWarning(client, folder, { ...options, trust })
     named[kind] = `sha256:${(await uploadBlock(client, sent, false)).hash}`
   }
   const { id, params, config, ...usual } = template ?? {}

@@ -52,6 +52,8 @@ export class CoordinatorAccess {
       addresses: transport.addresses(),
       unreached: transport.unreached(),
       platforms: [...executors.keys()],
+      /** apps outside of containers can do here all that the user of this coordinator can */
+      isUnisolated: [...executors.values()].some(({ isolation }) => isolation === 'process'),
       workers: [...state.workers.values()].filter(worker => worker.connected && worker.offer !== undefined).length,
       away: awayMachines(state, clock.now()).slice(0, MOST_AWAY),
       jobs: state.jobs.size,

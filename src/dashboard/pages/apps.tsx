@@ -1,6 +1,7 @@
 import { Button, Stack, Switch, Text } from '@mantine/core'
 import { Box, Play } from 'lucide-react'
 import { Link } from 'wouter'
+import { ask } from '../connection.ts'
 import { type CatalogItem, useAnswer, useWhose } from '../data.ts'
 import { act, showError } from '../parts/act.ts'
 import { chosenFolder, droppedFolder, packed } from '../parts/block-upload.ts'
@@ -43,10 +44,17 @@ export function AppsPage() {
   )
 }
 
+const UNISOLATED =
+  'This coordinator cannot isolate apps: outside of a container this one can do everything you can. ' +
+  'Do you trust who made it?'
+
 function DropBlock() {
   const push = async (files: ReturnType<typeof droppedFolder>): Promise<void> => {
     try {
       const { kind, data, leftOut } = await packed(await files)
+      // no question comes for what the coordinator has
+      const { isUnisolated } = await ask<{ isUnisolated: boolean }>('GET', '/v1/computing/status')
+      if (isUnisolated && !confirm(UNISOLATED)) return
       const hidden =
         leftOut === undefined ? '' : `. Hidden files such as ${leftOut} need "nightshift app push --hidden"`
       await act('POST', `/v1/dev/${kind}`, `It is here, and jobs can use it${hidden}`, { data })
