@@ -1,5 +1,5 @@
 import type { Dirent, Stats } from 'node:fs'
-import { readdir, realpath, stat } from 'node:fs/promises'
+import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, dirname, isAbsolute, join, normalize, relative, resolve, sep } from 'node:path'
 import picomatch from 'picomatch'
@@ -26,6 +26,20 @@ export type NamedFile = Pick<LocalFile, 'path' | 'hostPath' | 'root'>
 
 const MAX_DEPTH = 64
 const SPECIAL = /[*?[{]/
+
+/** Halves of characters, which no name has, stand for the signs of a value. */
+const [MASKED, FIRST_MASK] = [/[\udc00-\udc7f]/gu, 0xdc00]
+
+/** A value for the name of a file: others may have chosen it, and as a pattern it would bring them any file. */
+export function literally(value: Value): Value {
+  const mask = (sign: string): string => String.fromCharCode(FIRST_MASK + sign.charCodeAt(0))
+  return { ...value, text: value.text.replaceAll(/(?![\w./])[ -~]/g, mask) }
+}
+
+/** @param spell what takes the place of a sign, by its code */
+function unmasked(name: string, spell: (code: number) => string = String.fromCharCode): string {
+  return name.replaceAll(MASKED, mask => spell(mask.charCodeAt(0) - FIRST_MASK))
+}
 
 /**
  * Finds files by names and patterns from the folder in which the user called the command. Files below it keep their
@@ -61,7 +75,7 @@ export class FileFinder {
     return [...found.values()]
   }
 
-  /** The files of the names that values have made of this one, such as `{.}.srt`. */
+  /** The files of the names that values have made of this one, such as `{.}.srt`; see `literally`. */
   async filledIn(name: string, filled: readonly string[]): Promise<readonly LocalFile[]> {
     const root = resolve(this.#cwd, fixedFolder(name))
     const files = (await this.named(filled)).flatMap(({ file }) => (file === undefined ? [] : { ...file, root }))
@@ -99,7 +113,8 @@ export class FileFinder {
     return { path: this.#pathOf(hostPath, basename(hostPath)), hostPath }
   }
 
-  async #filesOf(name: string): Promise<readonly LocalFile[]> {
+  async #filesOf(given: string): Promise<readonly LocalFile[]> {
+    const name = unmasked(given)
     const hostPath = resolve(this.#cwd, name)
     const info = await stat(hostPath).catch(() => undefined)
     if (info?.isFile() === true) return [localFile(this.#pathOf(hostPath, basename(hostPath)), hostPath, info)]
@@ -107,13 +122,16 @@ export class FileFinder {
       this.folders.push(name)
       return []
     }
-    const files = info === undefined && SPECIAL.test(name) ? await this.#matching(name) : []
+    // a shell has found it by a pattern if it is a link to nothing, or has bytes that are no UTF-8
+    const isFound = name.includes('\uFFFD') || (await lstat(hostPath).catch(() => undefined)) !== undefined
+    const isPattern = SPECIAL.test(given) && !isFound
+    const files = isPattern ? await this.#matching(given) : []
     if (files.length > 0) return files
     throw new NightshiftError(
       'NS_E_INPUT_UNREADABLE',
       info !== undefined
         ? `${name} is neither a file nor a folder`
-        : SPECIAL.test(name)
+        : isPattern
           ? `no file fits ${name}`
           : `there is no file ${name}`,
       { remedy: `check the name; values that are no files are written behind the command, as in ::: ${name}` }
@@ -124,12 +142,15 @@ export class FileFinder {
     const fixed = fixedFolder(pattern)
     const rest = pattern.slice(fixed.length)
     // these mean something to the library, but people use them in names
-    const matches = picomatch(rest.replaceAll(/[()!+@]/g, '\\$&'))
+    const escaped = rest.replaceAll(/[()!+@|]/g, '\\$&')
+    // its short way would put a backslash before each mask
+    const { source } = picomatch.makeRe(escaped, { fastpaths: unmasked(rest) === rest })
+    const wanted = new RegExp(unmasked(source, code => `\\x${code.toString(16)}`))
     const depth = rest.includes('**') ? MAX_DEPTH : rest.split('/').length
-    const root = resolve(this.#cwd, fixed)
+    const root = resolve(this.#cwd, unmasked(fixed))
     const files: LocalFile[] = []
     for await (const path of walk(root, '', depth)) {
-      if (!matches(path)) continue
+      if (!wanted.test(path)) continue
       const hostPath = join(root, path)
       // a link may lead to a folder, or to nothing
       const info = await stat(hostPath).catch(() => undefined)

@@ -3,7 +3,7 @@ import { isatty } from 'node:tty'
 import { NightshiftError } from '../../model/errors.ts'
 import type { CommandRun } from './chunks.ts'
 import { keptApart } from './elsewhere.ts'
-import { FileFinder, type LocalFile, type NamedFile } from './files.ts'
+import { FileFinder, literally, type LocalFile, type NamedFile } from './files.ts'
 import { gridAxis, type InputSource, readInputs, separated } from './inputs.ts'
 import type { MapCommand } from './options.ts'
 import {
@@ -133,8 +133,10 @@ async function transferred(
   args: Arguments,
   asFound: Arguments
 ): Promise<readonly LocalFile[]> {
-  const filled = (name: string): readonly string[] =>
-    fillWord(name, /^(\.\.)?\//.test(normalize(name)) ? asFound : args)
+  const filled = (name: string): readonly string[] => {
+    const given = /^(\.\.)?\//.test(normalize(name)) ? asFound : args
+    return fillWord(name, { ...given, values: given.values.map(literally) })
+  }
   return (await Promise.all(names.map(async name => await finder.filledIn(name, filled(name))))).flat()
 }
 

@@ -75,13 +75,37 @@ it('nor by a value in the name of a file that goes along', async () => {
     await checkForOthers(commands[0]?.command.files ?? [], work)
   }
   await expect(check('{}', '../.ssh/id')).rejects.toThrow('a hidden file')
-  await expect(check('{}', join(home, '.ssh/*'))).rejects.toThrow('a hidden file')
+  await expect(check('{}', join(home, '.ssh/id'))).rejects.toThrow('a hidden file')
+  await expect(check('{}/*', join(home, '.ssh'))).rejects.toThrow('a hidden file')
+  await expect(check('{}', join(home, '.ssh/*'))).rejects.toThrow('there is no file')
   await expect(check('../films/{}', '.key/id')).rejects.toThrow('a hidden file')
   await expect(check('{}', '../diary')).rejects.toThrow('outside of the folder')
   await expect(check('../films/{}', '../diary')).rejects.toThrow('outside of the folder')
   await check('{.}.srt', 'a.mp4')
   await check('../films/{.}.srt', 'b/b.mp4')
   await check('../.ssh/id', 'named by its user')
+})
+
+it('nor by a value that is a pattern, while the name around it may be one', async () => {
+  const film = '[a] (🐀|\\\\) {1}*'
+  const work = await folder({ 'keys/id.pem': '', 'a.srt': '', [`${film}/${film}.srt`]: '', [`${film}/a.srt`]: '' })
+  const sent = async (name: string, value: string): Promise<unknown> => {
+    const words = { all: [], inputs: [], command: ['echo', ':::', value] }
+    const { commands } = await prepareMap(words, { transferfile: [name], output: 'table', retries: 1 }, work)
+    return commands[0]?.command.files.map(({ path }) => path)
+  }
+  for (const name of ['{/.}.srt', '{.}.*'])
+    for (const value of ['{**,x}|x.mp4', '*.mp4', '?.mp4', '[a].mp4', '"a".mp4'])
+      await expect(sent(name, value), `${name} ${value}`).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
+  for (const name of ['{.}.srt', '{.}.*', '*/{/.}.s?t'])
+    expect(await sent(name, `${film}/${film}.mp4`), name).toEqual([`${film}/${film}.srt`])
+})
+
+it("nor by a name that a shell has found, which is no file's and would be a pattern again", async () => {
+  const work = await folder({ 'letters/a.mp4': '', diary: '' })
+  await symlink('nothing', join(work, '{**,x}.mp4'))
+  for (const name of ['{**,x}.mp4', '{**,\uFFFD}.mp4', '*|x.mp4'])
+    await expect(new FileFinder(work).named([name]), name).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
 })
 
 it('nor by a link to another folder of the home, where the command is called in that', async () => {

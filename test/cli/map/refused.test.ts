@@ -52,7 +52,7 @@ it.each(['{}', 'sh', 'urls.txt'])('addresses give no script the network and a ke
 
 it.each([
   ['{.}.json', 'https://a.example/../../../.credentials.html'],
-  ['{/}', 'https://a.example/*.json']
+  ['{/}', 'https://a.example/keys.json']
 ])('addresses give no script the network and the file that they make of --transferfile %s', async (name, address) => {
   const home = await folder({ '.credentials.json': '', 'cloned/keys.json': '', 'cloned/get.sh': '' })
   enter(join(home, 'cloned'))
