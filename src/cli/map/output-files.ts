@@ -1,10 +1,11 @@
-import { rename, rm, stat } from 'node:fs/promises'
+import { realpath, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname, join, normalize, posix, sep } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { ApiClient } from '../../api/client/api-client.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { isHidden, keptName } from '../../model/paths.ts'
+import { hidesByLink } from '../../util/files/folder-files.ts'
 import { withHeldFolder } from '../../util/files/other-users.ts'
 import { modeAfter, openNew } from '../../util/files/replace-file.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
@@ -134,7 +135,8 @@ export class OutputFiles {
       return
     }
     this.#writers.set(path, writer)
-    const target = join(await folderBelow(this.#folder, dirname(path)), basename(path))
+    const parent = await folderBelow(this.#folder, dirname(path))
+    const target = join(parent, basename(path))
     const there = await stat(target).catch(() => undefined)
     if (there?.isDirectory() === true) {
       throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${path} is a folder, and a command wrote a file there`, {
@@ -151,7 +153,7 @@ export class OutputFiles {
       return
     }
     const isOwn = there !== undefined && !this.#mayReplace && !isPlaced
-    if (isOwn && (byOthers || isHidden(path))) {
+    if (isOwn && (byOthers || isHidden(path) || (await hidesByLink(parent, await realpath(parent))))) {
       this.kept.push(path)
       await this.#write(client, file, `${path}.new`, from, signal)
       return

@@ -136,6 +136,14 @@ it('an own machine brings all that a command leaves, but replaces no hidden file
   expect([await readFile(join(dir, '.bashrc'), 'utf8'), kept]).toEqual(['mine', ['.bashrc']])
 })
 
+it('nor one to which a link with a plain name leads', async () => {
+  await mkdir(join(dir, '.git'))
+  await writeFile(join(dir, '.git/config'), 'mine')
+  await symlink('.git', join(dir, 'notes'))
+  await leave(['notes/config'], 'theirs', false)
+  expect(await readFile(join(dir, '.git/config'), 'utf8')).toBe('mine')
+})
+
 it('a machine of others takes the place of no file by sending it as it is first, or under another spelling', async () => {
   await writeFile(join(dir, 'letter.sh'), 'mine')
   await leave(['letter.sh'], 'mine', true)
