@@ -84,7 +84,8 @@ export function spellings(
 
 /** Makes `min_cpu`, `minCpu`, `MinCPU` and `MIN-CPU` equal. */
 function foldKey(key: string): string {
-  return key.toLowerCase().replace(/[^a-z0-9]/g, '')
+  // in this order: the case of some other letters takes ten times as long
+  return key.replace(/[^a-z0-9]+/gi, '').toLowerCase()
 }
 
 /** Turns text into a number where it is one. Validation reports other values. */

@@ -26,6 +26,11 @@ it('a request that names a field twice, in two spellings, is refused as such', (
   )
 })
 
+it('folds the case of no letters but those that fields have, as others are slow to fold', () => {
+  const schema = Type.Object({ jobId: Type.String() })
+  expect(tolerantInput(schema, { JOB_ID: 'a', JOB_İD: 'b' })).toEqual({ jobId: 'a', JOB_İD: 'b' })
+})
+
 it('null stands for a field that is left out, but not where it means something, as "no limit" does', () => {
   const schema = Type.Object({ name: Type.String(), limit: Type.Union([Type.String(), Type.Null()]) })
   expect(tolerantInput(schema, { name: null, limit: null })).toEqual({ limit: null })
