@@ -13,7 +13,7 @@ import { choosePlatform } from '../execution/platform-choice.ts'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import type { Recipe } from '../images/recipes/recipe.ts'
 import { addressOf, isRemote } from '../model/address.ts'
-import { type DataLocation, secretsOf, type Template } from '../model/block.ts'
+import { askedForBy, type DataLocation, type Template } from '../model/block.ts'
 import { withoutMoney } from '../model/bytechip.ts'
 import { asNightshiftError, NightshiftError } from '../model/errors.ts'
 import { folderContains } from '../util/files/other-users.ts'
@@ -137,10 +137,7 @@ export async function requireTrustInPackages(dir: string): Promise<void> {
  * @throws NS_E_ISOLATION without a yes
  */
 export async function requireTrustInBlock({ dir, block }: Pick<BlockFolder, 'dir' | 'block'>): Promise<void> {
-  const asksFor = [
-    ...secretsOf(block).map(id => `your secret ${id}`),
-    ...((block.manifest.platform_config.network ?? 'none') !== 'none' ? ['the internet'] : [])
-  ]
+  const asksFor = askedForBy(block)
   if (asksFor.length === 0) return
   await askForTrust(dir, `asks for ${asksFor.join(' and ')}: it could send away all that it is given`)
 }

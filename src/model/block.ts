@@ -99,6 +99,14 @@ export function secretsOf({ manifest }: Pick<Block, 'manifest'>): readonly strin
   return manifest.platform_config.secrets ?? []
 }
 
+/** What a block could send to its maker, and by what way, in words for its user. */
+export function askedForBy({ manifest }: Pick<Block, 'manifest'>): readonly string[] {
+  return [
+    ...secretsOf({ manifest }).map(id => `your secret ${id}`),
+    ...((manifest.platform_config.network ?? 'none') === 'none' ? [] : ['the internet'])
+  ]
+}
+
 /** Exit codes of result checkers. 1 is none of them, because crashed scripts exit with it. */
 export const CHECKER_EXIT = { yes: 0, no: 10 } as const
 

@@ -74,6 +74,67 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
   })
 })
 
+describe.skipIf(!hasBrowser)("a stranger's folder that is dropped on the page", () => {
+  let page: Page
+  let owner: Api
+
+  beforeAll(async () => {
+    const { api, dir, close } = await localNetwork(0)
+    owner = api
+    await push(api, { name: 'mine' }, true)
+    const browser = await openBrowser()
+    page = (await openPage(browser)).page
+    await signIn(page, join(dir, 'coordinator'))
+    return async () => {
+      await browser.close()
+      await close()
+    }
+  }, 300_000)
+
+  const blocks = async (): Promise<unknown> => [
+    await owner.call('GET', '/v1/dev/apps'),
+    await owner.call('GET', '/v1/dev/engines')
+  ]
+
+  /** Returns the question, if one comes before it is there. */
+  async function drop(name: string, about: object): Promise<Dialog | undefined> {
+    const manifest = { name, version: '2.0', platform: 'python-wasm', ...about }
+    const dir = await folder({ [`${name}/manifest.json`]: manifest, [`${name}/app/main.py`]: '' })
+    await page.goto(new URL('/apps', page.url()).href)
+    const asked = new Promise<Dialog>(resolve => page.removeAllListeners('dialog').once('dialog', resolve))
+    // it may not return before the question is answered
+    page
+      .getByLabel('Folder of an app or engine', { exact: true })
+      .setInputFiles(join(dir, name))
+      .catch(() => undefined)
+    const taken = page.getByText('It is here, and jobs can use it').waitFor()
+    return await Promise.race([asked, taken.then(() => undefined)])
+  }
+
+  it.each([
+    [{ SECRETS: ['aws'] }, 'your secret aws'],
+    [{ platform: 'host', config: { network: 'egress' } }, 'the internet'],
+    [{ name: 'mine' }, 'has the name of mine'],
+    [{ platform: 'docker', image: 'ours:1' }, 'the image ours:1'],
+    [{ platform: 'host', type: 'partitioner' }, "the machine's programs"]
+  ])('is not taken without a yes where its manifest has %j', async (about, why) => {
+    const before = await blocks()
+    const question = await drop('theirs', about)
+    expect(question?.message()).toContain(why)
+    await question?.dismiss()
+    expect(await blocks()).toEqual(before)
+  })
+
+  it('is taken after a yes', async () => {
+    await (await drop('trusted', { secrets: ['aws'] }))?.accept()
+    await page.getByRole('link', { name: 'Run trusted@2.0' }).waitFor()
+  })
+
+  it('is taken unasked where it asks for nothing, and shows its name', async () => {
+    expect(await drop('mine', {})).toBeUndefined()
+  })
+})
+
 it.skipIf(!hasBrowser)(
   'the page asks before a folder goes to a cluster that was started without isolation',
   async () => {

@@ -7,7 +7,7 @@ import { normaliseTemplate } from '../../blocks/template.ts'
 import type { ContentAccess } from '../../coordinator/access/content.ts'
 import type { PushedBlock } from '../../coordinator/io/block-registry.ts'
 import { builtinEngines, type Engine } from '../../engines/engines.ts'
-import { ManifestSchema } from '../../model/block.ts'
+import { askedForBy, type Manifest, ManifestSchema } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { FileRefSchema } from '../../model/files.ts'
 import type { OwnedBlock } from '../../service/catalog.ts'
@@ -30,7 +30,15 @@ import {
   type Routes
 } from './common-schemas.ts'
 
-const Archive = Type.Object({ data: Type.String({ minLength: 1, description: 'base64 of a tar of the folder' }) })
+const Archive = Type.Object({
+  data: Type.String({ minLength: 1, description: 'base64 of a tar of the folder' }),
+  untrustedFolder: Type.Optional(
+    Type.String({
+      maxLength: 1024,
+      description: "its name, where it may be a stranger's: NS_E_ISOLATION then says what a person should be asked"
+    })
+  )
+})
 /** Longest time to store one file of a block, milliseconds. */
 const STORE_MS = 600_000
 /** Largest archive in a request, as base64. Larger blocks are sent file by file, to /blocks. */
@@ -122,6 +130,37 @@ export async function withFilesStored(
   }
 }
 
+/**
+ * Refuses what "app push" asks about. The page cannot see that itself, as a manifest has many spellings.
+ * @param folder its name, which its user has seen
+ * @throws NS_E_ISOLATION
+ */
+async function requireNoQuestion(
+  { catalog, coordinator }: Pick<Service, 'catalog' | 'coordinator'>,
+  user: User,
+  manifest: Manifest,
+  folder: string
+): Promise<void> {
+  const { name, type, platform, platform_config: config } = manifest
+  const asksFor = askedForBy({ manifest })
+  const isTaken = name !== folder && (await catalog.list(user)).some(({ block }) => block.manifest.name === name)
+  const isOpen = !coordinator.status().isPrivate
+  const deeds = [
+    isTaken && `has the name of ${name}, and could run in its place`,
+    isOpen &&
+      platform === 'host' &&
+      type === 'partitioner' &&
+      "could send files of the machine's programs to any worker",
+    // to find out whether it is public can take minutes, and the archives of all users would wait
+    isOpen && platform === 'docker' && `gives any worker the image ${config.container ?? ''}, also if it is not public`,
+    asksFor.length > 0 && `could send away all that it is given, as it asks for ${asksFor.join(' and ')}`
+  ].filter(deed => deed !== false)
+  if (deeds.length > 0)
+    throw new NightshiftError('NS_E_ISOLATION', `this ${type} ${deeds.join('; it ')}`, {
+      remedy: 'if you trust who made it, send it without "untrustedFolder"'
+    })
+}
+
 /** Apps, engines and templates. */
 export function blockRoutes(server: Routes, service: Service): void {
   const { catalog, people } = service
@@ -173,6 +212,8 @@ function kindRoutes(
       const gone = readerGone(reply)
       const push = async (dir: string): Promise<string> => {
         const folder = await readBlock(dir)
+        if (body.untrustedFolder !== undefined)
+          await requireNoQuestion({ catalog, coordinator }, user, folder.block.manifest, body.untrustedFolder)
         const block = await withFilesStored(content, user, folder, gone)
         const wanted = { ...block, register: true, replace: true }
         const pushed = await catalog.push(user, wanted, people.rightOf({ user, keyId }))

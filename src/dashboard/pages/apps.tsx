@@ -1,14 +1,14 @@
 import { Button, Stack, Switch, Text } from '@mantine/core'
 import { Box, Play } from 'lucide-react'
 import { Link } from 'wouter'
-import { ask } from '../connection.ts'
+import { ask, Refusal } from '../connection.ts'
 import { type CatalogItem, useAnswer, useWhose } from '../data.ts'
-import { act, showError } from '../parts/act.ts'
+import { act, showDone, showError } from '../parts/act.ts'
 import { chosenFolder, droppedFolder, packed } from '../parts/block-upload.ts'
 import { DropArea } from '../parts/drop-files.tsx'
 import { Rows } from '../parts/rows.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
-import { Answer, Empty } from '../parts/states.tsx'
+import { Answer, Empty, sentence } from '../parts/states.tsx'
 import { PLATFORM_WORDS } from '../words.ts'
 
 const KINDS = { app: 'App', partitioner: 'Cuts the input', assembler: 'Joins the results' } as const
@@ -44,20 +44,28 @@ export function AppsPage() {
   )
 }
 
-const UNISOLATED =
-  'This coordinator cannot isolate apps: outside of a container this one can do everything you can. ' +
-  'Do you trust who made it?'
+const UNISOLATED = 'this coordinator cannot isolate apps: outside of a container this one can do everything you can'
+const isTrusted = (why: string): boolean => confirm(`${sentence(why)} Do you trust who made it?`)
 
 function DropBlock() {
-  const push = async (files: ReturnType<typeof droppedFolder>): Promise<void> => {
+  const push = async (folder: ReturnType<typeof droppedFolder>): Promise<void> => {
     try {
-      const { kind, data, leftOut } = await packed(await files)
+      const { name, files } = await folder
+      const { kind, data, leftOut } = await packed(files)
       // no question comes for what the coordinator has
       const { isUnisolated } = await ask<{ isUnisolated: boolean }>('GET', '/v1/computing/status')
-      if (isUnisolated && !confirm(UNISOLATED)) return
+      if (isUnisolated && !isTrusted(UNISOLATED)) return
       const hidden =
         leftOut === undefined ? '' : `. Hidden files such as ${leftOut} need "nightshift app push --hidden"`
-      await act('POST', `/v1/dev/${kind}`, `It is here, and jobs can use it${hidden}`, { data })
+      const [path, done] = [`/v1/dev/${kind}`, `It is here, and jobs can use it${hidden}`]
+      // one yes counts for all
+      await ask('POST', path, isUnisolated ? { data } : { data, untrustedFolder: name }).then(
+        () => showDone(done),
+        async (error: unknown) => {
+          if (!(error instanceof Refusal) || error.code !== 'NS_E_ISOLATION') showError(error)
+          else if (isTrusted(error.message)) await act('POST', path, done, { data })
+        }
+      )
     } catch (error) {
       showError((error as Error).message)
     }

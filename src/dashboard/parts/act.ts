@@ -18,13 +18,17 @@ export async function act<T = object>(
 ): Promise<T | undefined> {
   try {
     const answer = await ask<T>(method, path, body)
-    if (done !== '') notifications.show({ message: done, closeButtonProps: CLOSE })
-    void refresh('/v1/')
+    showDone(done)
     return answer ?? ({} as T)
   } catch (error) {
     showError(error)
     return undefined
   }
+}
+
+export function showDone(message: string): void {
+  if (message !== '') notifications.show({ message, closeButtonProps: CLOSE })
+  void refresh('/v1/')
 }
 
 export function showError(error: unknown): void {

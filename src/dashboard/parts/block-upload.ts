@@ -10,14 +10,22 @@ interface FolderFile {
   readonly file: File
 }
 
-/** The files of a folder that was chosen with a button. */
-export const chosenFolder = (files: Iterable<File>): readonly FolderFile[] =>
-  [...files].map(file => ({ path: file.webkitRelativePath.replace(/^[^/]+\//, ''), file }))
+interface Folder {
+  readonly name: string
+  readonly files: readonly FolderFile[]
+}
 
-/** The files of a folder that was dropped. */
-export async function droppedFolder(items: DataTransferItemList): Promise<readonly FolderFile[]> {
+/** A folder that was chosen with a button. */
+export const chosenFolder = (files: FileList): Folder => ({
+  name: files[0]?.webkitRelativePath.split('/', 1)[0] ?? '',
+  files: [...files].map(file => ({ path: file.webkitRelativePath.replace(/^[^/]+\//, ''), file }))
+})
+
+/** A folder that was dropped. */
+export async function droppedFolder(items: DataTransferItemList): Promise<Folder> {
   const [entry] = [...items].map(item => item.webkitGetAsEntry()).filter(it => it !== null)
-  return entry?.isDirectory === true ? await filesBelow(entry as FileSystemDirectoryEntry, '') : []
+  const files = entry?.isDirectory === true ? await filesBelow(entry as FileSystemDirectoryEntry, '') : []
+  return { name: entry?.name ?? '', files }
 }
 
 async function filesBelow(folder: FileSystemDirectoryEntry, path: string): Promise<readonly FolderFile[]> {
