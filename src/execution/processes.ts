@@ -17,10 +17,21 @@ export function isAlive(mark: string): boolean {
   return seen?.mark === mark && seen.state !== 'Z'
 }
 
+/**
+ * The mark of a process that an app may control, as it can the first one of an engine's container. By holding up an
+ * `execve` there, it keeps those waiting for minutes who ask for the time of the start. So this has the ids of the
+ * process in all its namespaces instead: only the first one of another container could get the same.
+ */
+export function markByIds(pid: number): string | undefined {
+  return lookAtStatus(pid)?.mark
+}
+
+const BY_IDS = ':'
+
 /** Whether any thread of the process with this mark is left. Without its first one it looks as if it had ended. */
 export function hasThreads(mark: string): boolean {
   const pid = Number.parseInt(mark)
-  const seen = look(pid)
+  const seen = mark.includes(BY_IDS) ? lookAtStatus(pid) : look(pid)
   // without free descriptors nothing can be read of any process
   if (seen === undefined) return signalProcess(pid, 0)
   return seen.mark === mark && (seen.state !== 'Z' || seen.threads > 1)
@@ -43,6 +54,16 @@ function look(pid: number): Readonly<{ mark: string; state: string; group: numbe
       group: Number(fields[2]),
       threads: Number(fields[17])
     }
+  } catch {
+    return undefined
+  }
+}
+
+function lookAtStatus(pid: number): Readonly<{ mark: string; state: string; threads: number }> | undefined {
+  try {
+    const status = readFileSync(`/proc/${pid}/status`, 'utf8')
+    const field = (name: string): string => new RegExp(`\\n${name}:\\t(.*)`).exec(status)?.[1] ?? ''
+    return { mark: pid + BY_IDS + field('NSpid'), state: field('State').charAt(0), threads: Number(field('Threads')) }
   } catch {
     return undefined
   }

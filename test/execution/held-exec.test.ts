@@ -2,7 +2,9 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
+import type Docker from 'dockerode'
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { killProcesses } from '../../src/execution/containers/engine.ts'
 import { LogCapture } from '../../src/execution/log-capture.ts'
 import { ControlGroups } from '../../src/execution/programs/control-groups.ts'
 import { ProcessTree } from '../../src/execution/programs/process-tree.ts'
@@ -45,6 +47,16 @@ describe.runIf(process.platform === 'linux')('an app that may hold up an execve'
     const read = vi.mocked(readFileSync).mock.calls.map(([path]) => path)
     expect(read).toContain(`/proc/${process.pid}/stat`)
     expect(read).not.toContain(`/proc/${logs.kept.stdout.trim()}/stat`)
+  })
+
+  it('is ended as the first process of a container without a look at its figures', async () => {
+    const id = 'a-container'
+    const engine = spawn('/bin/sh', ['-c', `sh -c 'echo $$; exec cat'; :`, id])
+    onTestFinished(() => void engine.stdin.end())
+    const Pid = Number(String(await once(engine.stdout, 'data')))
+    await killProcesses({ id, inspect: () => Promise.resolve({ State: { Pid } }) } as unknown as Docker.Container)
+    await vi.waitFor(() => expect(engine.exitCode).toBe(0), 30_000)
+    expect(vi.mocked(readFileSync).mock.calls.map(([path]) => path)).not.toContain(`/proc/${Pid}/stat`)
   })
 
   it('has its open files looked at by one thread only', async () => {

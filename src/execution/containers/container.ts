@@ -226,7 +226,8 @@ class RunningContainer implements Watched {
 
   /** The engine knows it a little later than the kernel, which may also hide the process from this node. */
   async #hasEnded(): Promise<boolean> {
-    if (existsSync(`/proc/${this.#firstProcess ?? 0}/ns/net`)) return false
+    // not by `ns/net`, see `markByIds`
+    if (existsSync(`/proc/${this.#firstProcess ?? 0}/net/dev`)) return false
     // it looks the same where only its first thread has ended
     await killProcesses(this.#container)
     return await this.#endsWithin(END_KNOWN_MS)

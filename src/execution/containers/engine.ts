@@ -9,7 +9,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { cancelledFailure, diskFull, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
-import { hasThreads, isAlive, processFile, processMark, signalProcess } from '../processes.ts'
+import { hasThreads, isAlive, markByIds, processFile, signalProcess } from '../processes.ts'
 
 /** Properties of an engine that change how containers are created. */
 export interface EngineInfo {
@@ -240,7 +240,7 @@ export async function firstProcessOf(container: Docker.Container): Promise<strin
   const [, parent = 0] = /\nPPid:\t(\d+)/.exec((await processFile(pid, 'status')) ?? '') ?? []
   // an engine in a virtual machine has other processes than this node
   const isHere = (await processFile(parent, 'cmdline'))?.includes(container.id) === true
-  return isHere && signalProcess(pid, 0) ? processMark(pid) : undefined
+  return isHere && signalProcess(pid, 0) ? markByIds(pid) : undefined
 }
 
 /** A container that is paused does not end, however often it is killed. */
