@@ -22,6 +22,18 @@ it.runIf(canPose)('a node that starts does not look into what another user calls
   expect((await child.stdout.toArray()).join('')).toBe('alive\n')
 })
 
+it.runIf(canPose)('nor into what the app of another node calls so', async () => {
+  const dir = await folder()
+  await copyFile('/bin/sh', join(dir, 'bwrap'))
+  const posing = [join(dir, 'bwrap'), '-c', 'echo; read line; echo alive', '--hostname', 'nightshift']
+  const child = spawn('unshare', ['-pf', 'sh', '-c', '"$@"; :', 'sh', ...posing])
+  onTestFinished(() => void child.stdin.destroy())
+  await once(child.stdout, 'data')
+  await endLeftSandboxes()
+  child.stdin.on('error', () => undefined).end('\n')
+  expect((await child.stdout.toArray()).join('')).toBe('alive\n')
+})
+
 it.runIf(canPose)('nor at the status of their processes, which many groups make half a megabyte each', async () => {
   const groups = 'process.setgroups(Array.from({ length: 65_535 }, (_, i) => 100_000 + i)); process.setuid(65533)'
   const many = `for (let i = 0; i < 10; i++) child_process.spawn('cat', { cwd: '/' })`

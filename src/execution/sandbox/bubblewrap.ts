@@ -141,8 +141,8 @@ const USERS = process.getuid?.() === 0 ? [0, Number(NOBODY)] : [Number(process.g
 /** Whether the process waits inside a sandbox of a node for a bubblewrap that has ended. */
 async function isLeft(pid: number): Promise<boolean> {
   const [name = '', parent = '', ids = ''] = await statusOf(pid)
-  // inside, a process has a second id
-  if (name !== 'bwrap' || !ids.includes('\t') || (await statusOf(parent))[0] === 'bwrap') return false
+  // inside it has the first id; any process of an app can take that name, and keep those waiting who ask for its words
+  if (name !== 'bwrap' || !ids.endsWith('\t1') || (await statusOf(parent))[0] === 'bwrap') return false
   return (await processWords(pid)).some((word, i, words) => word === '--hostname' && words[i + 1] === HOSTNAME)
 }
 
