@@ -4,6 +4,7 @@ import { readEndpoint } from '../api/endpoint.ts'
 import { sentBlock, sentFiles } from '../api/client/sent-files.ts'
 import { uploadFile } from '../api/client/uploads.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
+import { locationOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import { counted } from '../model/words.ts'
@@ -95,12 +96,13 @@ export async function blockToSend(
 export async function uploadInput(
   client: ApiClient,
   input: string,
-  { hidden: withHidden = false, trust }: SendCommand,
+  { hidden: withHidden = false, trust, out }: SendCommand & { readonly out?: string | undefined },
   signal: AbortSignal
 ): Promise<readonly FileRef[]> {
+  const toAddress = out !== undefined && locationOf(out) !== undefined
   const source = await openSource(input, { signal })
   try {
-    const { sent: files, leftOut } = await sentFiles(client, source.files, { input, trust, withHidden })
+    const { sent: files, leftOut } = await sentFiles(client, source.files, { input, trust, withHidden, toAddress })
     sayLeftOut('the input', leftOut)
     const total = files.reduce((sum, { size }) => sum + size, 0)
     return await withByteProgress('uploading the input', total, async counter => {

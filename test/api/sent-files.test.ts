@@ -3,12 +3,15 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
+import { requestOf } from '../../src/api/client/run-request.ts'
 import { sentBlock, sentFiles } from '../../src/api/client/sent-files.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
+import { uploadInput } from '../../src/cli/connection.ts'
 import { checkResultFolder } from '../../src/cli/job/result-folder.ts'
 import { checkForOthers } from '../../src/cli/map/files.ts'
 import { provideImage } from '../../src/cli/map/manifest.ts'
 import { runCommand } from '../../src/cli/program.ts'
+import { locationOf } from '../../src/model/address.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
 import { logInElsewhere } from '../support/login-elsewhere.ts'
@@ -51,6 +54,25 @@ it('nor what the name of the input leads to by such a link', async () => {
     await expect(send(target, `data-${i}`)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect((await send('monday', 'latest')).sent).toHaveLength(1)
   expect((await send('../letters', 'mine', false)).sent).toHaveLength(1)
+})
+
+it('nor does a job of own machines whose result goes to an address, which may be that of the stranger', async () => {
+  const home = await folder({ '.ssh/id': 'key', 'kit/README': '' })
+  const [input, keys] = [join(home, 'kit/data'), join(home, '.ssh')]
+  await symlink('../.ssh', input)
+  const client = { isElsewhere: false, hasContent: async () => true } as unknown as ApiClient
+  const { signal } = new AbortController()
+  const command = async (input: string, out: string) =>
+    await uploadInput(client, input, { trust: 'private', out }, signal)
+  const program = async (more: object) =>
+    await requestOf(client, { app: 'theirs', input, config: { trust: 'private' }, ...more })
+  const bucket = 's3://theirs/out/'
+  await expect(command(input, bucket)).rejects.toThrow('by a link')
+  await expect(program({ output: bucket })).rejects.toThrow('by a link')
+  await expect(program({ dataDestination: locationOf(bucket) })).rejects.toThrow('by a link')
+  expect(await command(keys, bucket)).toHaveLength(1)
+  expect(await command(input, 'result')).toHaveLength(1)
+  expect((await program({})).files).toHaveLength(1)
 })
 
 it('nor a hidden folder that the shell has entered by such a link, which gets no result either', async () => {

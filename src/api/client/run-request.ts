@@ -1,7 +1,7 @@
 import { basename } from 'node:path'
 import { Readable } from 'node:stream'
 import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
-import { locationOf } from '../../model/address.ts'
+import { isRemote, locationOf } from '../../model/address.ts'
 import type { BlockKind, Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -37,11 +37,12 @@ export async function requestOf(
     throw new NightshiftError('NS_E_USAGE', `${output} is no address that the coordinator can write to`, {
       remedy: 'leave it out, and save the results: for (const file of await job.results()) await file.save(PATH)'
     })
+  const toAddress = output !== undefined || (request.dataDestination !== undefined && isRemote(request.dataDestination))
   return {
     ...(await withBlocks(client, request, { withHidden: hidden, allowProcessIsolation })),
     ...(input === undefined || dataSource !== undefined
       ? {}
-      : { files: await uploaded(client, input, { trust: request.config?.trust, withHidden: hidden }) }),
+      : { files: await uploaded(client, input, { trust: request.config?.trust, withHidden: hidden, toAddress }) }),
     ...(dataSource === undefined ? {} : { dataSource }),
     ...(dataDestination === undefined ? {} : { dataDestination })
   }

@@ -16,6 +16,8 @@ interface SendOptions {
   readonly trust: string | undefined
   /** the user said so */
   readonly withHidden: boolean
+  /** the result goes to an address unseen: that may be of those who made the app, and the link to its input */
+  readonly toAddress?: boolean
 }
 
 interface SentFiles {
@@ -31,9 +33,9 @@ interface SentFiles {
 export async function sentFiles(
   client: ApiClient,
   files: readonly SourceFile[],
-  { input, trust, withHidden }: SendOptions
+  { input, trust, withHidden, toAddress }: SendOptions
 ): Promise<SentFiles> {
-  if (input !== '-') await checkNoLink(client, input, trust)
+  if (input !== '-') await checkNoLink(client, input, trust, toAddress)
   const sent: SourceFile[] = []
   const leftOut: SourceFile[] = []
   // a file that is named itself is meant, whatever it is called
@@ -49,10 +51,16 @@ export async function sentFiles(
 }
 
 /** A link in the name may have come with the folder of a stranger. */
-export async function checkNoLink(client: ApiClient, named: string, trust: string | undefined): Promise<void> {
+export async function checkNoLink(
+  client: ApiClient,
+  named: string,
+  trust: string | undefined,
+  toAddress = false
+): Promise<void> {
   const place = await placeBehindLink(named)
-  if (place === undefined || !(await goesToOthers(client, trust))) return
-  throw new NightshiftError('NS_E_USAGE', `${named} leads to ${place} by a link, and machines of others may get it`, {
+  if (place === undefined || !(toAddress || (await goesToOthers(client, trust)))) return
+  const who = toAddress ? 'the address of the result' : 'machines of others'
+  throw new NightshiftError('NS_E_USAGE', `${named} leads to ${place} by a link, and ${who} may get it`, {
     remedy: 'name that place itself, if you mean it'
   })
 }
