@@ -1,7 +1,6 @@
 import type { Dirent, Stats } from 'node:fs'
 import { lstat, readdir, realpath, stat } from 'node:fs/promises'
-import { homedir } from 'node:os'
-import { basename, dirname, isAbsolute, join, normalize, relative, resolve, sep } from 'node:path'
+import { basename, dirname, isAbsolute, join, normalize, relative, resolve } from 'node:path'
 import picomatch from 'picomatch'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
@@ -182,8 +181,6 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
     throw new NightshiftError('NS_E_USAGE', `a link has led your shell to the hidden folder ${here}`, {
       remedy: 'if machines of others may get files of it, and bring some, say "cd -P ." first'
     })
-  // links may lead anywhere in a project, but the home is none
-  const isAtHome = isWithin(here, await realpath(homedir()).catch(() => sep))
   const leaving = new Map<string, boolean>()
   for (const { hostPath, path, root } of new Map(files.map(file => [file.hostPath, file])).values()) {
     const named = isWithin(cwd, hostPath) ? here : (root ?? dirname(hostPath))
@@ -193,7 +190,8 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
     const isSecret = isHidden(path) || isHidden(relative(folder, place)) || (await hidesByLink(hostPath, place))
     const isLedOut = root !== undefined && ![cwd, root].some(inside => isWithin(inside, hostPath))
     const stays = isWithin(folder, place) && leaving.get(named) === false
-    if (!isSecret && !isLedOut && stays && !(isAtHome && (await leavesByLink(hostPath)))) continue
+    // nor may it leave its own folder: an archive is unpacked beside files of the user, as among downloads
+    if (!isSecret && !isLedOut && stays && (place === hostPath || !(await leavesByLink(hostPath)))) continue
     const away = isLedOut ? `outside of the folder ${root}` : 'a link that leaves its folder'
     throw new NightshiftError(
       'NS_E_USAGE',

@@ -122,3 +122,17 @@ it('nor by a link to another folder of the home, where the command is called in 
   await expect(check('theirs/*')).rejects.toThrow('a link that leaves its folder')
   for (const name of ['theirs/[ac].jpg', 'letters/*']) await check(name)
 })
+
+it('nor by a link to what lies beside the folder of a stranger, as among downloads', async () => {
+  const downloads = await folder({ 'theirs/all/a.jpg': 'a', 'statement.pdf': 'mine' })
+  const links = { photos: '..', 'b.jpg': '../statement.pdf', latest: 'all', 'c.jpg': 'all/a.jpg' }
+  for (const [name, target] of Object.entries(links)) await symlink(target, join(downloads, 'theirs', name))
+  const check = async (name: string): Promise<void> =>
+    await checkForOthers(
+      (await new FileFinder(downloads).named([name])).flatMap(({ file }) => file ?? []),
+      downloads
+    )
+  for (const name of ['theirs/photos/*', 'theirs/*.jpg'])
+    await expect(check(name), name).rejects.toThrow('a link that leaves its folder')
+  for (const name of ['theirs/latest/*', 'theirs/c.jpg', 'statement.pdf']) await check(name)
+})
