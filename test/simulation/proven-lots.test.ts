@@ -3,6 +3,7 @@ import type { Job } from '../../src/coordinator/job-state.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import type { WorkerBehaviour } from './simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const OTHER = 'j-bbbbbbbbbbbbbbbb'
@@ -39,6 +40,32 @@ it('a few proven hosts do not audit each other while the trusted machine works o
   expect(all.length).toBeGreaterThan(10)
   expect(all.filter(peer => peer?.startsWith('x')).length).toBeLessThan(all.length / 2)
 })
+
+it.each(['work on another job', 'are of another numeric class'])(
+  'a few proven hosts do not audit each other where those that make them half of the hosts %s',
+  where => {
+    const isByClass = where.includes('class')
+    const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+    const record = simulatedJob(ID, CONFIG, BUDGET, isByClass ? { determinism: 'class' } : {})
+    const apps = { [appClass(record.spec.app)]: { passes: 20, at: net.now } }
+    const add = (name: string, how: Partial<WorkerBehaviour> = {}): void => {
+      if (!name.startsWith('w')) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+      net.addWorker(name, { taskMs: 50_000, slots: 1, network: name, numericClass: 'a', ...how })
+    }
+    for (const name of ['p0', 'p1', 'p2']) add(name, { numericClass: 'b' })
+    net.quiet(300)
+    if (!isByClass) net.submit(simulatedJob(OTHER, { ...CONFIG, replicas: 1 }, BUDGET), 3)
+    net.quiet(300)
+    for (let i = 0; i < 5; i++) add(`w${i}`)
+    for (const name of ['x0', 'x1']) add(name, { taskMs: 20, slots: 4, lies: true, coalition: 'x' })
+    net.quiet(300)
+    net.submit(record, 150)
+    net.quiet(2000)
+    const all = auditors(net.coordinator.jobs.get(ID) as Job)
+    expect(all.length).toBeGreaterThan(10)
+    expect(all.filter(peer => peer?.startsWith('x')).length).toBeLessThan(all.length / 2)
+  }
+)
 
 /** The audits that wait for honest hosts, before and after something happens. */
 function honestAuditors(proven: readonly string[], happens: (net: SimulatedNetwork) => void) {

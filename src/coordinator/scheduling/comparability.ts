@@ -44,6 +44,11 @@ export function isComparable(chunk: Chunk, numericClass: string): boolean {
   return begun === undefined || begun === numericClass
 }
 
+/** The same for a worker. One that has rejected the coordinator for its debts makes no offer, and may be of any. */
+export function fitsClassOf(job: Job, chunk: Chunk, worker: WorkerView): boolean {
+  return worker.offer === undefined || isComparable(chunk, workerClass(job, worker))
+}
+
 /** The chunk as it would be if it began again in another class. */
 export function withoutOpen(chunk: Chunk): Chunk {
   return { ...chunk, attempts: chunk.attempts.filter(attempt => !attemptIsOpen(attempt.state)) }

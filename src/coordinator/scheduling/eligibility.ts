@@ -12,7 +12,7 @@ import type { Chunk, Expiries, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { hasResultChecker } from '../verification/checker-verdicts.ts'
-import { comparesByClass, isComparable, workerClass } from './comparability.ts'
+import { comparesByClass, fitsClassOf } from './comparability.ts'
 import { longestVouchedMs, p90Ms, paceOf } from './estimates.ts'
 import { noLeaseLeft } from './leases-in-vain.ts'
 import { accuserIn, canRunReference, isProven, passesFor, reputationLevelOf, reputationOf } from './trust.ts'
@@ -176,8 +176,7 @@ export function mayRun(job: Job, chunk: Chunk, worker: WorkerView, now: number):
   return (
     (chunk.retryAtMs ?? 0) <= now &&
     !chunk.excluded.includes(peer) &&
-    // one that has rejected the coordinator for its debts makes no offer, and may be of any class
-    (worker.offer === undefined || isComparable(chunk, workerClass(job, worker))) &&
+    fitsClassOf(job, chunk, worker) &&
     !chunk.attempts.some(
       attempt =>
         (attempt.worker === peer || (isOfHost(attempt, network) && countsForHost(attempt))) && blocks(attempt, now)

@@ -5,7 +5,7 @@ import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { drawChecker } from './check-draws.ts'
-import { chunkNumericClass, comparesByClass, workerClass } from './comparability.ts'
+import { chunkNumericClass, comparesByClass, fitsClassOf, workerClass } from './comparability.ts'
 import {
   fairDrawsOf,
   handedAroundOf,
@@ -41,9 +41,33 @@ export function provenAwards(turn: Turn, job: Job): readonly WorkerView[] {
   if (!isAdaptive(job)) return []
   const workers = participants(state, job)
   const proven = workers.filter(worker => isProven(state, job, worker.peer, now) && hasRunsLeft(turn, job, worker))
-  if (2 * independentAmong(proven) >= independentAmong([...new Set([...workers, ...outOfCredit(state, job)])]))
-    return proven
+  return halfOrTrusted(turn, job, proven, [...workers, ...outOfCredit(state, job)])
+}
+
+function halfOrTrusted({ state, now }: Turn, job: Job, proven: readonly WorkerView[], all: readonly WorkerView[]) {
+  if (2 * independentAmong(proven) >= independentAmong([...new Set(all)])) return proven
   return proven.filter(({ peer }) => isTrusted(state, peer, now, job.record.user))
+}
+
+/**
+ * Those of `provenAwards` that the checks of a chunk are for. Who works elsewhere, or is of another numeric class, adds
+ * nothing to that half of the hosts: the rest of it may be a coalition.
+ */
+export function provenCheckers(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  proven: () => readonly WorkerView[]
+): readonly WorkerView[] {
+  const { state } = turn
+  const { checkers } = factsOf(turn, job)
+  const known = checkers.get(chunkNumericClass(chunk))
+  if (known !== undefined) return known
+  const fits = (worker: WorkerView): boolean => fitsClassOf(job, chunk, worker)
+  const there = proven().filter(worker => fits(worker) && takesPart(turn, job, worker.peer))
+  const found = halfOrTrusted(turn, job, there, [...participants(state, job), ...outOfCredit(state, job)].filter(fits))
+  checkers.set(chunkNumericClass(chunk), found)
+  return found
 }
 
 /** True when as many chunks are under way as the submitter wants at a time. */
@@ -201,6 +225,8 @@ interface Facts {
   readonly patienceMs: number
   /** see `areEnoughFree` */
   readonly areEnoughFree: boolean
+  /** see `provenCheckers`; by numeric class */
+  readonly checkers: Map<string | undefined, readonly WorkerView[]>
   /** see `affordsTooFew`; unset until it is asked for */
   affordsTooFew?: boolean
   /** see `strangersHaveTheirShare`; unset until it is asked for */
@@ -232,7 +258,8 @@ function newFacts(turn: Turn, job: Job): Facts {
     isFairDraw: fairDrawsOf(turn.state, job, runsLeft),
     isHandedAround: handedAroundOf(turn.state, job),
     patienceMs: isFree ? patienceOf(turn, job) : longestPatienceOf(job),
-    areEnoughFree: isFree
+    areEnoughFree: isFree,
+    checkers: new Map()
   }
 }
 
@@ -290,7 +317,7 @@ function isTurnOf(
   if (isCheck && waitsForMoney(turn, job, worker)) return false
   const before = standingLot(turn, job, chunk)
   if (before?.ofProven === ofProven) return before.peer === worker.peer
-  const candidates = ofProven ? proven() : participants(turn.state, job)
+  const candidates = ofProven ? provenCheckers(turn, job, chunk, proven) : participants(turn.state, job)
   const able = candidates.filter(
     candidate =>
       mayRun(job, chunk, candidate, turn.now) &&
@@ -384,7 +411,9 @@ function wantsProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly 
   const lot = standingLot(turn, job, chunk)
   // each change would be a new lot: liars can wait for the end of that while, and have half of the hosts proven or not
   if (lot !== undefined) return lot.ofProven && (isKept || !isTrusted(state, lot.peer, now, job.record.user))
-  return isKept && proven().some(worker => mayRun(job, chunk, worker, now) && takesPart(turn, job, worker.peer))
+  const mayBeDrawn = (worker: WorkerView): boolean =>
+    mayRun(job, chunk, worker, now) && takesPart(turn, job, worker.peer)
+  return isKept && provenCheckers(turn, job, chunk, proven).some(mayBeDrawn)
 }
 
 /** True when half of the hosts are proven, and strangers had what is left for them. */

@@ -16,7 +16,7 @@ import { hostsThere, runsOnCredit, workersThere } from './credit.ts'
 import { canBeTaken, mayRun, participants } from './eligibility.ts'
 import { usualMsOf, workMs } from './estimates.ts'
 import { lease, once } from './leases.ts'
-import { isFull, longestPatienceOf, mayBegin, mayCheck, provenAwards } from './next-chunk.ts'
+import { isFull, longestPatienceOf, mayBegin, mayCheck, provenAwards, provenCheckers } from './next-chunk.ts'
 import { canRunReference, drawByHost, independentAmong } from './trust.ts'
 
 /**
@@ -135,7 +135,7 @@ function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[], isC
     const isAllowed = mayCheck(turn, job, chunk, worker) && mayBegin(turn, job, chunk, worker, allProven)
     return isAllowed && canAfford(turn, job, award) ? [worker] : []
   })
-  const checkers = new Set(able.length > 1 ? allProven() : [])
+  const checkers = new Set(able.length > 1 ? provenCheckers(turn, job, chunk, allProven) : [])
   const proven = able.filter(worker => checkers.has(worker))
   const [all, ready] = proven.length > 0 ? [[...checkers], proven] : [participants(turn.state, job), able]
   const drawn = isCheck ? drawChecker(turn, job, chunk, all, ready) : drawByHost(ready, turn.state.chance)
