@@ -1,5 +1,7 @@
 import { expect, it } from 'vitest'
-import type { Job } from '../../src/coordinator/job-state.ts'
+import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
+import { provenAwards, provenCheckers } from '../../src/coordinator/scheduling/next-chunk.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -66,6 +68,20 @@ it.each(['work on another job', 'are of another numeric class'])(
     expect(all.filter(peer => peer?.startsWith('x')).length).toBeLessThan(all.length / 2)
   }
 )
+
+it('proven hosts that are too dear do not make half of the hosts proven while a round asks them again', () => {
+  const dear = ['p0', 'p1', 'p2', 'p3', 'p4', 'p5']
+  const net = pool(['x0', 'x1', ...dear])
+  for (const name of dear) net.addWorker(name, { taskMs: 30_000, slots: 1, network: name, priceLevel: 90_000 })
+  net.quiet(300)
+  net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
+  net.quiet(2000)
+  const job = net.coordinator.jobs.get(ID) as Job
+  net.run(60_000, ({ round }) => dear.every(name => round?.waiting.has(name) === true))
+  const turn = new Turn(net.coordinator, net.now)
+  expect(provenAwards(turn, job)).toHaveLength(8)
+  expect(provenCheckers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
+})
 
 /** The audits that wait for honest hosts, before and after something happens. */
 function honestAuditors(proven: readonly string[], happens: (net: SimulatedNetwork) => void) {

@@ -64,7 +64,9 @@ export function provenCheckers(
   const known = checkers.get(chunkNumericClass(chunk))
   if (known !== undefined) return known
   const fits = (worker: WorkerView): boolean => fitsClassOf(job, chunk, worker)
-  const there = proven().filter(worker => fits(worker) && takesPart(turn, job, worker.peer))
+  // nor does one that is left out: each round asks it again, and liars can show their results just then
+  const isThere = ({ peer }: WorkerView): boolean => takesPart(turn, job, peer) && !job.explanations.has(peer)
+  const there = proven().filter(worker => fits(worker) && isThere(worker))
   const found = halfOrTrusted(turn, job, there, [...participants(state, job), ...outOfCredit(state, job)].filter(fits))
   checkers.set(chunkNumericClass(chunk), found)
   return found
