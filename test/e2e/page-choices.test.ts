@@ -15,6 +15,18 @@ async function push(api: Api, about: object, register: boolean): Promise<string>
   return `sha256:${hash}`
 }
 
+/** Closes the network too when it is closed. */
+async function ownersPage(dir: string, closeNetwork: () => Promise<unknown>) {
+  const browser = await openBrowser()
+  const { page } = await openPage(browser)
+  await signIn(page, join(dir, 'coordinator'))
+  const close = async (): Promise<void> => {
+    await browser.close()
+    await closeNetwork()
+  }
+  return { page, close }
+}
+
 describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names a member has taken", () => {
   let page: Page
   let [id, assembler] = ['', '']
@@ -36,13 +48,9 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
       async () => JSON.stringify(await api.call('GET', '/v1/computing/jobs')).includes('FAILED'),
       20_000
     )
-    const browser = await openBrowser()
-    page = (await openPage(browser)).page
-    await signIn(page, join(dir, 'coordinator'))
-    return async () => {
-      await browser.close()
-      await close()
-    }
+    const owners = await ownersPage(dir, close)
+    page = owners.page
+    return owners.close
   }, 300_000)
 
   const go = async (path: string): Promise<unknown> => await page.goto(new URL(path, page.url()).href)
@@ -82,13 +90,9 @@ describe.skipIf(!hasBrowser)("a stranger's folder that is dropped on the page", 
     const { api, dir, close } = await localNetwork(0)
     owner = api
     await push(api, { name: 'mine' }, true)
-    const browser = await openBrowser()
-    page = (await openPage(browser)).page
-    await signIn(page, join(dir, 'coordinator'))
-    return async () => {
-      await browser.close()
-      await close()
-    }
+    const owners = await ownersPage(dir, close)
+    page = owners.page
+    return owners.close
   }, 300_000)
 
   const blocks = async (): Promise<unknown> => [
