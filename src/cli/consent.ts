@@ -99,6 +99,24 @@ export async function warnOfCluster(client: Pick<ApiClient, 'dataDir'>): Promise
 }
 
 /**
+ * Asks before such a cluster gets another user: no question comes for what they send it.
+ * @param isAllowed the owner has said yes with an option
+ * @throws NS_E_ISOLATION without a yes
+ */
+export async function requireTrustInUser(
+  client: Pick<ApiClient, 'dataDir'>,
+  id: string,
+  isAllowed: boolean
+): Promise<void> {
+  if (isAllowed || !(await isUnisolated(client))) return
+  say(`this cluster was started without isolation: jobs of ${id} could do everything you can`)
+  if (await saysYes('Do you trust them as yourself?')) return
+  throw new NightshiftError('NS_E_ISOLATION', `${id} is not added, because this cluster cannot isolate their apps`, {
+    remedy: 'start it again with bubblewrap; or, if you trust them as yourself, add --allow-process-isolation'
+  })
+}
+
+/**
  * Asks before an app runs that nothing isolates.
  * @param isAllowed the user has said yes with an option
  * @throws NS_E_ISOLATION without a yes

@@ -108,6 +108,24 @@ it('map says that its commands have no sandbox in a cluster that was started wit
   expect(told).toContain('can do everything you can')
 })
 
+it('such a cluster gets no other user without a yes', async () => {
+  const { runCommand } = await import('../../src/cli/program.ts')
+  let told = ''
+  hear('stderr', text => {
+    told += text
+  })
+  const terminal = Object.assign(new PassThrough(), { isTTY: true })
+  terminal.write('n\n')
+  vi.spyOn(process, 'stdin', 'get').mockReturnValue(terminal as unknown as typeof process.stdin)
+  const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
+  const data = join(await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint }), 'coordinator')
+  const add = ['node', 'nightshift', 'user', 'add', 'eve', '--data', data]
+  await runCommand(add)
+  expect(told).toContain('eve is not added')
+  await runCommand([...add, '--allow-process-isolation'])
+  expect(told).toContain('NS_E_NO_COORDINATOR')
+})
+
 it('the library sends such a cluster no folder unless its program allows that', async () => {
   const { findCoordinator } = await import('../../src/api/client/connect.ts')
   const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }

@@ -140,7 +140,7 @@ describe.skipIf(!hasBrowser)("a stranger's folder that is dropped on the page", 
 })
 
 it.skipIf(!hasBrowser)(
-  'the page asks before a folder goes to a cluster that was started without isolation',
+  'the page asks before a folder or a person goes to a cluster that was started without isolation',
   async () => {
     const app = await folder({
       'manifest.json': { name: 'theirs', version: '1.0', platform: 'python-wasm' },
@@ -172,6 +172,14 @@ it.skipIf(!hasBrowser)(
     expect(await askNode(dataDir, 'GET', '/v1/dev/apps')).toMatchObject({ apps: [] })
     await again.accept()
     await page.getByRole('link', { name: 'Run theirs@1.0' }).waitFor()
+    await page.goto(new URL('/people', page.url()).href)
+    await page.getByRole('button', { name: 'Add a person' }).click()
+    await page.getByLabel('Name').first().fill('Eve')
+    const asked = page.waitForEvent('dialog')
+    const pressed = page.getByRole('button', { name: 'Add, and make a key' }).click()
+    await (await asked).dismiss()
+    await pressed
+    expect(await askNode(dataDir, 'GET', '/v1/auth/users')).toMatchObject({ users: [{ id: 'local' }] })
   },
   300_000
 )

@@ -2,6 +2,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import { findCoordinator } from '../../api/client/connect.ts'
 import type { UserView } from '../../api/routes/accounts.ts'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
+import { requireTrustInUser } from '../consent.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, roundedAmount, timeText } from '../output.ts'
 
@@ -13,6 +14,10 @@ export function define(user: Command, run: Run): void {
     .option('--email <address>', 'how to reach them')
     .addOption(role().default('member'))
     .option('--monthly-limit <byc>', 'most that their jobs may cost in a month; default no limit', monthlyLimit)
+    .option(
+      '--allow-process-isolation',
+      'add them without a question to a local cluster that cannot isolate their apps'
+    )
     .action(run(addUser))
   command('list', 'all users, and what their jobs have cost').action(run(list))
   command('change <id>', 'change a user; what you do not name stays')
@@ -46,8 +51,12 @@ const fieldsOf = ({ name, email, role, monthlyLimit: limit }: UserFields): UserF
   monthlyLimit: limit
 })
 
-async function addUser(id: string, command: CommandOptions & UserFields): Promise<void> {
+async function addUser(
+  id: string,
+  command: CommandOptions & UserFields & { readonly allowProcessIsolation?: boolean }
+): Promise<void> {
   const client = await findCoordinator(command.data)
+  await requireTrustInUser(client, id, command.allowProcessIsolation === true)
   const { user } = await client.post<{ user: UserView }>('/v1/auth/users', { id, ...fieldsOf(command) })
   printResult(
     command.output,

@@ -191,6 +191,10 @@ function NewPerson({ onDone }: { onDone: () => void }) {
     .replaceAll(/[^a-z0-9]+/g, '-')
     .replaceAll(/^-|-$/g, '')
   const add = async (): Promise<void> => {
+    const status = await act<{ isUnisolated: boolean }>('GET', '/v1/computing/status', '')
+    // no question comes for what they send
+    const why = `This coordinator cannot isolate apps: jobs of ${name} could do everything you can.`
+    if (status === undefined || (status.isUnisolated && !confirm(`${why} Do you trust them as yourself?`))) return
     const monthlyLimit = limit === '' ? null : String(limit)
     const user = await act('POST', '/v1/auth/users', `${name} was added`, { id, name, role, monthlyLimit })
     if (user === undefined) return
