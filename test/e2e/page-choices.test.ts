@@ -80,6 +80,16 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
     await page.getByRole('option', { name: /fast/ }).click()
     expect(await saved()).toMatchObject({ templateId: 'fast', config: { trust: 'private' } })
   })
+
+  it('stays with proven machines when a template is chosen', async () => {
+    await go('/new')
+    await page.getByText('Name and limits').click()
+    await page.getByLabel('Who may run it').first().click()
+    await page.getByRole('option', { name: 'verified' }).click()
+    await page.getByLabel('App or template').first().click()
+    await page.getByRole('option', { name: /fast/ }).click()
+    expect(await saved()).toMatchObject({ templateId: 'fast', config: { trust: 'verified' } })
+  })
 })
 
 describe.skipIf(!hasBrowser)("a stranger's folder that is dropped on the page", () => {

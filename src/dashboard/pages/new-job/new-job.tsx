@@ -75,6 +75,8 @@ export function NewJobPage() {
   )
 }
 
+const strictnessOf = (trust: unknown): number => ['verified', 'private', 'local'].findIndex(level => level === trust)
+
 interface FormProps {
   readonly apps: readonly CatalogItem[]
   readonly engines: readonly CatalogItem[]
@@ -104,7 +106,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
       const { app: tag, partitioner, assembler, params, config = {}, dataSource } = template
       // its field is folded away, so nobody would see that the data now goes to strangers
       const { trust } = draft.config
-      const isKept = trust === 'local' || (trust === 'private' && config['trust'] !== 'local')
+      const isKept = strictnessOf(trust) > strictnessOf(config['trust'])
       change({
         template: template.id,
         app: tag,
