@@ -61,6 +61,11 @@ export class FairQueue {
     return first
   }
 
+  /** How much more time one got than another, milliseconds. */
+  leadMs(key: string, other: string): number {
+    return this.#account(key).served - this.#account(other).served
+  }
+
   /** Begins a run. Returns its charge in milliseconds. */
   begin(key: string): number {
     const account = this.#account(key)

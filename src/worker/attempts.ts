@@ -57,6 +57,8 @@ export interface StartedAttempt extends LeasedTask {
   readonly chargedMs: number
   /** what it needs has not come for a while: it takes no place from others */
   readonly awaitsContent?: true
+  /** what it needs has not come at once: it takes no place from those who had less of the machine */
+  readonly isFetching?: true
 }
 
 /** It has a result, which is kept until the coordinator pays or rejects it. An accepted one waits for its receipt. */

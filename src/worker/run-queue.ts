@@ -12,6 +12,13 @@ export function noteLateContent({ state }: WorkerTurn, key: string, isLate: bool
   state.attempts.set(key, isLate ? { ...task, awaitsContent: true } : task)
 }
 
+export function noteFetching({ state }: WorkerTurn, key: string, isFetching: boolean): void {
+  const attempt = state.attempts.get(key)
+  if (attempt?.state !== 'RUNNING') return
+  const { isFetching: _, ...task } = attempt
+  state.attempts.set(key, isFetching ? { ...task, isFetching } : task)
+}
+
 /**
  * Hands waiting leases to the sandbox: those of one coordinator in the order they came, and among coordinators so that
  * each gets an equal part of the machine's time. The sandbox gets a few more than it can run, so that it can fetch the
@@ -25,11 +32,13 @@ export function startQueued(turn: WorkerTurn): void {
   const { diskMiB } = boundsOf(turn.state)
   const reservedMiB = new Shares()
   const handedOver = new Map<string, number>()
+  const fetching: StartedAttempt[] = []
   let running = 0
   for (const [key, attempt] of attempts.unfinished) {
     active.add(attempt.charged)
     if (attempt.state === 'RUNNING') {
       if (attempt.awaitsContent !== true) running++
+      if (attempt.awaitsContent !== true && attempt.isFetching === true) fetching.push(attempt)
       handedOver.set(attempt.charged, (handedOver.get(attempt.charged) ?? 0) + placesOf(turn.state, attempt))
       reservedMiB.add(attempt.charged, attempt.announced.minDiskMiB)
       continue
@@ -44,7 +53,14 @@ export function startQueued(turn: WorkerTurn): void {
     const charged = queue.next(waiting.keys())
     if (charged === undefined) return
     const most = config.slots * (1 + tasksAhead(queue.runMs(charged)))
-    if (running >= most) return
+    if (running >= most && running - givingWayTo(turn, charged, fetching) >= most) {
+      // its wait is charged only when its tasks end, so it may seem to be first in line
+      waiting.delete(charged)
+      const second = queue.next(waiting.keys())
+      const its = fetching.filter(task => task.charged === charged)
+      if (second === undefined || givingWayTo(turn, second, its) === 0) return
+      continue
+    }
     const own = handedOver.get(charged) ?? 0
     const line = waiting.get(charged) ?? []
     const next = own < most ? line.pop() : undefined
@@ -59,6 +75,15 @@ export function startQueued(turn: WorkerTurn): void {
     turn.effect({ kind: 'run', key, task })
     running++
   }
+}
+
+/**
+ * How many tasks of others that wait for their content keep no place from this one: it had no more of the machine than
+ * they, with that wait. Else a stranger could take all places whenever no other lease waits, and for seconds each time.
+ */
+function givingWayTo({ state, now }: WorkerTurn, charged: string, fetching: readonly StartedAttempt[]): number {
+  const ofOthers = fetching.filter(task => task.charged !== charged)
+  return ofOthers.filter(task => state.queue.leadMs(charged, task.charged) <= now - task.begunAtMs).length
 }
 
 /** Large tasks run one by one: two for each slot would keep others waiting for weeks. */

@@ -204,6 +204,8 @@ export type WorkerEvent =
     }
   /** what a task needs has not come for a while, or is here after all */
   | { readonly kind: 'content-late'; readonly key: string; readonly isLate: boolean }
+  /** the same after a moment */
+  | { readonly kind: 'fetching'; readonly key: string; readonly isFetching: boolean }
   /** hashes of content that no sandbox needs any more */
   | { readonly kind: 'unused'; readonly content: readonly string[] }
   | { readonly kind: 'offered'; readonly offered: Offered }

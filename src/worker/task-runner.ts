@@ -50,6 +50,8 @@ interface TaskServices {
   readonly isOwn: (coordinator: string) => boolean
   /** told when the content of a task does not come for a while, and when it is here after all */
   readonly onLate: (key: string, isLate: boolean) => void
+  /** the same after a moment */
+  readonly onFetching: (key: string, isFetching: boolean) => void
   /** told of content that no task here uses any more */
   readonly onUnused: (content: readonly string[]) => void
 }
@@ -109,8 +111,8 @@ export class TaskRunner {
    * made stays locked under `key` until the caller unlocks it.
    */
   async run(key: string, task: LeasedTask, signal: AbortSignal): Promise<TaskResult> {
-    const { admission, hook, blobs, log, onLate } = this.#services
-    const content = new Awaited(isLate => onLate(key, isLate))
+    const { admission, hook, blobs, log, onLate, onFetching } = this.#services
+    const waits = [new Awaited(MOMENT_MS, is => onFetching(key, is)), new Awaited(LATE_MS, is => onLate(key, is))]
     const pass = admission.prepare()
     this.#passes.set(key, pass)
     const until = AbortSignal.any([signal, pass.givesUp])
@@ -126,7 +128,7 @@ export class TaskRunner {
         const input = await this.#fetchInput(key, task, until)
         const secrets = await this.#secretsOf(task, bundle, until)
         const image = await this.#fetchImage(task, bundle, until)
-        content.came()
+        for (const wait of waits) wait.came()
         pass.leave()
         if ('ok' in image) return givenBack(pass) ?? image
         try {
@@ -146,7 +148,7 @@ export class TaskRunner {
     } catch (error) {
       return withTimes(givenBack(pass) ?? failureOutsideSandbox(error, signal.aborted))
     } finally {
-      content.came()
+      for (const wait of waits) wait.came()
       this.#passes.delete(key)
     }
   }
@@ -368,14 +370,18 @@ export class TaskRunner {
   }
 }
 
+/** Content that takes longer is worth telling of: to do so for each short task would slow them. Milliseconds. */
+const MOMENT_MS = 10
+
 /** What a task waits for before it can run. */
 class Awaited {
   readonly #onLate: (isLate: boolean) => void
-  readonly #watch = new Watchdog(LATE_MS, () => new Error('the content of a task is late'))
+  readonly #watch: Watchdog
   #isHere = false
 
-  constructor(onLate: (isLate: boolean) => void) {
+  constructor(ms: number, onLate: (isLate: boolean) => void) {
     this.#onLate = onLate
+    this.#watch = new Watchdog(ms, () => new Error('the content of a task is late'))
     this.#watch.signal.addEventListener('abort', () => onLate(true), { once: true })
   }
 

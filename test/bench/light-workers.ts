@@ -120,6 +120,9 @@ async function startWorker(dataDir: string): Promise<void> {
     onLate: (key, isLate) => {
       post({ kind: 'content-late', key, isLate })
     },
+    onFetching: (key, isFetching) => {
+      post({ kind: 'fetching', key, isFetching })
+    },
     onUnused: content => {
       post({ kind: 'unused', content })
     }

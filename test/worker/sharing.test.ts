@@ -90,6 +90,29 @@ describe('machine time of a worker', () => {
     expect(done).toBeGreaterThanOrEqual(12)
   })
 
+  it('is given to one whose leases come while all places wait for content of a host, for as long as that took', () => {
+    const bench = new Bench()
+    const running = (peer: string): string[] =>
+      [...bench.state.attempts].flatMap(([key, it]) => (it.coordinator === peer && it.state === 'RUNNING' ? key : []))
+    bench.meet(0, '', HOST)
+    bench.lease(0, 1n)
+    bench.finish(0, 1)
+    for (let chunk = 1; chunk < 100; chunk++) bench.lease(chunk, 1n)
+    const taken = running('c')
+    bench.peer = 'honest'
+    bench.meet(0, '', '198.51.100.0/24')
+    for (let chunk = 0; chunk < 20; chunk++) bench.lease(chunk, 1n)
+    expect(running('honest')).toEqual([])
+    bench.now += 50
+    bench.turn(...taken.map(key => ({ kind: 'fetching', key, isFetching: true }) as const))
+    const begun = running('honest').length
+    expect(begun).toBeGreaterThanOrEqual(bench.state.config.slots)
+    // one on a slow line keeps its places from those who had more
+    for (let chunk = 0; chunk < begun; chunk++) bench.finish(chunk, 1000)
+    bench.lease(20, 1n)
+    expect(running('honest')).toEqual([])
+  })
+
   it('is not saved up by a lease whose content is late, while another host has its own charged and recalls them', () => {
     const bench = new Bench()
     bench.meet(0, '', HOST)

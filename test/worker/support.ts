@@ -26,6 +26,8 @@ export class TwoStores {
   readonly fetched: string[] = []
   /** tasks whose content was late, and came after all */
   readonly late: (readonly [key: string, isLate: boolean])[] = []
+  /** the same after a moment */
+  readonly fetching: boolean[] = []
   /** content that the runner let go */
   readonly unused: string[] = []
   /** what the worker told the coordinator */
@@ -89,6 +91,9 @@ export class TwoStores {
       isOwn: coordinator => coordinator === this.own,
       onLate: (key, isLate) => {
         this.late.push([key, isLate])
+      },
+      onFetching: (_, isFetching) => {
+        this.fetching.push(isFetching)
       },
       onUnused: content => {
         this.unused.push(...content)

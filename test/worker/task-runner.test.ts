@@ -331,6 +331,7 @@ describe('a worker that runs what a stranger asks', () => {
       }
       expect(await stores.run(attempt)).toMatchObject({ ok: true })
       expect(stores.late).toHaveLength(2)
+      expect(stores.fetching).toEqual([true, false])
     } finally {
       vi.useRealTimers()
     }
