@@ -6,7 +6,14 @@ import type { AttemptId } from '../../model/task.ts'
 import type { Reveal } from '../../protocol/control.ts'
 import { fromHex, hex } from '../../util/hex.ts'
 import { attestationIsValid, opensCommitment } from '../../verification/commitment.ts'
-import { attemptsIn, type CommittedAttempt, hostOf, mayShowAtOnce, revealAttempt } from '../attempt.ts'
+import {
+  attemptsIn,
+  type CommittedAttempt,
+  hostOf,
+  mayShowAtOnce,
+  revealAttempt,
+  revealedAttempts
+} from '../attempt.ts'
 import { findAttempt, retryLater } from '../scheduling/attempts.ts'
 import { calibrate } from '../scheduling/estimates.ts'
 import { appLimits, attestationOf } from '../scheduling/task.ts'
@@ -38,6 +45,8 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
     return
   }
   if (reveal.usage !== undefined) attempt.usage = reveal.usage
+  // liars can find out whether a lot has fallen on an accomplice, and would show a lie only then
+  if (revealedAttempts(chunk).length === 0) job.secondWorkers.delete(chunk.index)
   revealAttempt(attempt, idOf(found), { value, files, attestation: hex(reveal.attestation) })
   drawTrustedResult(turn, found)
   turn.saveChunk(job, chunk)
