@@ -2,6 +2,9 @@ import { expect, it } from 'vitest'
 import { openAttempts } from '../../src/coordinator/attempt.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
+import { strike } from '../../src/coordinator/verification/strikes.ts'
+import { reason } from '../../src/model/reasons.ts'
 import { declined } from './accomplices.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -29,9 +32,15 @@ function holdBack(net: SimulatedNetwork, isMeant: (event: CoordinatorEvent) => b
   }
 }
 
+/** The epoch of a commitment; 0 for other events. */
+function epochOf(event: CoordinatorEvent): number {
+  return (event.kind === 'message' ? event.message.commit?.attempt?.epoch : undefined) ?? 0
+}
+
 function addHonest(net: SimulatedNetwork): void {
   for (let i = 0; i < 14; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `w${i}` })
   proveAll(net)
+  net.coordinator.reputations.delete('new')
   net.quiet(600)
 }
 
@@ -56,6 +65,60 @@ it('a lot that was drawn before a result was shown gives no check of it', () => 
   expect(openAttempts(chunk())).toHaveLength(1)
   show()
   award.slots = 1
+  net.run(600_000)
+  expect(chunk().state).toBe('DECIDED')
+  expect(net.wrong(ID)).toEqual([])
+})
+
+it('runs that were to check a result that is gone do not check each other', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const liars = ['x0', 'x1', 'x2', 'x3']
+  // the first two give the right result, and never its files
+  const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch > 2
+  for (const name of liars) net.addWorker(name, { ...LIAR, network: name, slots: 16, lies })
+  proveAll(net)
+  net.quiet(300)
+  const confirm = holdBack(net, event => epochOf(event) === 2)
+  const lie = holdBack(net, event => epochOf(event) > 2)
+  const chunk = jobOfOneChunk(net)
+  net.run(120_000, () => openAttempts(chunk()).length === liars.length)
+  expect(chunk().attempts.filter(({ isCheck }) => isCheck)).toHaveLength(3)
+  addHonest(net)
+  const gone = chunk().attempts.slice(0, 2)
+  const workers = gone.flatMap(({ worker }) => net.workers.get(worker) ?? [])
+  confirm()
+  net.run(1000, () => chunk().state === 'VERIFIED')
+  for (const worker of workers) worker.alive = false
+  for (const { worker } of gone) net.onCoordinator({ kind: 'peer-down', peer: worker })
+  const unavailableAt = gone.map(({ worker }) => worker)
+  const { value = '' } = chunk()
+  net.onCoordinator({ kind: 'results-stored', jobId: ID, chunk: 0, value, stored: false, unavailableAt })
+  lie()
+  net.run(600_000)
+  expect(chunk().state).toBe('DECIDED')
+  expect(net.wrong(ID)).toEqual([])
+})
+
+it('checks do not count as those of proven hosts once the newcomer that they were drawn for has had itself banned', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...LIAR, network: name, slots: 16, priceLevel: 3000 })
+  proveAll(net)
+  net.addWorker('new', { ...LIAR, network: 'new', priceLevel: 1 })
+  net.quiet(300)
+  holdBack(net, event => event.kind === 'message' && event.message.reveal?.attempt?.epoch === 2)
+  const confirm = holdBack(net, event => epochOf(event) === 3)
+  const confirmAgain = holdBack(net, event => epochOf(event) === 4)
+  const chunk = jobOfOneChunk(net)
+  net.quiet(200)
+  net.onCoordinator(declined(chunk().attempts[1]?.worker ?? '', { jobId: ID, chunk: 0, epoch: 2 }))
+  net.run(120_000, () => chunk().epoch === 4)
+  expect(chunk().attempts.filter(({ isCheck }) => isCheck)).toHaveLength(2)
+  addHonest(net)
+  confirm()
+  net.quiet(50)
+  const incident = { at: net.now, worker: 'new', jobId: ID, chunk: 1, epoch: 1, reason: reason('BAD_REVEAL', '') }
+  for (let i = 0; i < 2; i++) strike(new Turn(net.coordinator, net.now), incident)
+  confirmAgain()
   net.run(600_000)
   expect(chunk().state).toBe('DECIDED')
   expect(net.wrong(ID)).toEqual([])

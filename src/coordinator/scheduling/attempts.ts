@@ -53,6 +53,9 @@ export function endAttempt(
   // its files would stay on the disk for as long as its worker sends a byte now and then
   if (value !== undefined && holdersOf(chunk, value).length === 0)
     turn.effect({ kind: 'stop-fetch', jobId: id.jobId, chunk: id.chunk, value })
+  // liars could have checks drawn for a result that they can take back, and lie where these fell on accomplices
+  if (value !== undefined && holdersOf(chunk, value).every(({ isCheck }) => isCheck === true))
+    for (const other of openAttempts(chunk)) delete other.isCheck
   if (attempt.holdId !== '') {
     turn.book({
       key: `void:${attemptKey(id)}`,
