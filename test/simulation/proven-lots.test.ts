@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
+import { noteExpiry } from '../../src/coordinator/scheduling/eligibility.ts'
 import { provenAwards, provenCheckers } from '../../src/coordinator/scheduling/next-chunk.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
@@ -107,4 +108,20 @@ it('a liar has no new lots drawn by making half of the hosts proven and not in t
 it('a liar has no new lots drawn by waiting until a check is kept for proven hosts no longer', () => {
   const { before, after } = honestAuditors(['w0', 'w1', 'w2', 'w3', 'w4', 'w5', 'w6', 'w7'], net => net.quiet(12_000))
   expect(after).toEqual(before)
+})
+
+it.each(['are too dear', 'have to pause'])('a few proven hosts are not half of the hosts where others %s', why => {
+  const away = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
+  const net = pool(['x0', 'x1'])
+  if (why === 'are too dear')
+    for (const name of away) net.addWorker(name, { taskMs: 30_000, slots: 1, network: name, priceLevel: 90_000 })
+  net.quiet(300)
+  net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
+  net.quiet(200)
+  const job = net.coordinator.jobs.get(ID) as Job
+  if (why === 'have to pause')
+    for (let i = 0; i < 3; i++) for (const name of away) noteExpiry(new Turn(net.coordinator, net.now + i), job, name)
+  const turn = new Turn(net.coordinator, net.now)
+  expect(job.awards.size).toBe(4)
+  expect(provenCheckers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
 })

@@ -4,7 +4,7 @@ import { affordsTooFew, canAfford } from '../payment/agreements.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { drawChecker } from './check-draws.ts'
+import { drawChecker, pausedWorkers } from './check-draws.ts'
 import { chunkNumericClass, comparesByClass, fitsClassOf, workerClass } from './comparability.ts'
 import {
   fairDrawsOf,
@@ -22,6 +22,7 @@ import {
 import { decisiveClasses } from './decisive-classes.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
+import { leftOut } from './left-out.ts'
 import { hasLeftTooMany } from './leftovers.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
 import { COALITION, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
@@ -67,7 +68,14 @@ export function provenCheckers(
   // nor does one that is left out: each round asks it again, and liars can show their results just then
   const isThere = ({ peer }: WorkerView): boolean => takesPart(turn, job, peer) && !job.explanations.has(peer)
   const there = proven().filter(worker => fits(worker) && isThere(worker))
-  const found = halfOrTrusted(turn, job, there, [...participants(state, job), ...outOfCredit(state, job)].filter(fits))
+  // those that are left out, or pause, count among the hosts: a coalition may be half of the rest
+  const all = [
+    ...participants(state, job),
+    ...outOfCredit(state, job),
+    ...leftOut(state, job),
+    ...pausedWorkers(state, job)
+  ]
+  const found = halfOrTrusted(turn, job, there, all.filter(fits))
   checkers.set(chunkNumericClass(chunk), found)
   return found
 }
