@@ -1,7 +1,12 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
 import { noteExpiry } from '../../src/coordinator/scheduling/eligibility.ts'
-import { provenAwards, provenCheckers } from '../../src/coordinator/scheduling/next-chunk.ts'
+import {
+  longestPatienceOf,
+  patienceFor,
+  provenAwards,
+  provenCheckers
+} from '../../src/coordinator/scheduling/next-chunk.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
@@ -124,4 +129,15 @@ it.each(['are too dear', 'have to pause'])('a few proven hosts are not half of t
   const turn = new Turn(net.coordinator, net.now)
   expect(job.awards.size).toBe(4)
   expect(provenCheckers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
+})
+
+it('quick liars do not say how long a check is waited for where many hosts are left out', () => {
+  const net = pool(['x0', 'x1'])
+  for (const name of ['w0', 'w1', 'w2', 'w3', 'w4'])
+    net.addWorker(name, { taskMs: 30_000, slots: 1, network: name, priceLevel: 90_000 })
+  net.quiet(300)
+  net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
+  net.quiet(2000)
+  const job = net.coordinator.jobs.get(ID) as Job
+  expect(patienceFor(new Turn(net.coordinator, net.now), job)).toBe(longestPatienceOf(job))
 })

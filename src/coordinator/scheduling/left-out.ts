@@ -5,7 +5,8 @@ import { countedValue, hostOf, revealedAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { hasPayToCome, workersThere } from './credit.ts'
-import { COALITION, isAdaptive, reputationOf } from './trust.ts'
+import { usualMsOf } from './estimates.ts'
+import { COALITION, independentAmong, isAdaptive, reputationOf } from './trust.ts'
 
 // Those that cheat together are proven first, and ask any price. So a job for proven or for cheap workers may have no
 // others, although they are few among the hosts that could run it.
@@ -35,6 +36,16 @@ export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[
       ? [worker]
       : []
   })
+}
+
+/**
+ * How long a check takes. Quick liars may be most of those that take part, and would have the others passed over as
+ * late. Of those left out at most as many count as take part: beyond that see `restsOnFew`.
+ */
+export function usualCheckMs(state: CoordinatorState, job: Job): number | undefined {
+  const there = workersThere(state, job)
+  const out = [...new Map(leftOut(state, job).map(worker => [hostOf(worker), worker])).values()]
+  return usualMsOf(job, [...there, ...out.slice(0, independentAmong(there))])
 }
 
 /** Share of the hosts that may be left out of a lot. Where results differ, the honest ones must still be most. */

@@ -21,8 +21,7 @@ import {
 } from './credit.ts'
 import { decisiveClasses } from './decisive-classes.ts'
 import { awardedWorkers, mayRun, participants } from './eligibility.ts'
-import { usualMsOf } from './estimates.ts'
-import { leftOut } from './left-out.ts'
+import { leftOut, usualCheckMs } from './left-out.ts'
 import { hasLeftTooMany } from './leftovers.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
 import { COALITION, independentAmong, isAdaptive, isProven, isTrusted, passesFor } from './trust.ts'
@@ -399,7 +398,7 @@ function patienceOf({ state }: Turn, job: Job): number {
   const { wanting } = job
   const all = workersThere(state, job)
   const hosts = Math.max(1, independentAmong(all))
-  const usualMs = usualMsOf(job, all)
+  const usualMs = usualCheckMs(state, job)
   if (usualMs === undefined) return longestPatienceOf(job)
   // others wait for the same worker
   return Math.max(LEAST_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))

@@ -16,6 +16,7 @@ import { hostsThere, runsOnCredit, workersThere } from './credit.ts'
 import { canBeTaken, mayRun, participants } from './eligibility.ts'
 import { usualMsOf, workMs } from './estimates.ts'
 import { lease, once } from './leases.ts'
+import { usualCheckMs } from './left-out.ts'
 import { isFull, longestPatienceOf, mayBegin, mayCheck, provenAwards, provenCheckers } from './next-chunk.ts'
 import { canRunReference, drawByHost, independentAmong } from './trust.ts'
 
@@ -35,9 +36,9 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const slots = [...turn.state.workers.values()].reduce((sum, worker) => sum + (worker.offer?.slotsTotal ?? 0), 0)
   let budget = mostCopies(slots)
   // liars are quick, and could make every honest check of their results look late
-  const usualMs = usualMsOf(job, workersThere(turn.state, job))
-  const checkMs = usualMs ?? longestPatienceOf(job)
+  const checkMs = usualCheckMs(turn.state, job) ?? longestPatienceOf(job)
   // and have the credit of the others used up by copies
+  const usualMs = usualMsOf(job, workersThere(turn.state, job))
   const runMs = runsOnCredit(turn, job) === Infinity || usualMs === undefined ? job.durations.value : usualMs
   const idlePeers = idle.map(({ worker }) => worker)
   for (const chunk of chunksAt(job, job.active))
