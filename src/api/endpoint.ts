@@ -6,6 +6,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { obeyedText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
+import { configFolder } from '../util/paths.ts'
 
 /** The address of a node's HTTP API, and the token it asks for. */
 export interface Endpoint {
@@ -41,11 +42,28 @@ export async function writeEndpoint(dataDir: string, { url, token, pageUrl }: En
   }
 }
 
+/** The only kind of address that a node writes into its folder. */
+const OF_NODE = /^http:\/\/127\.0\.0\.1:\d+$/
+
 /**
  * Reads the endpoint of the node with this data folder. Undefined when the node was never started, or has stopped.
  * @throws NS_E_UNAUTHORIZED when this user may not read the folder, NS_E_DATA_CORRUPT when the file is damaged
  */
 export async function readEndpoint(dataDir: string): Promise<Endpoint | undefined> {
+  const endpoint = await endpointIn(dataDir)
+  if (endpoint === undefined || OF_NODE.test(endpoint.url)) return endpoint
+  // the folder may have come with an archive, and its server would be trusted as a machine of this user
+  throw new NightshiftError('NS_E_DATA_CORRUPT', `${endpointFile(dataDir)} names no node of this machine`, {
+    remedy: '--data is for the folder of a node of yours; "nightshift login ADDRESS" uses another machine'
+  })
+}
+
+/** The same for the coordinator that this user has logged in to. */
+export async function readLogin(): Promise<Endpoint | undefined> {
+  return await endpointIn(configFolder())
+}
+
+async function endpointIn(dataDir: string): Promise<Endpoint | undefined> {
   const file = endpointFile(dataDir)
   // another user may have taken the name since the node ran there, and would be sent jobs and secrets
   const text = await obeyedText(file).catch((error: unknown) => {

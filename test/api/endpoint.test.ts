@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { chmod } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { expect, it, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../src/api/client/connect.ts'
 import { hasStopped, readEndpoint, writeEndpoint } from '../../src/api/endpoint.ts'
 import { folder } from '../support/folder.ts'
@@ -25,6 +25,18 @@ it('a folder of another user is said to be closed, not to have no node', async (
     if (isRoot) process.seteuid?.(0)
     await chmod(dir, 0o700)
   }
+})
+
+it("a folder in a stranger's archive does not pass their server off as a node of this machine", async () => {
+  for (const url of ['https://theirs.example', 'http://127.0.0.1:1@theirs.example', 'http://127.0.0.1.example:1']) {
+    const dir = await folder({ 'api.json': { url, token: 'token', pid: process.pid } })
+    await expect(findCoordinator(dir), url).rejects.toThrow('names no node of this machine')
+  }
+  const login = await folder({ 'api.json': { url: 'https://theirs.example', token: 'token' } })
+  onTestFinished(() => void vi.unstubAllEnvs())
+  for (const name of ['CONFIG', 'CLUSTER', 'DATA']) vi.stubEnv(`NIGHTSHIFT_${name}`, login)
+  expect((await findCoordinator()).isElsewhere).toBe(true)
+  await expect(findCoordinator(login)).rejects.toThrow('names no node of this machine')
 })
 
 it('a coordinator that was killed does not hide another that runs', async () => {

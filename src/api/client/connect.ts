@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
-import { clusterFolder, configFolder, dataFolder } from '../../util/paths.ts'
-import { hasStopped, readEndpoint } from '../endpoint.ts'
+import { clusterFolder, dataFolder } from '../../util/paths.ts'
+import { hasStopped, readEndpoint, readLogin } from '../endpoint.ts'
 import { Nightshift } from './nightshift.ts'
 
 /** Data folders of coordinators on this machine: the local cluster's comes before the usual one. */
@@ -45,7 +45,7 @@ export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
       { ...one.endpoint, dataDir: resolve(one.folder) },
       { reconnect: async () => await findAgain(one.folder) }
     )
-  const login = dataDir === undefined ? await readEndpoint(configFolder()) : undefined
+  const login = dataDir === undefined ? await readLogin() : undefined
   if (login !== undefined) return new Nightshift(login)
   throw new NightshiftError(
     'NS_E_NO_COORDINATOR',

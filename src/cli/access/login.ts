@@ -1,7 +1,7 @@
 import { mkdir, rm } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { connect } from '../../api/client/connect.ts'
-import { endpointFile, readEndpoint } from '../../api/endpoint.ts'
+import { endpointFile, readLogin } from '../../api/endpoint.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { configFolder } from '../../util/paths.ts'
 import { replaceFile } from '../../util/files/replace-file.ts'
@@ -70,9 +70,8 @@ function urlOf(address: string): string {
 }
 
 async function logout({ output }: CommandOptions): Promise<void> {
-  const folder = configFolder()
-  const left = await readEndpoint(folder).catch(() => undefined)
-  await rm(endpointFile(folder), { force: true })
+  const left = await readLogin().catch(() => undefined)
+  await rm(endpointFile(configFolder()), { force: true })
   printResult(
     output,
     { url: left?.url ?? null },
