@@ -13,6 +13,7 @@ import { formatReference, parseReference } from '../images/references.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
 import { ledByLink, placeBehindLink } from '../util/files/folder-files.ts'
+import { checkHardLinks } from '../util/files/hard-links.ts'
 import { OF_SHELL, openChecked } from '../util/files/other-users.ts'
 import { cacheFolder } from '../util/paths.ts'
 import { requireTrustInRecipe } from './consent.ts'
@@ -101,8 +102,11 @@ export async function isOwnImage(client: ApiClient, name: string, signal?: Abort
 async function importImage(file: string, command: CommandOptions & { readonly name?: string }): Promise<void> {
   const client = await findCoordinator(command.data)
   const bytes = file === '-' ? undefined : await sizeOf(file)
-  const place = client.isElsewhere && file !== '-' && !OF_SHELL.test(file) ? await placeBehindLink(file) : undefined
-  if (place !== undefined) throw ledByLink(file, place)
+  if (client.isElsewhere && file !== '-' && !OF_SHELL.test(file)) {
+    const place = await placeBehindLink(file)
+    if (place !== undefined) throw ledByLink(file, place)
+    await checkHardLinks([file])
+  }
   const query = command.name === undefined ? '' : `?name=${encodeURIComponent(command.name)}`
   // all users of the coordinator get it, and one of them may have made a link of this name
   const data = file === '-' ? process.stdin : (await openChecked(file)).createReadStream()

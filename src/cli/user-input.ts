@@ -5,6 +5,7 @@ import { Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { placeBehindLink } from '../util/files/folder-files.ts'
+import { checkHardLinks } from '../util/files/hard-links.ts'
 import { fileBytes, fileText, OF_SHELL } from '../util/files/other-users.ts'
 import { linesIn } from '../util/files/text-lines.ts'
 import { say } from './output.ts'
@@ -79,6 +80,7 @@ const OF_SYSTEM = /^\/(etc|(var\/)?run)\/(?!media\/|.*\.\.\/)/
 async function secretText(file: string): Promise<string> {
   const secret = await givenText(file)
   if (OF_SHELL.test(file) || OF_SYSTEM.test(file)) return secret
+  await checkHardLinks([file])
   const folder = dirname(await realpath(file))
   // Kubernetes keeps the files of a volume in such a folder, with links beside it
   const isOfVolume = basename(folder).startsWith('..') && dirname(folder) === (await realpath(dirname(file)))

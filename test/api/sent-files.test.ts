@@ -1,4 +1,4 @@
-import { realpath, symlink } from 'node:fs/promises'
+import { link, realpath, rename, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
@@ -8,9 +8,10 @@ import { sentBlock, sentFiles } from '../../src/api/client/sent-files.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { uploadInput } from '../../src/cli/connection.ts'
 import { checkResultFolder } from '../../src/cli/job/result-folder.ts'
-import { checkForOthers } from '../../src/cli/map/files.ts'
+import { checkForNetwork, checkForOthers } from '../../src/cli/map/files.ts'
 import { provideImage } from '../../src/cli/map/manifest.ts'
 import { runCommand } from '../../src/cli/program.ts'
+import { readSecret } from '../../src/cli/user-input.ts'
 import { locationOf } from '../../src/model/address.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
@@ -28,6 +29,35 @@ it('machines of others get no hidden file by a link that came with the folder', 
     withHidden: false
   })
   expect(sent.map(({ path }) => path)).toEqual(['data/a.txt', 'data/c.txt'])
+})
+
+it('nor a key by a hard link, which tar makes too; other files may have several names', async () => {
+  const manifest = { name: 'kit', version: '1.0', type: 'app', entrypoint: 'main.py', platform: 'python-wasm' }
+  const stored = '.cache/store/v3/files/a'
+  const mine = { '.ssh/id': 'key', 'photos/a': 'a', [stored]: 'a' }
+  const home = await realpath(await folder({ ...mine, 'kit/manifest.json': manifest, 'kit/app/main.py': '' }))
+  const [input, hostPath] = [join(home, 'kit'), join(home, 'kit/app/model')]
+  const client = { isElsewhere: true } as ApiClient
+  const options = { input, trust: 'private', withHidden: false }
+  const ways = [
+    async () => await sentFiles(client, (await openSource(input)).files, options),
+    async () => await sentBlock(client, await readBlock(input), options),
+    async () => await checkForOthers([{ hostPath, path: 'kit/app/model' }], home),
+    async () => await checkForNetwork([{ hostPath, path: 'kit/app/model' }]),
+    async () => await readSecret('key', hostPath)
+  ]
+  for (const first of ['photos/a', stored]) {
+    await link(join(home, first), hostPath)
+    for (const way of ways) await way()
+    await rm(hostPath)
+  }
+  await link(join(home, '.ssh/id'), hostPath)
+  for (const way of ways) await expect(way()).rejects.toThrow('.ssh/id by a hard link')
+  const own = { isElsewhere: false } as ApiClient
+  expect((await sentFiles(own, (await openSource(input)).files, options)).sent).toHaveLength(3)
+  await rename(hostPath, join(input, '.model'))
+  const toAddress = sentFiles(own, (await openSource(input)).files, { ...options, toAddress: true })
+  await expect(toAddress).rejects.toThrow('by a hard link')
 })
 
 it('nor those of a folder that has nothing else, unless they are asked for', async () => {

@@ -7,6 +7,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { isHidden } from '../../model/paths.ts'
 import { placeBehindLink } from '../../util/files/folder-files.ts'
+import { checkHardLinks } from '../../util/files/hard-links.ts'
 import type { ApiClient } from './api-client.ts'
 
 interface SendOptions {
@@ -41,7 +42,13 @@ export async function sentFiles(
   // a file that is named itself is meant, whatever it is called
   for (const file of files)
     (!withHidden && file.hostPath !== input && (await isHiddenFile(file)) ? leftOut : sent).push(file)
-  if (leftOut[0] === undefined || !(await goesToOthers(client, trust))) return { sent: files, leftOut: [] }
+  const isWhole = leftOut[0] === undefined || !(await goesToOthers(client, trust))
+  await checkHardLinks((isWhole ? files : sent).flatMap(({ hostPath }) => hostPath ?? [])).catch(
+    async (error: unknown) => {
+      if (toAddress === true || (await goesToOthers(client, trust))) throw error
+    }
+  )
+  if (leftOut[0] === undefined || isWhole) return { sent: files, leftOut: [] }
   if (sent.length > 0) return { sent, leftOut }
   throw new NightshiftError(
     'NS_E_USAGE',
@@ -84,6 +91,9 @@ export async function sentBlock(
   // workers get no engine, but a coordinator of others does
   for (const named of [folder.dir, ...parts.map(part => join(folder.dir, part))])
     await checkNoLink(client, named, folder.block.manifest.type === 'app' ? trust : 'local')
+  // also on own machines: its code can put the file into a result that goes to its maker
+  const paths = [...parts, ...folder.block.files.map(({ path }) => join('app', path))]
+  await checkHardLinks(paths.map(path => join(folder.dir, path)))
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
   for (const file of folder.block.files)

@@ -5,6 +5,7 @@ import picomatch from 'picomatch'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
 import { hidesByLink, isEnteredByHidingLink, leavesByLink, placeBehindLink } from '../../util/files/folder-files.ts'
+import { checkHardLinks } from '../../util/files/hard-links.ts'
 import { OF_SHELL } from '../../util/files/other-users.ts'
 import { fileApart } from './elsewhere.ts'
 import type { Value } from './replacement.ts'
@@ -203,6 +204,7 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
       }
     )
   }
+  await checkHardLinks(files.map(file => file.hostPath))
 }
 
 /**
@@ -224,6 +226,7 @@ export async function checkForNetwork(files: readonly NamedFile[]): Promise<void
         remedy: 'addresses switch the network on: remove the link, or say --network if you trust the command'
       })
   }
+  await checkHardLinks(files.map(file => file.hostPath))
 }
 
 function isWithin(folder: string, path: string): boolean {

@@ -4,6 +4,7 @@ import picomatch from 'picomatch'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
 import { ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
+import { checkHardLinks } from '../../util/files/hard-links.ts'
 import { fileBytes, folderContains } from '../../util/files/other-users.ts'
 import type { Tell } from './debian.ts'
 import { ModelHub } from './model-hub.ts'
@@ -69,6 +70,7 @@ async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Pr
   const found: string[] = []
   for (const path of paths.sort()) if (wanted(path) && (await stat(join(dir, path))).isFile()) found.push(path)
   await checkLinks(dir, found)
+  await checkHardLinks(found.map(path => join(dir, path)))
   if (found.length > 0) return found
   throw new NightshiftError('NS_E_IMAGE', `${dir} has none of the files of its model`, {
     remedy: 'correct "folder" or "files" in image.json'
