@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, link, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -270,6 +270,14 @@ it("a result leaves by no link that came with a stranger's folder", async () => 
   await symlink(join(home, '.config'), join(dir, 'results'))
   await expect(saveResult(client, 'tuesday', join(dir, 'results'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect((await readdir(home, { recursive: true })).sort()).toEqual(['.config', '.config/x', '.profile', 'notes.txt'])
+})
+
+it('nor is one added to a file of the user by a hard link, which tar makes too', async () => {
+  const profile = join(await folder({ '.profile': 'mine' }), '.profile')
+  const sha256 = createHash('sha256').update('total.txt of monday').digest('hex')
+  await link(profile, join(dir, `total.txt.${sha256.slice(0, 12)}.part`))
+  await saveResult(client, 'monday', dir)
+  expect(await readFile(profile, 'utf8')).toBe('mine')
 })
 
 it('a hash that is made up has no unfinished download of another program removed', async () => {

@@ -7,6 +7,7 @@ import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
 import { keptName } from '../../model/paths.ts'
 import { existingPart, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
+import { checkHardLinks } from '../../util/files/hard-links.ts'
 import { checkOwner, makeFolders, withHeldFolder } from '../../util/files/other-users.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
 import type { Nightshift } from './nightshift.ts'
@@ -101,6 +102,7 @@ export class ResultFile {
     const place = await placeBehindLink(existingPart(dirname(path)))
     if (place !== undefined) throw ledByLink(named, place)
     await makeFolders(dirname(path))
+    await checkHardLinks([path])
     const file = await withHeldFolder(path, async held => await open(held, REPLACING)).catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link`, { remedy: 'name the file that you mean' })

@@ -339,7 +339,8 @@ async function downloadBeside(
   }
   const partial = unfinishedName(target, file)
   const begun = await lstat(partial).catch(() => undefined)
-  const isOwn = begun?.isFile() === true && begun.uid === (process.getuid?.() ?? begun.uid)
+  // with a second name it may be any file of the user, which an archive has linked here
+  const isOwn = begun?.isFile() === true && begun.nlink === 1 && begun.uid === (process.getuid?.() ?? begun.uid)
   const start = isOwn && begun.size < file.size ? begun.size : 0
   if (start === 0) await rm(partial, { force: true })
   counter.skip(start)

@@ -2,6 +2,7 @@ import { type FileHandle, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { existingPart, hidesByLink, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
+import { checkHardLinks } from '../../util/files/hard-links.ts'
 import { fileBytes, OF_SHELL, openChecked } from '../../util/files/other-users.ts'
 
 export const JOBLOG_HEAD = 'Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n'
@@ -17,6 +18,7 @@ export async function openJoblog(named: string): Promise<FileHandle> {
   const place = OF_SHELL.test(path) ? undefined : await placeBehindLink(there)
   if (place !== undefined && ((await hidesByLink(there, place)) || !(await isForLogs(place))))
     throw ledByLink(named, place)
+  if (!OF_SHELL.test(path)) await checkHardLinks([path])
   return await openChecked(path, 'a')
 }
 

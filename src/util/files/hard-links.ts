@@ -16,7 +16,7 @@ const [MOST_LEVELS, MOST_ENTRIES] = [3, 2000]
 const idOf = ({ dev, ino }: BigIntStats): string => `${dev}/${ino}`
 
 /**
- * To be called for files that others get.
+ * To be called for files that others get, or whose text is added to or written over with theirs.
  * @throws NS_E_PATH_UNSAFE where one is a hidden file of a folder above it, or one of Nightshift, under another name
  */
 export async function checkHardLinks(files: readonly string[]): Promise<void> {
@@ -35,8 +35,8 @@ export async function checkHardLinks(files: readonly string[]): Promise<void> {
     for await (const { place, info } of filesNear(start)) {
       const named = names.get(idOf(info))
       if (named === undefined || around.has(await realpath(place))) continue
-      throw new NightshiftError('NS_E_PATH_UNSAFE', `${named} is ${place} by a hard link, and would be sent`, {
-        remedy: 'remove it if it came with an archive; if others may have it, put a copy in its place'
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `${named} is ${place} by a hard link`, {
+        remedy: 'remove it if it came with an archive; if you mean it, put a copy in its place'
       })
     }
 }
