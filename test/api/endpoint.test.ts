@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { chmod } from 'node:fs/promises'
+import { chmod, symlink } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -37,6 +37,14 @@ it("a folder in a stranger's archive does not pass their server off as a node of
   for (const name of ['CONFIG', 'CLUSTER', 'DATA']) vi.stubEnv(`NIGHTSHIFT_${name}`, login)
   expect((await findCoordinator()).isElsewhere).toBe(true)
   await expect(findCoordinator(login)).rejects.toThrow('names no node of this machine')
+})
+
+it('nor does a link there to a login through a tunnel', async () => {
+  const dir = await folder({ 'config/api.json': { url: 'http://127.0.0.1:1', token: 'token' } })
+  await symlink('config', `${dir}/data`)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  vi.stubEnv('NIGHTSHIFT_CONFIG', `${dir}/config`)
+  await expect(findCoordinator(`${dir}/data`)).rejects.toThrow('names no node of this machine')
 })
 
 it('a coordinator that was killed does not hide another that runs', async () => {
