@@ -38,8 +38,8 @@ export function copyStragglers(turn: Turn, job: Job): void {
   // liars are quick, and could make every honest check of their results look late
   const checkMs = usualCheckMs(turn.state, job) ?? longestPatienceOf(job)
   // and have the credit of the others used up by copies
-  const usualMs = usualMsOf(job, workersThere(turn.state, job))
-  const runMs = runsOnCredit(turn, job) === Infinity || usualMs === undefined ? job.durations.value : usualMs
+  const isOnCredit = runsOnCredit(turn, job) !== Infinity
+  const runMs = (isOnCredit ? usualMsOf(job, workersThere(turn.state, job)) : undefined) ?? job.durations.value
   const idlePeers = idle.map(({ worker }) => worker)
   for (const chunk of chunksAt(job, job.active))
     for (const event of overdueFiles(turn, job, chunk, idlePeers)) onResultsStored(turn, job, event)
