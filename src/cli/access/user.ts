@@ -2,7 +2,6 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import { findCoordinator } from '../../api/client/connect.ts'
 import type { UserView } from '../../api/routes/accounts.ts'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
-import { requireTrustInUser } from '../consent.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, roundedAmount, timeText } from '../output.ts'
 
@@ -56,6 +55,7 @@ async function addUser(
   command: CommandOptions & UserFields & { readonly allowProcessIsolation?: boolean }
 ): Promise<void> {
   const client = await findCoordinator(command.data)
+  const { requireTrustInUser } = await import('../consent.ts')
   await requireTrustInUser(client, id, command.allowProcessIsolation === true)
   const { user } = await client.post<{ user: UserView }>('/v1/auth/users', { id, ...fieldsOf(command) })
   printResult(
