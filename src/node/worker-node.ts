@@ -255,8 +255,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       admission,
       unwanted: image => imageDenied(state, image),
       isOwn: coordinator => state.config.own?.has(coordinator) === true,
-      onLate: (key, isLate) => post({ kind: 'content-late', key, isLate }),
-      onFetching: (key, isFetching) => post({ kind: 'fetching', key, isFetching }),
+      onWait: (key, wait) => post({ kind: 'content-wait', key, wait }),
       onUnused: content => post({ kind: 'unused', content })
     })
     const effectRunner = opened.add(

@@ -55,11 +55,14 @@ export interface StartedAttempt extends LeasedTask {
   readonly begunAtMs: number
   /** machine time charged to its coordinator in advance */
   readonly chargedMs: number
-  /** what it needs has not come for a while: it takes no place from others */
-  readonly awaitsContent?: true
-  /** what it needs has not come at once: it takes no place from those who had less of the machine */
-  readonly isFetching?: true
+  readonly contentWait?: ContentWait
 }
+
+/**
+ * How long a task has waited for what it needs. After a `moment` it takes no place from those who had less of the
+ * machine, and once it is `late` from nobody.
+ */
+export type ContentWait = 'moment' | 'late'
 
 /** It has a result, which is kept until the coordinator pays or rejects it. An accepted one waits for its receipt. */
 export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'announced' | 'app' | 'showAtOnce'> {

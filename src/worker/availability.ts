@@ -86,7 +86,7 @@ function freeDisk(turn: WorkerTurn): void {
 function giveUpContent(turn: WorkerTurn, afterMs: number): void {
   const late = [...turn.state.attempts.unfinished.values()]
     .filter(it => it.state === 'RUNNING')
-    .filter(it => it.awaitsContent === true && it.charged !== it.coordinator)
+    .filter(it => it.contentWait === 'late' && it.charged !== it.coordinator)
   const expected = new Shares()
   for (const { charged, input } of late) expected.add(charged, input.size)
   const [least] = late.sort((a, b) => expected.of(a.charged) - expected.of(b.charged))

@@ -84,7 +84,7 @@ export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: n
   for (const [key, attempt] of attempts.unfinished) {
     if (attempt.charged !== done.charged || attempt.isExtra === true) continue
     const withIt = partsOfMachine(turn.state, attempt.announced).map((part, i) => part + (taken[i] ?? 0))
-    if (attempt.state === 'RUNNING' && attempt.awaitsContent !== true && Math.max(...withIt) <= WHOLE_MACHINE) {
+    if (attempt.state === 'RUNNING' && attempt.contentWait !== 'late' && Math.max(...withIt) <= WHOLE_MACHINE) {
       taken = withIt
       continue
     }

@@ -1,22 +1,15 @@
-import type { LeasedTask, QueuedAttempt, StartedAttempt } from './attempts.ts'
+import type { ContentWait, LeasedTask, QueuedAttempt, StartedAttempt } from './attempts.ts'
 import { isOwn } from './credit.ts'
 import { partsOfMachine } from './eligibility.ts'
 import { boundsOf, Shares } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
-/** A task whose content is late no longer keeps others from the sandbox. */
-export function noteLateContent({ state }: WorkerTurn, key: string, isLate: boolean): void {
+/** @param wait undefined once the content is here */
+export function noteContentWait({ state }: WorkerTurn, key: string, wait: ContentWait | undefined): void {
   const attempt = state.attempts.get(key)
   if (attempt?.state !== 'RUNNING') return
-  const { awaitsContent: _, ...task } = attempt
-  state.attempts.set(key, isLate ? { ...task, awaitsContent: true } : task)
-}
-
-export function noteFetching({ state }: WorkerTurn, key: string, isFetching: boolean): void {
-  const attempt = state.attempts.get(key)
-  if (attempt?.state !== 'RUNNING') return
-  const { isFetching: _, ...task } = attempt
-  state.attempts.set(key, isFetching ? { ...task, isFetching } : task)
+  const { contentWait: _, ...task } = attempt
+  state.attempts.set(key, wait === undefined ? task : { ...task, contentWait: wait })
 }
 
 /**
@@ -37,8 +30,8 @@ export function startQueued(turn: WorkerTurn): void {
   for (const [key, attempt] of attempts.unfinished) {
     active.add(attempt.charged)
     if (attempt.state === 'RUNNING') {
-      if (attempt.awaitsContent !== true) running++
-      if (attempt.awaitsContent !== true && attempt.isFetching === true) fetching.push(attempt)
+      if (attempt.contentWait !== 'late') running++
+      if (attempt.contentWait === 'moment') fetching.push(attempt)
       handedOver.set(attempt.charged, (handedOver.get(attempt.charged) ?? 0) + placesOf(turn.state, attempt))
       reservedMiB.add(attempt.charged, attempt.announced.minDiskMiB)
       continue

@@ -10,7 +10,7 @@ import type { FailureClass, FailureCode, Isolation, Usage } from '../model/task.
 import type { Message } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import type { TokenBucket } from '../util/token-bucket.ts'
-import { ATTEMPTS, Attempts, type LeasedTask, type StartedAttempt, type Outcome } from './attempts.ts'
+import { ATTEMPTS, Attempts, type ContentWait, type LeasedTask, type StartedAttempt, type Outcome } from './attempts.ts'
 import type { AuctionView } from './auction-history.ts'
 import { OWNER_COMMAND } from './availability.ts'
 import { LAST_OFFER_SEQ, type StandingBid } from './bidding.ts'
@@ -203,9 +203,7 @@ export type WorkerEvent =
       readonly content: readonly string[]
     }
   /** what a task needs has not come for a while, or is here after all */
-  | { readonly kind: 'content-late'; readonly key: string; readonly isLate: boolean }
-  /** the same after a moment */
-  | { readonly kind: 'fetching'; readonly key: string; readonly isFetching: boolean }
+  | { readonly kind: 'content-wait'; readonly key: string; readonly wait: ContentWait | undefined }
   /** hashes of content that no sandbox needs any more */
   | { readonly kind: 'unused'; readonly content: readonly string[] }
   | { readonly kind: 'offered'; readonly offered: Offered }

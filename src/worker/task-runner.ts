@@ -25,7 +25,7 @@ import { Watchdog } from '../util/deadline.ts'
 import { hex } from '../util/hex.ts'
 import type { Logger } from '../util/logger.ts'
 import { Turns } from '../util/waiting-line.ts'
-import { isBrief, type LeasedTask } from './attempts.ts'
+import { type ContentWait, isBrief, type LeasedTask } from './attempts.ts'
 import { GatheredLog } from './gathered-log.ts'
 import { type JobBundle, JobBundles } from './job-bundles.ts'
 import { beyondAnnounced, type TaskBounds } from './leases.ts'
@@ -49,9 +49,7 @@ interface TaskServices {
   /** whether a coordinator belongs to this machine's owner */
   readonly isOwn: (coordinator: string) => boolean
   /** told when the content of a task does not come for a while, and when it is here after all */
-  readonly onLate: (key: string, isLate: boolean) => void
-  /** the same after a moment */
-  readonly onFetching: (key: string, isFetching: boolean) => void
+  readonly onWait: (key: string, wait: ContentWait | undefined) => void
   /** told of content that no task here uses any more */
   readonly onUnused: (content: readonly string[]) => void
 }
@@ -111,8 +109,8 @@ export class TaskRunner {
    * made stays locked under `key` until the caller unlocks it.
    */
   async run(key: string, task: LeasedTask, signal: AbortSignal): Promise<TaskResult> {
-    const { admission, hook, blobs, log, onLate, onFetching } = this.#services
-    const waits = [new Awaited(MOMENT_MS, is => onFetching(key, is)), new Awaited(LATE_MS, is => onLate(key, is))]
+    const { admission, hook, blobs, log, onWait } = this.#services
+    const content = new Awaited(wait => onWait(key, wait))
     const pass = admission.prepare()
     this.#passes.set(key, pass)
     const until = AbortSignal.any([signal, pass.givesUp])
@@ -128,7 +126,7 @@ export class TaskRunner {
         const input = await this.#fetchInput(key, task, until)
         const secrets = await this.#secretsOf(task, bundle, until)
         const image = await this.#fetchImage(task, bundle, until)
-        for (const wait of waits) wait.came()
+        content.came()
         pass.leave()
         if ('ok' in image) return givenBack(pass) ?? image
         try {
@@ -148,7 +146,7 @@ export class TaskRunner {
     } catch (error) {
       return withTimes(givenBack(pass) ?? failureOutsideSandbox(error, signal.aborted))
     } finally {
-      for (const wait of waits) wait.came()
+      content.came()
       this.#passes.delete(key)
     }
   }
@@ -375,20 +373,27 @@ const MOMENT_MS = 10
 
 /** What a task waits for before it can run. */
 class Awaited {
-  readonly #onLate: (isLate: boolean) => void
-  readonly #watch: Watchdog
-  #isHere = false
+  readonly #tell: (wait: ContentWait | undefined) => void
+  readonly #watches = [this.#after(MOMENT_MS, 'moment'), this.#after(LATE_MS, 'late')]
+  #isTold = false
 
-  constructor(ms: number, onLate: (isLate: boolean) => void) {
-    this.#onLate = onLate
-    this.#watch = new Watchdog(ms, () => new Error('the content of a task is late'))
-    this.#watch.signal.addEventListener('abort', () => onLate(true), { once: true })
+  constructor(tell: (wait: ContentWait | undefined) => void) {
+    this.#tell = tell
   }
 
   came(): void {
-    if (!this.#isHere && this.#watch.signal.aborted) this.#onLate(false)
-    this.#isHere = true
-    this.#watch.close()
+    for (const watch of this.#watches) watch.close()
+    if (this.#isTold) this.#tell(undefined)
+    this.#isTold = false
+  }
+
+  #after(ms: number, wait: ContentWait): Watchdog {
+    const watch = new Watchdog(ms, () => new Error('the content of a task is late'))
+    watch.signal.addEventListener('abort', () => {
+      this.#isTold = true
+      this.#tell(wait)
+    })
+    return watch
   }
 }
 

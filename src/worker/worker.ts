@@ -19,7 +19,7 @@ import { forgetMissedDraws, noteNeverDecided, noteRenewal, onDraw } from './coor
 import { onLease } from './leases.ts'
 import { onReceipt } from './payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'
-import { noteFetching, noteLateContent, startQueued } from './run-queue.ts'
+import { noteContentWait, startQueued } from './run-queue.ts'
 import type { CoordinatorView, WorkerEvent, WorkerState, WorkerTurn } from './state.ts'
 
 /**
@@ -44,10 +44,8 @@ export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
       return forgetUntakenInput(turn, event.message)
     case 'task-done':
       return onTaskDone(turn, event.key, event.result, event.content)
-    case 'content-late':
-      return noteLateContent(turn, event.key, event.isLate)
-    case 'fetching':
-      return noteFetching(turn, event.key, event.isFetching)
+    case 'content-wait':
+      return noteContentWait(turn, event.key, event.wait)
     case 'unused':
       return turn.forget(event.content)
     case 'offered':

@@ -117,11 +117,8 @@ async function startWorker(dataDir: string): Promise<void> {
     admission,
     unwanted: () => undefined,
     isOwn: peer => peer === coordinator,
-    onLate: (key, isLate) => {
-      post({ kind: 'content-late', key, isLate })
-    },
-    onFetching: (key, isFetching) => {
-      post({ kind: 'fetching', key, isFetching })
+    onWait: (key, wait) => {
+      post({ kind: 'content-wait', key, wait })
     },
     onUnused: content => {
       post({ kind: 'unused', content })

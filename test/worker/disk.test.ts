@@ -83,7 +83,7 @@ describe.each(['wasm', 'docker'])('content for %s whose last byte does not come'
       bench.meet(0, '', host)
       bench.say({ announce: { ...usual, requirements: usual.requirements && { ...usual.requirements, platform } } })
       expect(bench.lease(0, 1n, mib * 1024 ** 2)?.decline).toBeUndefined()
-      bench.turn({ kind: 'content-late', key: `${peer}/${JOB}/0/1`, isLate: true })
+      bench.turn({ kind: 'content-wait', key: `${peer}/${JOB}/0/1`, wait: 'late' })
     }
     bench.now += afterMs
     const seen = { ...NOTHING_SEEN, diskBytes: gib * 1024 ** 3 }

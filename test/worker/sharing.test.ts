@@ -49,7 +49,7 @@ describe('machine time of a worker', () => {
     bench.peer = 'honest'
     bench.meet(0, '', '198.51.100.0/24')
     for (let chunk = 0; chunk < 40; chunk++) bench.lease(chunk, 1n)
-    bench.turn(...taken.map(key => ({ kind: 'content-late', key, isLate: true }) as const))
+    bench.turn(...taken.map(key => ({ kind: 'content-wait', key, wait: 'late' }) as const))
     for (let chunk = 0; chunk < 40; chunk++) {
       expect(running('honest')).toContain(`honest/${JOB}/${chunk}/1`)
       bench.now += 100
@@ -57,7 +57,7 @@ describe('machine time of a worker', () => {
     }
     expect(running('silent').length).toBeLessThanOrEqual(17 * bench.state.config.slots)
     // what came after all counts again
-    bench.turn(...taken.map(key => ({ kind: 'content-late', key, isLate: false }) as const))
+    bench.turn(...taken.map(key => ({ kind: 'content-wait', key, wait: undefined }) as const))
     for (let chunk = 40; chunk < 80; chunk++) bench.lease(chunk, 1n)
     expect(running('honest').length).toBeLessThan(40)
   })
@@ -104,7 +104,7 @@ describe('machine time of a worker', () => {
     for (let chunk = 0; chunk < 20; chunk++) bench.lease(chunk, 1n)
     expect(running('honest')).toEqual([])
     bench.now += 50
-    bench.turn(...taken.map(key => ({ kind: 'fetching', key, isFetching: true }) as const))
+    bench.turn(...taken.map(key => ({ kind: 'content-wait', key, wait: 'moment' }) as const))
     const begun = running('honest').length
     expect(begun).toBeGreaterThanOrEqual(bench.state.config.slots)
     // one on a slow line keeps its places from those who had more
@@ -117,7 +117,7 @@ describe('machine time of a worker', () => {
     const bench = new Bench()
     bench.meet(0, '', HOST)
     bench.lease(0, 1n)
-    bench.turn({ kind: 'content-late', key: `c/${JOB}/0/1`, isLate: true })
+    bench.turn({ kind: 'content-wait', key: `c/${JOB}/0/1`, wait: 'late' })
     bench.peer = 'accomplice'
     bench.meet(0, '', '192.0.2.0/24')
     for (let chunk = 0; chunk < 200; chunk++) {

@@ -8,7 +8,7 @@ import type { Message } from '../../src/protocol/control.ts'
 import { type OpenBlobStore, openBlobStore } from '../../src/storage/blob-store.ts'
 import { ContentLocks } from '../../src/storage/content-locks.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { type LeasedTask, localKey } from '../../src/worker/attempts.ts'
+import { type ContentWait, type LeasedTask, localKey } from '../../src/worker/attempts.ts'
 import { GivenContent } from '../../src/storage/given-content.ts'
 import { Admission } from '../../src/worker/owner/admission.ts'
 import type { TaskResult } from '../../src/worker/state.ts'
@@ -24,10 +24,8 @@ export class TwoStores {
   readonly holds = new ContentLocks()
   readonly given = new GivenContent()
   readonly fetched: string[] = []
-  /** tasks whose content was late, and came after all */
-  readonly late: (readonly [key: string, isLate: boolean])[] = []
-  /** the same after a moment */
-  readonly fetching: boolean[] = []
+  /** what the runner told of tasks that wait for their content */
+  readonly waits: (readonly [key: string, wait: ContentWait | undefined])[] = []
   /** content that the runner let go */
   readonly unused: string[] = []
   /** what the worker told the coordinator */
@@ -89,11 +87,8 @@ export class TwoStores {
       admission: this.admission,
       unwanted: () => undefined,
       isOwn: coordinator => coordinator === this.own,
-      onLate: (key, isLate) => {
-        this.late.push([key, isLate])
-      },
-      onFetching: (_, isFetching) => {
-        this.fetching.push(isFetching)
+      onWait: (key, wait) => {
+        this.waits.push([key, wait])
       },
       onUnused: content => {
         this.unused.push(...content)

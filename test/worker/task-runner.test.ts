@@ -323,15 +323,15 @@ describe('a worker that runs what a stranger asks', () => {
         if (sha256 === attempt.input.sha256) await vi.advanceTimersByTimeAsync(2000)
       }
       stores.app = () => {
-        expect(stores.late).toEqual([
-          [key, true],
-          [key, false]
+        expect(stores.waits).toEqual([
+          [key, 'moment'],
+          [key, 'late'],
+          [key, undefined]
         ])
         return Promise.resolve({})
       }
       expect(await stores.run(attempt)).toMatchObject({ ok: true })
-      expect(stores.late).toHaveLength(2)
-      expect(stores.fetching).toEqual([true, false])
+      expect(stores.waits).toHaveLength(3)
     } finally {
       vi.useRealTimers()
     }
