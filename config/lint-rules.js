@@ -47,6 +47,8 @@ const noClock = {
 }
 
 const OWN_MODULES = ['vi.hoisted(() => vi.resetModules())', 'afterAll(() => void vi.resetModules())']
+const SHARED_CLASSES =
+  'give this mock a factory: an automatic one changes the classes of Node or of a library for all later test files'
 
 /** Test files share the modules that they load. Without a reset, the order of the files decides if a mock holds. */
 const ownModules = {
@@ -55,6 +57,12 @@ const ownModules = {
       if (node.object.name !== 'vi' || node.property.name !== 'mock') return
       if (OWN_MODULES.every(line => context.sourceCode.lines.includes(line))) return
       context.report({ node, message: `a file with a mock needs these lines: ${OWN_MODULES.join('; ')}` })
+    },
+    CallExpression(node) {
+      if (context.sourceCode.getText(node.callee) !== 'vi.mock') return
+      const [name, factory] = node.arguments
+      const isOwn = (name.source ?? name).value.startsWith('.')
+      if (!isOwn && factory?.type !== 'ArrowFunctionExpression') context.report({ node, message: SHARED_CLASSES })
     }
   })
 }

@@ -14,8 +14,14 @@ import { scratch } from './support/tasks.ts'
 
 vi.hoisted(() => vi.resetModules())
 afterAll(() => void vi.resetModules())
-vi.mock('node:fs', { spy: true })
-vi.mock('node:fs/promises', { spy: true })
+vi.mock(import('node:fs'), async original => {
+  const fs = await original()
+  return { ...fs, readFileSync: vi.fn(fs.readFileSync) as typeof fs.readFileSync }
+})
+vi.mock(import('node:fs/promises'), async original => {
+  const fs = await original()
+  return { ...fs, stat: vi.fn(fs.stat) as typeof fs.stat }
+})
 
 const groups = await ControlGroups.open()
 
