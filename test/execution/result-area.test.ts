@@ -1,3 +1,4 @@
+import { createHook } from 'node:async_hooks'
 import { execFileSync, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -91,10 +92,10 @@ for folder in range(15):
     open(f'{folder}/first', 'w').close()
     for name in range(1000): os.link(f'{folder}/first', f'{folder}/{name}')`
     execFileSync('python3', ['-c', app], { cwd: area.path })
-    const before = process.cpuUsage()
-    await areas.release(area)
-    const { user, system } = process.cpuUsage(before)
-    expect((user + system) / 1000).toBeLessThan(200)
+    let calls = 0
+    const counting = createHook({ init: (_, type) => (calls += Number(type.startsWith('FSREQ'))) }).enable()
+    await areas.release(area).finally(() => counting.disable())
+    expect(calls).toBeLessThan(1500)
     expect(readdirSync(join(area.path, '..'))).toEqual([])
   })
 
