@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { Readable } from 'node:stream'
-import { buffer } from 'node:stream/consumers'
+import { buffer, text } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -137,4 +137,41 @@ it('a layer that is longer at its second reading adds no files to the archive, w
   await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow('could not be fetched')
   await vi.waitUntil(() => engine.endedEarly + engine.loads.length, { timeout: 30_000 })
   expect(engine.loads).toHaveLength(0)
+})
+
+describe('the layers that Podman keeps below one that it cannot unpack', () => {
+  it.each([0, 1, 37, 63])('are found in a few tries, and go: %i of 64', async kept => {
+    const layers = await Promise.all(
+      Array.from({ length: 64 }, async (_, i) => await tar([{ name: `${i}`, content: '' }]))
+    )
+    const { image, imagePart } = makeImage(layers)
+    /** how many layers each has, by its name */
+    const made = new Map<string, number>()
+    let [left, loads] = [kept, 0]
+    const api = {
+      listImages: () => Promise.resolve([]),
+      getImage: (name: string) => ({
+        inspect: () => Promise.reject(NOT_FOUND),
+        remove: () => {
+          if (made.get(name) === left) left = Math.max(0, ...[...made.values()].filter(count => count < left))
+          return Promise.resolve(made.delete(name))
+        }
+      }),
+      loadImage: async (stream: Readable) => {
+        loads++
+        const [, name = '', files = ''] = /"RepoTags":\["(.*?)"\],"Layers":\[(.*?)\]/.exec(await text(stream)) ?? []
+        const count = files.split(',').length
+        if (count > left) return Readable.from(['{"error":"a layer is broken"}'])
+        made.set(name, count)
+        return Readable.from([''])
+      }
+    }
+    const dir = scratch()
+    const store = new EngineImageStore({ api, info: { name: 'podman', dataDir: dir } } as unknown as ContainerEngine)
+    const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => {} })
+    onTestFinished(() => images.close())
+    await expect(images.acquire(image, imagePart, new AbortController().signal)).rejects.toThrow(/is broken/)
+    expect([left, made.size]).toEqual([0, 0])
+    expect(loads).toBeLessThanOrEqual(8)
+  })
 })

@@ -197,21 +197,26 @@ export class EngineImageStore implements ImageStore {
 
   /**
    * Where Podman cannot unpack a layer it keeps those below for ever, and no list shows them. They go only with an
-   * image that has them, so one is made of as many as it has.
+   * image that has them, so one is made of as many as it has. Their number is found by halves: a try for each layer
+   * would take Podman minutes.
    */
   async #removeLayers(layers: readonly string[]): Promise<void> {
     const { api, info } = this.#engine
-    const key = randomUUID()
-    for (let count = layers.length - 1; count > 0; count--) {
+    const made: string[] = []
+    for (let [has, lacks] = [0, layers.length]; lacks - has > 1;) {
+      const [key, count] = [randomUUID(), Math.floor((has + lacks) / 2)]
       const { stream } = packFiles(archiveOfKnown(`${REPOSITORY}:${key}`, info.architecture, layers.slice(0, count)))
       try {
         await readReply(await api.loadImage(stream as unknown as NodeJS.ReadableStream, { quiet: true }))
-        await this.remove(key)
-        return
+        made.push(key)
+        has = count
       } catch (error) {
         if (engineIsGone(error)) return
+        lacks = count
       }
     }
+    // only now: a try that fails could leave again what has gone before it. The quota finds one that stays
+    for (const key of made) await this.remove(key).catch(() => undefined)
   }
 
   /** @throws TaskFailure when what is coming would take the last space of the engine's disk */
