@@ -7,6 +7,7 @@ import type { AttemptId, TaskSpec } from '../model/task.ts'
 import { refFromWire } from '../protocol/codec.ts'
 import type { Lease } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
+import { TokenBucket } from '../util/token-bucket.ts'
 import { type Announced, giveBackLease, type LeasedTask, localKey, type StartedAttempt } from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
@@ -235,7 +236,25 @@ function newLeaseProblem(
   const [queued, mostQueued] = [waiting.of(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
   const isCrowded = charged !== peer && queued > 0 && !waiting.hasRoom(charged, 1, FULL_QUEUES * mostQueued)
   if (queued >= mostQueued || isCrowded) return reason('BUSY', `${queued} leases wait here already`)
-  return resultsProblem(turn, whose)
+  return resultsProblem(turn, whose) ?? countUnrun(turn, whose)
+}
+
+/** Of one host. It has two full queues more at once: a job that ends takes all its leases back. */
+const UNRUN = { perSecond: 25, atOnce: 512 } as const
+
+/**
+ * Counts a lease as one that never runs, until it has. To ask for its content and to clear up takes the node itself as
+ * long as thirty messages, which no share of the machine counts: one host could leave it no time for other tasks.
+ * @returns why it is one too many
+ */
+function countUnrun({ state, now }: WorkerTurn, { coordinator, charged }: Whose): Reason | undefined {
+  if (charged === coordinator) return undefined
+  const atOnce = UNRUN.atOnce + 2 * state.config.slots * MAX_QUEUED_PER_SLOT
+  const left = state.unrunLeases.get(charged) ?? new TokenBucket(UNRUN.perSecond, atOnce, now)
+  state.unrunLeases.set(charged, left)
+  return left.tryTake(now)
+    ? undefined
+    : reason('BUSY', 'too many leases of its host were taken back lately, or failed before they ran')
 }
 
 /** Results that a stranger never decides on would keep the disk full, and all others out, for a day. */

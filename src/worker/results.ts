@@ -53,6 +53,8 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   const tookMs = isCharged ? ranMs : endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
   // else tasks that end just before their content is late would keep all slots empty, for next to nothing
   turn.state.queue.charge(task.charged, ranMs + idleMs - tookMs)
+  const hasRun = attempt !== undefined && (result.ok || result.usage.wallMs > 0)
+  if (hasRun) turn.state.unrunLeases.get(task.charged)?.giveBack()
   if (attempt !== undefined) keepResult(turn, key, task, result, content)
   // a task can also fail after a long wait for its content
   giveBackWaiting(turn, task, result.ok ? ranMs : tookMs)

@@ -71,6 +71,8 @@ export interface WorkerState {
   readonly hostLosses: BoundedMap<string, { readonly units: bigint; readonly until: number }>
   /** the same of what they owe for results that they count in sums */
   readonly newcomersSums: WorkerState['hostLosses']
+  /** how many more leases the strangers of a host may give that never run, see `countUnrun` */
+  readonly unrunLeases: BoundedMap<string, TokenBucket>
   /** divides the machine's time among coordinators */
   readonly queue: FairQueue
   /** messages that may wait for the next frame to a coordinator */
@@ -177,6 +179,7 @@ export function freshWorker(signer: Signer, config: WorkerConfig, offered: Offer
     auctions: new BoundedMap(MOST_AUCTIONS),
     hostLosses: new BoundedMap(MOST_HOSTS),
     newcomersSums: new BoundedMap(MOST_HOSTS),
+    unrunLeases: new BoundedMap(MOST_HOSTS),
     queue: new FairQueue(),
     delayed: new DelayedMessages(),
     ends: [],

@@ -113,6 +113,36 @@ describe('machine time of a worker', () => {
     expect(running('honest')).toEqual([])
   })
 
+  it.each(['are taken back', 'fail before they run'])('is not spent on any number of leases that %s', how => {
+    const bench = new Bench()
+    const takenOf = (count: number, first: number): number =>
+      Array.from({ length: count }, (_, i) => first + i).filter(chunk => {
+        if (bench.lease(chunk, 1n)?.decline !== undefined) return false
+        if (how === 'are taken back') bench.say({ recall: { attempt: { jobId: JOB, chunk, epoch: 1 } } })
+        const key = `${bench.peer}/${JOB}/${chunk}/1`
+        bench.turn({ kind: 'task-done', key, result: failure('transport'), content: [] })
+        return true
+      }).length
+    bench.meet(0, '', HOST)
+    expect(takenOf(2000, 0)).toBe(1536)
+    bench.peer = 'other key'
+    bench.meet(0, '', HOST)
+    bench.now += 1000
+    expect(takenOf(100, 0)).toBe(25)
+    bench.peer = 'honest'
+    bench.meet(0, '', '198.51.100.0/24')
+    expect(takenOf(100, 0)).toBe(100)
+  })
+
+  it('is spent on any number of leases that run', () => {
+    const bench = new Bench()
+    bench.meet(0, '', HOST)
+    for (let chunk = 0; chunk < 2000; chunk++) {
+      expect(bench.lease(chunk, 1n)?.decline).toBeUndefined()
+      bench.finish(chunk)
+    }
+  })
+
   it('is not saved up by a lease whose content is late, while another host has its own charged and recalls them', () => {
     const bench = new Bench()
     bench.meet(0, '', HOST)
