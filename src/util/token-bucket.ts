@@ -34,6 +34,11 @@ export class TokenBucket {
     return true
   }
 
+  /** Whether more had been taken than there was when it was last used. */
+  get wasInDebt(): boolean {
+    return this.#tokens < 0
+  }
+
   giveBack(): void {
     this.#tokens++
     this.#around?.giveBack()

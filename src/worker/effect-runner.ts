@@ -178,7 +178,7 @@ export class WorkerEffectRunner {
 }
 
 interface LeaseInboxInit {
-  readonly state: Pick<WorkerState, 'coordinators'>
+  readonly state: Pick<WorkerState, 'coordinators' | 'unrunLeases'>
   readonly blobs: BlobStore
   readonly locks: ContentLocks
   readonly given: GivenContent
@@ -202,13 +202,19 @@ export class LeaseInbox {
 
   receive({ peer, messages }: ReceivedFrame): void {
     const { state, post } = this.#init
+    const view = state.coordinators.get(peer)
+    const isInDebt = state.unrunLeases.get(view?.network ?? peer)?.wasInDebt === true
     for (const message of messages) {
       const { attempt, input } = message.lease ?? {}
-      const isExpected = state.coordinators.get(peer)?.bids.has(attempt?.jobId ?? '') === true
-      // what is not stored is fetched, should the lease be taken
-      if (input !== undefined && input.inline.length > 0 && isExpected && this.#storing < MOST_STORING)
-        void this.#store(peer, message, input)
-      else post({ kind: 'message', peer, message })
+      if (input !== undefined && input.inline.length > 0) {
+        if (view?.bids.has(attempt?.jobId ?? '') === true && !isInDebt && this.#storing < MOST_STORING) {
+          void this.#store(peer, message, input)
+          continue
+        }
+        // what is not stored is fetched, should the lease be taken, and need not be deleted otherwise
+        input.inline = new Uint8Array()
+      }
+      post({ kind: 'message', peer, message })
     }
   }
 

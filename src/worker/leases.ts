@@ -236,7 +236,7 @@ function newLeaseProblem(
   const [queued, mostQueued] = [waiting.of(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
   const isCrowded = charged !== peer && queued > 0 && !waiting.hasRoom(charged, 1, FULL_QUEUES * mostQueued)
   if (queued >= mostQueued || isCrowded) return reason('BUSY', `${queued} leases wait here already`)
-  return resultsProblem(turn, whose) ?? countUnrun(turn, whose)
+  return resultsProblem(turn, whose) ?? countUnrun(turn, peer)
 }
 
 /** Of one host. It has two full queues more at once: a job that ends takes all its leases back. */
@@ -247,14 +247,20 @@ const UNRUN = { perSecond: 25, atOnce: 512 } as const
  * long as thirty messages, which no share of the machine counts: one host could leave it no time for other tasks.
  * @returns why it is one too many
  */
-function countUnrun({ state, now }: WorkerTurn, { coordinator, charged }: Whose): Reason | undefined {
+function countUnrun(turn: WorkerTurn, coordinator: string): Reason | undefined {
+  return unrunLeft(turn, coordinator)?.tryTake(turn.now) === false
+    ? reason('BUSY', 'too many leases of its host were taken back or declined lately, or failed before they ran')
+    : undefined
+}
+
+/** How many more leases the host of a coordinator may give that never run; undefined: any number. */
+export function unrunLeft({ state, now }: WorkerTurn, coordinator: string): TokenBucket | undefined {
+  const charged = chargedFor(state, coordinator)
   if (charged === coordinator) return undefined
   const atOnce = UNRUN.atOnce + 2 * state.config.slots * MAX_QUEUED_PER_SLOT
   const left = state.unrunLeases.get(charged) ?? new TokenBucket(UNRUN.perSecond, atOnce, now)
   state.unrunLeases.set(charged, left)
-  return left.tryTake(now)
-    ? undefined
-    : reason('BUSY', 'too many leases of its host were taken back lately, or failed before they ran')
+  return left
 }
 
 /** Results that a stranger never decides on would keep the disk full, and all others out, for a day. */

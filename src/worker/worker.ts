@@ -16,7 +16,7 @@ import {
 } from './coordinator-session.ts'
 import { countLoss } from './credit.ts'
 import { forgetMissedDraws, noteNeverDecided, noteRenewal, onDraw } from './coordinator-fairness.ts'
-import { onLease } from './leases.ts'
+import { onLease, unrunLeft } from './leases.ts'
 import { onReceipt } from './payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'
 import { noteContentWait, startQueued } from './run-queue.ts'
@@ -41,7 +41,7 @@ export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
       return
     case 'message':
       onMessage(turn, event.peer, event.message)
-      return forgetUntakenInput(turn, event.message)
+      return forgetUntakenInput(turn, event.peer, event.message)
     case 'task-done':
       return onTaskDone(turn, event.key, event.result, event.content)
     case 'content-wait':
@@ -129,10 +129,13 @@ function onMessage(turn: WorkerTurn, peer: string, message: Message): void {
 }
 
 /** The input that came inside a lease is here already, and stays only if that was taken. */
-function forgetUntakenInput(turn: WorkerTurn, { lease }: Message): void {
+function forgetUntakenInput(turn: WorkerTurn, peer: string, { lease }: Message): void {
   if (lease?.input === undefined || lease.input.inline.length === 0) return
   const sha256 = hex(lease.input.sha256)
-  if (!turn.state.attempts.need(sha256, lease.input.size)) turn.forget([sha256])
+  if (turn.state.attempts.need(sha256, lease.input.size)) return
+  turn.forget([sha256])
+  // to store and delete it takes as long as a lease that never runs
+  unrunLeft(turn, peer)?.take(1, turn.now)
 }
 
 function onWorkMessage(turn: WorkerTurn, view: CoordinatorView, message: Message): void {

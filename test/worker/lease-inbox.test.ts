@@ -1,9 +1,12 @@
+import { createHash } from 'node:crypto'
 import { expect, it, vi } from 'vitest'
 import type { Message } from '../../src/protocol/control.ts'
 import { ContentLocks } from '../../src/storage/content-locks.ts'
 import { GivenContent } from '../../src/storage/given-content.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { LeaseInbox } from '../../src/worker/effect-runner.ts'
+import { WorkerTurn } from '../../src/worker/state.ts'
+import { handleWorkerEvent } from '../../src/worker/worker.ts'
 import { memoryBlobs } from '../network/support/memory-blobs.ts'
 import { Bench, JOB } from './bench.ts'
 
@@ -27,4 +30,39 @@ it('a coordinator cannot fill the log of a worker with leases that carry false c
   }
   expect(lines).toBeGreaterThan(0)
   expect(lines).toBeLessThan(1500)
+})
+
+it('a host cannot have a worker store and delete the inputs of any number of leases that it declines', async () => {
+  const bench = new Bench()
+  bench.meet(0, '', '8.8.8.8')
+  const blobs = memoryBlobs()
+  const put = vi.spyOn(blobs, 'put')
+  let [posted, deleted] = [0, 0]
+  const inbox = new LeaseInbox({
+    state: bench.state,
+    blobs,
+    locks: new ContentLocks(),
+    given: new GivenContent(),
+    log: createLogger('silent'),
+    post: event => {
+      const turn = new WorkerTurn(bench.state, bench.now)
+      handleWorkerEvent(turn, event)
+      deleted += turn.forgotten.size
+      posted++
+    }
+  })
+  const inline = Uint8Array.of(1)
+  const input = { sha256: Uint8Array.from(createHash('sha256').update(inline).digest()), size: 1, inline }
+  const unpaid = (): Message =>
+    ({ lease: { attempt: { jobId: JOB, chunk: 0, epoch: 1 }, spec: input, input: { ...input }, price: 0n } }) as Message
+  for (let frames = 1; frames <= 4; frames++) {
+    inbox.receive({ peer: 'c', messages: Array.from({ length: 1000 }, unpaid) })
+    await vi.waitFor(() => expect(posted).toBe(frames * 1000), { timeout: 15_000 })
+  }
+  expect([put.mock.calls.length, deleted]).toEqual([2000, 2000])
+  // a lease that is taken later ends that
+  bench.now += 60_000
+  expect(bench.lease(1, 1n)?.decline).toBeUndefined()
+  inbox.receive({ peer: 'c', messages: [unpaid()] })
+  await vi.waitFor(() => expect(put).toHaveBeenCalledTimes(2001))
 })
