@@ -161,6 +161,16 @@ export function holdersOf(chunk: Attempted, value: string): readonly RevealedAtt
   return revealedAttempts(chunk).filter(({ result }) => result.value === value)
 }
 
+/** Those of them that are no checks. All checks of a chunk were drawn after these values were shown. */
+export function firstResults(chunk: Attempted): readonly RevealedAttempt[] {
+  return revealedAttempts(chunk).filter(({ isCheck }) => isCheck !== true)
+}
+
+/** The checks that a chunk has count as other runs from now on. */
+export function forgetChecks(chunk: Attempted): void {
+  for (const attempt of openAttempts(chunk)) delete attempt.isCheck
+}
+
 /** Attempts whose result was shown, and whose files did not come. */
 export function undelivered(chunk: Attempted): EndedAttempt[] {
   return attemptsIn(chunk, 'EXPIRED').filter(

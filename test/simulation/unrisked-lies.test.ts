@@ -37,6 +37,11 @@ function epochOf(event: CoordinatorEvent): number {
   return (event.kind === 'message' ? event.message.commit?.attempt?.epoch : undefined) ?? 0
 }
 
+function ban(net: SimulatedNetwork, worker: string): void {
+  const incident = { at: net.now, worker, jobId: ID, chunk: 1, epoch: 1, reason: reason('BAD_REVEAL', '') }
+  for (let i = 0; i < 2; i++) strike(new Turn(net.coordinator, net.now), incident)
+}
+
 function addHonest(net: SimulatedNetwork): void {
   for (let i = 0; i < 14; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `w${i}` })
   proveAll(net)
@@ -116,10 +121,47 @@ it('checks do not count as those of proven hosts once the newcomer that they wer
   addHonest(net)
   confirm()
   net.quiet(50)
-  const incident = { at: net.now, worker: 'new', jobId: ID, chunk: 1, epoch: 1, reason: reason('BAD_REVEAL', '') }
-  for (let i = 0; i < 2; i++) strike(new Turn(net.coordinator, net.now), incident)
+  ban(net, 'new')
   confirmAgain()
   net.run(600_000)
   expect(chunk().state).toBe('DECIDED')
   expect(net.wrong(ID)).toEqual([])
+})
+
+it('runs that were to check one result do not check another that is shown later', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch > 1
+  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...LIAR, network: name, slots: 16, lies })
+  proveAll(net)
+  net.quiet(300)
+  const lie = holdBack(net, event => epochOf(event) > 1)
+  const chunk = jobOfOneChunk(net)
+  net.run(120_000, () => openAttempts(chunk()).length === 3)
+  const [first, second] = chunk().attempts
+  // it stands for a copy, which no lot has chosen
+  delete second?.isCheck
+  addHonest(net)
+  lie()
+  net.run(1000, () => chunk().attempts.filter(({ state }) => state === 'REVEALED').length === 3)
+  ban(net, first?.worker ?? '')
+  net.run(600_000)
+  expect(chunk().state).toBe('DECIDED')
+  expect(net.wrong(ID)).toEqual([])
+})
+
+it('lies that are taken back do not undo the checks of a right result', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch > 2 && epoch % 2 === 0
+  for (let i = 0; i < 20; i++) net.addWorker(`w${i}`, { taskMs: 100, slots: 1, network: `w${i}`, lies })
+  net.quiet(300)
+  const handle = net.onCoordinator.bind(net)
+  net.onCoordinator = event => {
+    handle(event)
+    if (event.kind === 'message' && lies(event.message.reveal?.attempt ?? { epoch: 0 })) ban(net, event.peer)
+  }
+  const chunk = jobOfOneChunk(net)
+  net.run(600_000)
+  expect(chunk().state).toBe('DECIDED')
+  // two first runs, and three checks with a lie each
+  expect(chunk().epoch).toBeLessThanOrEqual(8)
 })

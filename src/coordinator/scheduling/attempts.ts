@@ -4,7 +4,17 @@ import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
 import { type Evidence, evidenceToWire } from '../../verification/evidence.ts'
 import { withNodeFailure } from '../../verification/worker-reputation.ts'
-import { type Attempt, attemptsIn, become, type EndedAttempt, holdersOf, isOfHost, openAttempts } from '../attempt.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  become,
+  type EndedAttempt,
+  firstResults,
+  forgetChecks,
+  holdersOf,
+  isOfHost,
+  openAttempts
+} from '../attempt.ts'
 import { appPlace } from '../job-app.ts'
 import { type Chunk, type Found, idOf, type Job, newChunk, noteFailure } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
@@ -53,9 +63,9 @@ export function endAttempt(
   // its files would stay on the disk for as long as its worker sends a byte now and then
   if (value !== undefined && holdersOf(chunk, value).length === 0)
     turn.effect({ kind: 'stop-fetch', jobId: id.jobId, chunk: id.chunk, value })
-  // liars could have checks drawn for a result that they can take back, and lie where these fell on accomplices
-  if (value !== undefined && holdersOf(chunk, value).every(({ isCheck }) => isCheck === true))
-    for (const other of openAttempts(chunk)) delete other.isCheck
+  // liars could have checks drawn for a result that they can take back, and lie where these fell on accomplices.
+  // Not while another is left: they would undo the checks of a right one again and again
+  if (value !== undefined && firstResults(chunk).length === 0) forgetChecks(chunk)
   if (attempt.holdId !== '') {
     turn.book({
       key: `void:${attemptKey(id)}`,

@@ -9,6 +9,8 @@ import { attestationIsValid, opensCommitment } from '../../verification/commitme
 import {
   attemptsIn,
   type CommittedAttempt,
+  firstResults,
+  forgetChecks,
   hostOf,
   mayShowAtOnce,
   revealAttempt,
@@ -47,6 +49,8 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
   if (reveal.usage !== undefined) attempt.usage = reveal.usage
   // liars can find out whether a lot has fallen on an accomplice, and would show a lie only then
   if (revealedAttempts(chunk).length === 0) job.secondWorkers.delete(chunk.index)
+  // or have checks drawn for another result, which they take back later
+  if (attempt.isCheck !== true && !firstResults(chunk).some(({ result }) => result.value === value)) forgetChecks(chunk)
   revealAttempt(attempt, idOf(found), { value, files, attestation: hex(reveal.attestation) })
   drawTrustedResult(turn, found)
   turn.saveChunk(job, chunk)
