@@ -165,3 +165,21 @@ it('lies that are taken back do not undo the checks of a right result', () => {
   // two first runs, and three checks with a lie each
   expect(chunk().epoch).toBeLessThanOrEqual(8)
 })
+
+it('keys that give the right result and then have themselves caught do not fail its chunk', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (let i = 0; i < 120; i++) net.addWorker(`w${i}`, { taskMs: 20, slots: 1, network: `w${i}` })
+  net.quiet(300)
+  const chunk = jobOfOneChunk(net)
+  const handle = net.onCoordinator.bind(net)
+  let agreed = 0
+  net.onCoordinator = event => {
+    handle(event)
+    // the last time when the chunk has had the most runs that it may
+    if (chunk().state !== 'VERIFIED' || agreed >= 35) return
+    agreed = openAttempts(chunk()).length
+    ban(net, openAttempts(chunk()).at(-1)?.worker ?? '')
+  }
+  net.run(600_000)
+  expect(chunk().state).toBe('DECIDED')
+})

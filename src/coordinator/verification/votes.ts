@@ -46,7 +46,8 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   const byLot = hasManyTries(job, voters) ? checksByLot(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first) : 0
   const needed = Math.max(checksOfNewcomers(job, hosts.size), byLot)
   const isChecked = checks >= needed || (voters.length >= NEWCOMERS && areFewLeft(state, job, chunk, value, now))
-  if (isChecked && outvotes(state, job, chunk, value, now)) return true
+  // a run too many would fail the chunk, and each key that has itself caught undoes the checks so far
+  if ((isChecked || voters.length >= MOST_CONTESTED) && outvotes(state, job, chunk, value, now)) return true
   // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
