@@ -14,12 +14,13 @@ const MIB = 1024 ** 2
 /** Why this machine does not run such a job at any price. */
 export function obstacleTo(state: WorkerState, peer: string, announce: Announce, now: number): Reason | undefined {
   const needs = needsOf(announce)
+  const ofMember = announce.member !== undefined
   return (
     whyNoNewWork(state) ??
     appDenied(state, announce.appName) ??
-    // strangers do not learn which programs there are either
-    (needs.programs.length + needs.pythonModules.length > 0 ? programsRefused(state, peer) : undefined) ??
-    ownersOnly(state, peer, needs.platform, announce.member !== undefined) ??
+    // strangers and members do not learn which programs there are either
+    (needs.programs.length + needs.pythonModules.length > 0 ? programsRefused(state, peer, ofMember) : undefined) ??
+    ownersOnly(state, peer, needs.platform, ofMember) ??
     mismatches(needs, {
       ...lentMachine(state, peer),
       // what is lent to the owner's coordinator is for the owner's apps, and not for those of its other users
@@ -37,7 +38,7 @@ export function needsOf({ requirements }: Announce): RequirementsView {
 
 /** Programs of this machine are for apps of its owner alone, and so are containers that could harm it. */
 function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember = false): Reason | undefined {
-  if (platform === 'host') return programsRefused(state, peer)
+  if (platform === 'host') return programsRefused(state, peer, ofMember)
   const { exposure, isPrivate } = state.offered
   if (platform !== 'docker' || exposure === undefined) return undefined
   if (!ofMember && (isPrivate === true || isOwn(state, peer))) return undefined
@@ -47,7 +48,8 @@ function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember
   )
 }
 
-function programsRefused(state: WorkerState, peer: string): Reason | undefined {
+function programsRefused(state: WorkerState, peer: string, ofMember: boolean): Reason | undefined {
+  if (ofMember) return reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for jobs of its owner')
   return isOwn(state, peer)
     ? undefined
     : reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for a coordinator of its owner')
