@@ -90,6 +90,15 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
     await page.getByRole('option', { name: /fast/ }).click()
     expect(await saved()).toMatchObject({ templateId: 'fast', config: { trust: 'verified' } })
   })
+
+  it('keeps a budget that was typed when a template is chosen', async () => {
+    await go('/new')
+    await page.getByText('Name and limits').click()
+    await page.getByLabel('Most it may cost').fill('0.5')
+    await page.getByLabel('App or template').first().click()
+    await page.getByRole('option', { name: /fast/ }).click()
+    expect(await saved()).toMatchObject({ templateId: 'fast', config: { budget: '0.5' } })
+  })
 })
 
 describe.skipIf(!hasBrowser)("a stranger's folder that is dropped on the page", () => {

@@ -105,15 +105,18 @@ function Form({ apps, engines, templates, first }: FormProps) {
     else {
       const { app: tag, partitioner, assembler, params, config = {}, dataSource } = template
       // its field is folded away, so nobody would see that the data now goes to strangers
-      const { trust } = draft.config
+      const { trust, budget } = draft.config
       const isKept = strictnessOf(trust) > strictnessOf(config['trust'])
+      // a member's template has no budget, and the usual one may be far more
+      const isTyped =
+        budget !== undefined && budget !== templates.find(({ id }) => id === draft.template)?.config?.['budget']
       change({
         template: template.id,
         app: tag,
         partitioner,
         assembler,
         params: { ...EMPTY.params, ...params },
-        config: isKept ? { ...config, trust } : config,
+        config: { ...config, ...(isKept ? { trust } : {}), ...(isTyped ? { budget } : {}) },
         ...whereIs(dataSource)
       })
     }
