@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { type BlockFolder, blockHash } from '../../blocks/block-folder.ts'
 import type { Manifest } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { comparePaths } from '../../model/paths.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
@@ -75,11 +76,21 @@ export function chunkBytes({ files }: CommandChunk): number {
 /**
  * The bytes of the chunk's files, one after the other. Not even own machines get one by a link of another user: the
  * result comes to a folder that they may read.
+ * @throws NS_E_INPUT_UNREADABLE for a file that has become shorter, as its command would get bytes of the next ones
  */
 export async function* readChunk({ files }: CommandChunk): AsyncGenerator<Uint8Array> {
-  for (const { hostPath, size } of files) {
+  for (const [i, { hostPath, size }] of files.entries()) {
+    if (size === 0) continue
+    let read = 0
     // a file may grow meanwhile, and the commands know where each begins
-    if (size > 0) yield* fileBytes(hostPath, { end: size - 1, highWaterMark: 256 * 1024 })
+    for await (const part of fileBytes(hostPath, { end: size - 1, highWaterMark: 256 * 1024 })) {
+      read += part.length
+      yield part
+    }
+    if (read < size && i < files.length - 1)
+      throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${hostPath} had ${size} bytes, and has only ${read} now`, {
+        remedy: 'leave the input as it is until it is sent; --resume goes on'
+      })
   }
 }
 

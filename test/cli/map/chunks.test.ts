@@ -124,6 +124,15 @@ describe('the runner of commands', () => {
     await expect(runCommands(await commandsOn(['a.txt'], ['cat', '{}']), { env })).rejects.toMatchObject({ code: 1 })
   })
 
+  it('gives no command bytes of the next file when its own has become shorter', async () => {
+    await own('inbox/a.txt', 'theirs')
+    await own('private/b.txt', 'secret')
+    const commands = await commandsOn(['*/*.txt'], ['cat', '{}'])
+    await own('inbox/a.txt', 'a')
+    await expect(runCommands(commands)).rejects.toThrow('inbox/a.txt had 6 bytes, and has only 1 now')
+    expect((await runCommands(commands, { size: 1 })).printed).toEqual(['a', 'secret'])
+  })
+
   it('gives each command its file, and takes what the commands leave', async () => {
     for (const name of ['in/a b.txt', "in/it's.txt", 'in/ü🌙.txt', '-n.txt']) await own(name, `content of ${name}`)
     const commands = await commandsOn(['in/*', '-n.txt'], ['cp', '{}', '{/.}.copy'])
