@@ -60,6 +60,16 @@ it('nor a key by a hard link, which tar makes too; other files may have several 
   await expect(toAddress).rejects.toThrow('by a hard link')
 })
 
+it('nor the key in the folder of an app, to which its next version has given a second name', async () => {
+  const manifest = { name: 'kit', version: '1.0', type: 'app', entrypoint: 'main.py', platform: 'python-wasm' }
+  const input = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'app/.env': 'key' })
+  await link(join(input, 'app/.env'), join(input, 'app/model'))
+  const send = async (isElsewhere: boolean) =>
+    await sentBlock({ isElsewhere } as ApiClient, await readBlock(input), { trust: 'private', withHidden: false })
+  await expect(send(true)).rejects.toThrow('app/.env by a hard link')
+  expect((await send(false)).sent.block.files).toHaveLength(3)
+})
+
 it('nor those of a folder that has nothing else, unless they are asked for', async () => {
   const dir = await folder({ '.git/config': 'token', '.data': 'a' })
   const send = async (input: string, { isElsewhere = true, withHidden = false } = {}) => {

@@ -91,14 +91,16 @@ export async function sentBlock(
   // workers get no engine, but a coordinator of others does
   for (const named of [folder.dir, ...parts.map(part => join(folder.dir, part))])
     await checkNoLink(client, named, folder.block.manifest.type === 'app' ? trust : 'local')
-  // also on own machines: its code can put the file into a result that goes to its maker
-  const paths = [...parts, ...folder.block.files.map(({ path }) => join('app', path))]
-  await checkHardLinks(paths.map(path => join(folder.dir, path)))
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
   for (const file of folder.block.files)
     (!withHidden && (await isHiddenInBlock(folder, file)) ? leftOut : files).push(file)
-  if (leftOut.length === 0 || !(await goesToOthers(client, trust))) return { sent: folder, leftOut: [] }
+  const isWhole = leftOut.length === 0 || !(await goesToOthers(client, trust))
+  // only those that go, or a key that stays would count as meant under its second name
+  const paths = [...parts, ...(isWhole ? folder.block.files : files).map(({ path }) => join('app', path))]
+  // also on own machines: its code can put the file into a result that goes to its maker
+  await checkHardLinks(paths.map(path => join(folder.dir, path)))
+  if (isWhole) return { sent: folder, leftOut: [] }
   // loaded here, as commands that send no block need this file too
   const { blockHash } = await import('../../blocks/block-folder.ts')
   const block = { ...folder.block, files }
