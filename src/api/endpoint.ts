@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { readFile, rm, stat } from 'node:fs/promises'
+import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isAlive, processMark } from '../execution/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -52,19 +52,21 @@ const OF_NODE = /^http:\/\/127\.0\.0\.1:\d+$/
 export async function readEndpoint(dataDir: string): Promise<Endpoint | undefined> {
   const endpoint = await endpointIn(dataDir)
   if (endpoint === undefined) return undefined
-  if (OF_NODE.test(endpoint.url) && (endpoint.pid !== undefined || !(await isLogin(dataDir)))) return endpoint
+  if (OF_NODE.test(endpoint.url) && !(await isLogin(endpoint))) return endpoint
   // the folder may have come with an archive, and its server would be trusted as a machine of this user
   throw new NightshiftError('NS_E_DATA_CORRUPT', `${endpointFile(dataDir)} names no node of this machine`, {
     remedy: '--data is for the folder of a node of yours; "nightshift login ADDRESS" uses another machine'
   })
 }
 
-/** By a link. Through a tunnel a login has the address of this machine too. */
-async function isLogin(dataDir: string): Promise<boolean> {
-  const [named, login] = await Promise.all(
-    [dataDir, configFolder()].map(async dir => await stat(endpointFile(dir), { bigint: true }).catch(() => undefined))
-  )
-  return login !== undefined && named?.ino === login.ino && named.dev === login.dev
+/**
+ * Through a tunnel a coordinator of others has an address of this machine too. They can write a file that names it, but
+ * do not know the id of this machine's start, without which `hasStopped` would believe any `pid`.
+ */
+async function isLogin({ url, pid = 0, boot }: Endpoint): Promise<boolean> {
+  if (pid > 0 && (boot !== undefined || bootOfMachine() === undefined)) return false
+  const login = await readLogin().catch(() => undefined)
+  return login !== undefined && new URL(url).port === new URL(login.url).port
 }
 
 /** The same for the coordinator that this user has logged in to. */

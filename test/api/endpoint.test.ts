@@ -47,6 +47,19 @@ it('nor does a link there to a login through a tunnel', async () => {
   await expect(findCoordinator(`${dir}/data`)).rejects.toThrow('names no node of this machine')
 })
 
+it.runIf(process.platform === 'linux')('nor a file that names the end of that tunnel, which a node may', async () => {
+  const login = { url: 'http://127.0.0.1:1', token: 'token' }
+  onTestFinished(() => void vi.unstubAllEnvs())
+  vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': login }))
+  for (const more of [{}, { url: 'http://127.0.0.1:01' }, { pid: 0 }, { pid: process.pid }, { boot: 'any' }]) {
+    const dir = await folder({ 'api.json': { ...login, ...more } })
+    await expect(findCoordinator(dir)).rejects.toThrow('names no node of this machine')
+  }
+  const own = await folder()
+  await writeEndpoint(own, login)
+  expect((await findCoordinator(own)).isElsewhere).toBe(false)
+})
+
 it('a coordinator that was killed does not hide another that runs', async () => {
   const node = (port: number, pid: number): object => ({ url: `http://127.0.0.1:${port}`, token: 'token', pid })
   const dir = await folder({

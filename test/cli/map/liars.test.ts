@@ -5,6 +5,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { writeEndpoint } from '../../../src/api/endpoint.ts'
 import { unfinishedName } from '../../../src/cli/job/result-folder.ts'
 import { runCommand } from '../../../src/cli/program.ts'
 import type { ChunkResult } from '../../../src/model/block.ts'
@@ -88,7 +89,8 @@ it.each([
 ])('%s of the files that programs obey', async (_, hasFriends, options, placed) => {
   trustsOthers = hasFriends
   const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
-  const here = await folder({ 'api.json': { url, token: 'token' } })
+  const here = await folder()
+  await writeEndpoint(here, { url, token: 'token' })
   results = [result(0, { '.profile': 'code', 'json.py': 'code' })]
   hear('stderr', () => undefined)
   expect(await runCommand(['node', 'nightshift', 'map', '--data', here, ...options, '--', 'pack', ':::', 'a'])).toBe(0)
@@ -98,7 +100,8 @@ it.each([
 it("a stranger's image brings what the command names to its place, and replaces no script of the user", async () => {
   trustsOthers = false
   const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
-  const here = await folder({ 'api.json': { url, token: 'token' } })
+  const here = await folder()
+  await writeEndpoint(here, { url, token: 'token' })
   await writeFile('sim.py', 'mine')
   results = [result(0, { 'a.csv': 'data', 'sim.py': 'code' })]
   hear('stderr', () => undefined)
