@@ -22,6 +22,8 @@ export interface BlockFolder {
   readonly credentials?: { readonly username: string; readonly token: string }
   /** template.json, when the block has one */
   readonly template?: Template
+  /** where the files of the block are, by their paths, which the disk may spell in another way */
+  readonly hostPaths?: ReadonlyMap<string, string>
   readonly open: (file: FileRef) => AsyncIterable<Uint8Array>
 }
 
@@ -52,6 +54,8 @@ export async function readBlock(named: string, kind?: BlockKind): Promise<BlockF
   const paramsSchema = await readSchema(dir)
   const template = await readBlockTemplate(dir)
   const hostPaths = new Map(listing.map(file => [file.path, file.hostPath]))
+  // checks would look at one, and the block would have the hash of the other too
+  if (hostPaths.size < listing.length) throw invalid(app, 'two files have the same name, in different spellings')
   return {
     block: {
       manifest,
@@ -62,6 +66,7 @@ export async function readBlock(named: string, kind?: BlockKind): Promise<BlockF
     dir,
     ...(credentials === undefined ? {} : { credentials }),
     ...(template === undefined ? {} : { template }),
+    hostPaths,
     open: ({ path, size }) => fileBytes(hostPaths.get(path) ?? join(app, path), { end: size })
   }
 }

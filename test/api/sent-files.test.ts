@@ -70,6 +70,21 @@ it('nor the key in the folder of an app, to which its next version has given a s
   expect((await send(false)).sent.block.files).toHaveLength(3)
 })
 
+it.runIf(process.platform === 'linux')('nor by a link whose name the app has in another spelling', async () => {
+  const manifest = { name: 'kit', version: '1.0', type: 'app', entrypoint: 'main.py', platform: 'python-wasm' }
+  const input = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'app/.env': 'key', '.ssh/id': 'key' })
+  const apart = join(input, 'app/cafe\u0301')
+  const send = async () =>
+    await sentBlock({ isElsewhere: true } as ApiClient, await readBlock(input), { trust: 'open', withHidden: false })
+  await symlink('.env', apart)
+  expect((await send()).sent.block.files.map(({ path }) => path)).toEqual(['main.py'])
+  await rm(apart)
+  await link(join(input, '.ssh/id'), apart)
+  await expect(send()).rejects.toThrow('.ssh/id by a hard link')
+  await symlink('main.py', apart.normalize('NFC'))
+  await expect(send()).rejects.toThrow('the same name, in different spellings')
+})
+
 it('nor those of a folder that has nothing else, unless they are asked for', async () => {
   const dir = await folder({ '.git/config': 'token', '.data': 'a' })
   const send = async (input: string, { isElsewhere = true, withHidden = false } = {}) => {

@@ -97,9 +97,9 @@ export async function sentBlock(
     (!withHidden && (await isHiddenInBlock(folder, file)) ? leftOut : files).push(file)
   const isWhole = leftOut.length === 0 || !(await goesToOthers(client, trust))
   // only those that go, or a key that stays would count as meant under its second name
-  const paths = [...parts, ...(isWhole ? folder.block.files : files).map(({ path }) => join('app', path))]
+  const paths = (isWhole ? folder.block.files : files).map(file => hostPathIn(folder, file))
   // also on own machines: its code can put the file into a result that goes to its maker
-  await checkHardLinks(paths.map(path => join(folder.dir, path)))
+  await checkHardLinks([...parts.map(part => join(folder.dir, part)), ...paths])
   if (isWhole) return { sent: folder, leftOut: [] }
   // loaded here, as commands that send no block need this file too
   const { blockHash } = await import('../../blocks/block-folder.ts')
@@ -108,12 +108,13 @@ export async function sentBlock(
 }
 
 /** By its name, or by that of the file to which a link leads. */
-export async function isHiddenInBlock({ dir }: BlockFolder, { path }: FileRef): Promise<boolean> {
-  if (isHiddenInApp(path)) return true
-  const app = await realpath(join(dir, 'app'))
-  // the disk may spell its name in another way
-  const place = await realpath(join(app, path)).catch(() => join(app, path))
-  return isHiddenInApp(relative(app, place))
+export async function isHiddenInBlock(folder: BlockFolder, file: FileRef): Promise<boolean> {
+  if (isHiddenInApp(file.path)) return true
+  return isHiddenInApp(relative(await realpath(join(folder.dir, 'app')), await realpath(hostPathIn(folder, file))))
+}
+
+function hostPathIn({ dir, hostPaths }: BlockFolder, { path }: FileRef): string {
+  return hostPaths?.get(path) ?? join(dir, 'app', path)
 }
 
 /** Whether machines of others may get what a job of this trust is sent. */
