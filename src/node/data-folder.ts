@@ -6,6 +6,7 @@ import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
 import { openBlobStore } from '../storage/blob-store.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
+import { checkHardLinks } from '../util/files/hard-links.ts'
 import { isFreeForAll, ownText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder, checkOwnFolder, privateFolder } from '../util/files/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
@@ -52,7 +53,11 @@ async function checkLinks(dir: string, dataDir: string): Promise<void> {
     // as a node does: the closed data folder does not hide what is written there
     process.umask(0o077)
   }
-  for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
+  const entries = await readdir(dir, { withFileTypes: true }).catch(() => [])
+  // no others are written to, and a further one with the name of a key would have it pass for a backup
+  const files = entries.flatMap(entry => (entry.isFile() && OF_STORE.test(entry.name) ? join(dir, entry.name) : []))
+  await checkHardLinks(files, { mayBeBackup: true })
+  for (const entry of entries) {
     const path = join(dir, entry.name)
     const isPlain = entry.isFile() || entry.isDirectory()
     if (entry.name === 'archive') await checkLinks(path, dataDir)

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { chmod, chown, copyFile, mkdir, readdir, readFile, rename, rm, stat, symlink } from 'node:fs/promises'
+import { chmod, chown, copyFile, link, mkdir, readdir, readFile, rename, rm, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
@@ -41,6 +41,16 @@ it.each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
     expect(stderr).toContain('is a link')
   }
 )
+
+it('nor with a hard link to a hidden file; a backup may be made of such links', async () => {
+  const home = await folder({ '.ssh/id': 'key', '.backup/notes': '' })
+  const data = join(home, 'data')
+  await rename(await dataFolder(), data)
+  await link(join(data, 'state/CURRENT'), join(home, '.backup/CURRENT'))
+  await checkDataFolder(data)
+  for (const name of ['000005.ldb', 'id']) await link(join(home, '.ssh/id'), join(data, 'state', name))
+  await expect(checkDataFolder(data)).rejects.toThrow('.ssh/id by a hard link')
+})
 
 it('nor with a pipe, or a device that root has unpacked, to which it would write', async () => {
   const theirs = await dataFolder()

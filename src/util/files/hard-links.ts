@@ -1,6 +1,6 @@
 import { type BigIntStats, realpathSync, statSync } from 'node:fs'
 import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
 import { privateFolders } from '../paths.ts'
@@ -17,9 +17,10 @@ const idOf = ({ dev, ino }: BigIntStats): string => `${dev}/${ino}`
 
 /**
  * To be called for files that others get, or whose text is added to or written over with theirs.
+ * @param mayBeBackup a file may have the same name in another folder, as "cp -al" gives it
  * @throws NS_E_PATH_UNSAFE where one is a hidden file of a folder above it, or one of Nightshift, under another name
  */
-export async function checkHardLinks(files: readonly string[]): Promise<void> {
+export async function checkHardLinks(files: readonly string[], { mayBeBackup = false } = {}): Promise<void> {
   const names = new Map<string, string>()
   // these are not searched: the user has named them
   const around = new Set<string>()
@@ -35,6 +36,7 @@ export async function checkHardLinks(files: readonly string[]): Promise<void> {
     for await (const { place, info } of filesNear(start)) {
       const named = names.get(idOf(info))
       if (named === undefined || around.has(await realpath(place))) continue
+      if (mayBeBackup && basename(named) === basename(place)) continue
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${named} is ${place} by a hard link`, {
         remedy: 'remove it if it came with an archive; if you mean it, put a copy in its place'
       })
