@@ -100,8 +100,14 @@ function hasLongHost(url: unknown): boolean {
   return (HOST.exec(url.replaceAll(/[\t\n\r]/g, ''))?.[1] ?? '').length > HOST_CHARS
 }
 
-const canParse = URL.canParse.bind(URL)
-URL.canParse = (url, base) => !hasLongHost(url) && canParse(url, base)
+// that of Node 20 also misreads letters like "é" after some thousand calls, and says yes to some that then throw
+URL.canParse = (url, base) => {
+  try {
+    return new URL(url, base).href !== ''
+  } catch {
+    return false
+  }
+}
 globalThis.URL = new Proxy(URL, {
   construct: (target, args: unknown[], made) => {
     if (hasLongHost(args[0])) throw new TypeError(`Invalid URL: its host has more than ${HOST_CHARS} characters`)
