@@ -20,7 +20,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'cli/job/result-folder.ts': 'open rename rm rmdir',
   'cli/job/result-record.ts': 'writeFile',
   'cli/main.ts': 'fstatSync writeFileSync',
-  'cli/map/collector.ts': 'appendFileSync',
+  'cli/map/collector.ts': 'appendFileSync fstatSync',
   'cli/map/output-files.ts': 'rename rm',
   'cli/template.ts': 'open',
   // in a new temporary folder

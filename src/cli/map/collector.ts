@@ -1,4 +1,4 @@
-import { appendFileSync } from 'node:fs'
+import { appendFileSync, fstatSync } from 'node:fs'
 import type { FileHandle } from 'node:fs/promises'
 import type { ApiClient } from '../../api/client/api-client.ts'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
@@ -74,7 +74,7 @@ export class Collector {
     this.#joblog = joblog
     this.#onEnded = onEnded
     this.#namedBy = namedBy
-    if (joblog !== undefined) appendFileSync(joblog.fd, JOBLOG_HEAD)
+    if (joblog !== undefined && fstatSync(joblog.fd).size === 0) appendFileSync(joblog.fd, JOBLOG_HEAD)
   }
 
   get failedCount(): number {

@@ -223,4 +223,5 @@ it('nor does it lead --joblog to a file of other things, which a shell may run',
   expect(await readFile('log', 'utf8')).toBe('mine')
   expect(await readdir('hidden')).toEqual(['a'])
   for (const _ of ['first', 'again']) expect((await map(results, '--joblog', 'disk/log')).exitCode).toBe(0)
+  expect(await readFile('disk/log', 'utf8')).toMatch(/^Seq.*\n(\d\t.*\n){4}$/)
 })
