@@ -76,7 +76,7 @@ export function hasPaid(state: WorkerState, coordinator: string): boolean {
 }
 
 /** Whom machine time is charged to: a coordinator, or for strangers the host that they are on. */
-export function chargedFor({ coordinators }: WorkerState, coordinator: string): string {
+export function chargedFor({ coordinators }: Pick<WorkerState, 'coordinators'>, coordinator: string): string {
   return coordinators.get(coordinator)?.network ?? coordinator
 }
 

@@ -9,6 +9,7 @@ import type { GivenContent } from '../storage/given-content.ts'
 import { hex } from '../util/hex.ts'
 import { type Logger, NoteLog } from '../util/logger.ts'
 import type { LeasedTask } from './attempts.ts'
+import { chargedFor } from './coordinator-records.ts'
 import type { Admission, Admitted } from './owner/admission.ts'
 import type { Allowance } from './owner/allowance.ts'
 import { askScript } from './price-script.ts'
@@ -203,7 +204,7 @@ export class LeaseInbox {
   receive({ peer, messages }: ReceivedFrame): void {
     const { state, post } = this.#init
     const view = state.coordinators.get(peer)
-    const isInDebt = state.unrunLeases.get(view?.network ?? peer)?.wasInDebt === true
+    const isInDebt = state.unrunLeases.get(chargedFor(state, peer))?.wasInDebt === true
     for (const message of messages) {
       const { attempt, input } = message.lease ?? {}
       if (input !== undefined && input.inline.length > 0) {
