@@ -41,9 +41,9 @@ export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[
 /**
  * How long a check takes. Quick liars may be most of those that take part, and would have the others passed over as
  * late. Of those left out at most as many count as take part: beyond that see `restsOnFew`.
+ * @param there see `workersThere`
  */
-export function usualCheckMs(state: CoordinatorState, job: Job): number | undefined {
-  const there = workersThere(state, job)
+export function usualCheckMs(state: CoordinatorState, job: Job, there: readonly WorkerView[]): number | undefined {
   const out = [...new Map(leftOut(state, job).map(worker => [hostOf(worker), worker])).values()]
   return usualMsOf(job, [...there, ...out.slice(0, independentAmong(there))])
 }

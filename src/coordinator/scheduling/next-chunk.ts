@@ -398,7 +398,7 @@ function patienceOf({ state }: Turn, job: Job): number {
   const { wanting } = job
   const all = workersThere(state, job)
   const hosts = Math.max(1, independentAmong(all))
-  const usualMs = usualCheckMs(state, job)
+  const usualMs = usualCheckMs(state, job, all)
   if (usualMs === undefined) return longestPatienceOf(job)
   // others wait for the same worker
   return Math.max(LEAST_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))

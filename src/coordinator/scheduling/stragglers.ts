@@ -35,11 +35,12 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const idle = free.filter(({ worker }) => !late.has(worker))
   const slots = [...turn.state.workers.values()].reduce((sum, worker) => sum + (worker.offer?.slotsTotal ?? 0), 0)
   let budget = mostCopies(slots)
+  const there = workersThere(turn.state, job)
   // liars are quick, and could make every honest check of their results look late
-  const checkMs = usualCheckMs(turn.state, job) ?? longestPatienceOf(job)
+  const checkMs = usualCheckMs(turn.state, job, there) ?? longestPatienceOf(job)
   // and have the credit of the others used up by copies
   const isOnCredit = runsOnCredit(turn, job) !== Infinity
-  const runMs = (isOnCredit ? usualMsOf(job, workersThere(turn.state, job)) : undefined) ?? job.durations.value
+  const runMs = (isOnCredit ? usualMsOf(job, there) : undefined) ?? job.durations.value
   const idlePeers = idle.map(({ worker }) => worker)
   for (const chunk of chunksAt(job, job.active))
     for (const event of overdueFiles(turn, job, chunk, idlePeers)) onResultsStored(turn, job, event)
