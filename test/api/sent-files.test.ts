@@ -17,6 +17,8 @@ import { openSource } from '../../src/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
 import { logInElsewhere } from '../support/login-elsewhere.ts'
 
+const KIT = { name: 'kit', version: '1.0', type: 'app', entrypoint: 'main.py', platform: 'python-wasm' }
+
 it('machines of others get no hidden file by a link that came with the folder', async () => {
   const dir = join(await folder({ '.a/b/data/a.txt': 'a', '.a/b/.env': 'KEY=1', '.a/b/.keys/id': 'key' }), '.a/b')
   await symlink('../.env', join(dir, 'data/b.txt'))
@@ -32,10 +34,9 @@ it('machines of others get no hidden file by a link that came with the folder', 
 })
 
 it('nor a key by a hard link, which tar makes too; other files may have several names', async () => {
-  const manifest = { name: 'kit', version: '1.0', type: 'app', entrypoint: 'main.py', platform: 'python-wasm' }
   const stored = '.cache/store/v3/files/a'
   const mine = { '.ssh/id': 'key', 'photos/a': 'a', [stored]: 'a' }
-  const home = await realpath(await folder({ ...mine, 'kit/manifest.json': manifest, 'kit/app/main.py': '' }))
+  const home = await realpath(await folder({ ...mine, 'kit/manifest.json': KIT, 'kit/app/main.py': '' }))
   const [input, hostPath] = [join(home, 'kit'), join(home, 'kit/app/model')]
   const client = { isElsewhere: true } as ApiClient
   const options = { input, trust: 'private', withHidden: false }
@@ -61,8 +62,7 @@ it('nor a key by a hard link, which tar makes too; other files may have several 
 })
 
 it('nor the key in the folder of an app, to which its next version has given a second name', async () => {
-  const manifest = { name: 'kit', version: '1.0', type: 'app', entrypoint: 'main.py', platform: 'python-wasm' }
-  const input = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'app/.env': 'key' })
+  const input = await folder({ 'manifest.json': KIT, 'app/main.py': '', 'app/.env': 'key' })
   await link(join(input, 'app/.env'), join(input, 'app/model'))
   const send = async (isElsewhere: boolean) =>
     await sentBlock({ isElsewhere } as ApiClient, await readBlock(input), { trust: 'private', withHidden: false })
@@ -71,8 +71,7 @@ it('nor the key in the folder of an app, to which its next version has given a s
 })
 
 it.runIf(process.platform === 'linux')('nor by a link whose name the app has in another spelling', async () => {
-  const manifest = { name: 'kit', version: '1.0', type: 'app', entrypoint: 'main.py', platform: 'python-wasm' }
-  const input = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'app/.env': 'key', '.ssh/id': 'key' })
+  const input = await folder({ 'manifest.json': KIT, 'app/main.py': '', 'app/.env': 'key', '.ssh/id': 'key' })
   const apart = join(input, 'app/cafe\u0301')
   const send = async () =>
     await sentBlock({ isElsewhere: true } as ApiClient, await readBlock(input), { trust: 'open', withHidden: false })

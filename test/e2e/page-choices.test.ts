@@ -62,6 +62,11 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
     return (await sent).postDataJSON()
   }
 
+  async function chooseTemplate(): Promise<void> {
+    await page.getByLabel('App or template').first().click()
+    await page.getByRole('option', { name: /fast/ }).click()
+  }
+
   it('has the same engine when it is made again', async () => {
     await go(`/new?like=${id}`)
     expect(await saved()).toMatchObject({ partitioner: 'passthrough', assembler })
@@ -76,8 +81,7 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
 
   it('stays private when a template is chosen', async () => {
     await go(`/new?like=${id}`)
-    await page.getByLabel('App or template').first().click()
-    await page.getByRole('option', { name: /fast/ }).click()
+    await chooseTemplate()
     expect(await saved()).toMatchObject({ templateId: 'fast', config: { trust: 'private' } })
   })
 
@@ -86,8 +90,7 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
     await page.getByText('Name and limits').click()
     await page.getByLabel('Who may run it').first().click()
     await page.getByRole('option', { name: 'verified' }).click()
-    await page.getByLabel('App or template').first().click()
-    await page.getByRole('option', { name: /fast/ }).click()
+    await chooseTemplate()
     expect(await saved()).toMatchObject({ templateId: 'fast', config: { trust: 'verified' } })
   })
 
@@ -95,8 +98,7 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
     await go('/new')
     await page.getByText('Name and limits').click()
     await page.getByLabel('Most it may cost').fill('0.5')
-    await page.getByLabel('App or template').first().click()
-    await page.getByRole('option', { name: /fast/ }).click()
+    await chooseTemplate()
     expect(await saved()).toMatchObject({ templateId: 'fast', config: { budget: '0.5' } })
   })
 })

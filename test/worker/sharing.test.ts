@@ -6,6 +6,10 @@ import { announceOf, Bench, JOB } from './bench.ts'
 
 const HOST = '203.0.113.0/24'
 
+function runningOf({ state }: Bench, peer: string): string[] {
+  return [...state.attempts].flatMap(([key, it]) => (it.coordinator === peer && it.state === 'RUNNING' ? key : []))
+}
+
 /** Coordinators that all have work for a worker of four slots, each with the host it is on. */
 function busyBench(coordinators: Readonly<Record<string, string | undefined>>): Bench {
   const bench = new Bench()
@@ -40,26 +44,22 @@ describe('machine time of a worker', () => {
 
   it('is not kept from others by a coordinator whose content never comes', () => {
     const bench = busyBench({ silent: HOST })
-    const running = (coordinator: string): string[] =>
-      [...bench.state.attempts].flatMap(([key, attempt]) =>
-        attempt.coordinator === coordinator && attempt.state === 'RUNNING' ? [key] : []
-      )
-    const taken = running('silent')
+    const taken = runningOf(bench, 'silent')
     expect(taken.length).toBeGreaterThanOrEqual(bench.state.config.slots)
     bench.peer = 'honest'
     bench.meet(0, '', '198.51.100.0/24')
     for (let chunk = 0; chunk < 40; chunk++) bench.lease(chunk, 1n)
     bench.turn(...taken.map(key => ({ kind: 'content-wait', key, wait: 'late' }) as const))
     for (let chunk = 0; chunk < 40; chunk++) {
-      expect(running('honest')).toContain(`honest/${JOB}/${chunk}/1`)
+      expect(runningOf(bench, 'honest')).toContain(`honest/${JOB}/${chunk}/1`)
       bench.now += 100
       bench.finish(chunk, 100)
     }
-    expect(running('silent').length).toBeLessThanOrEqual(17 * bench.state.config.slots)
+    expect(runningOf(bench, 'silent').length).toBeLessThanOrEqual(17 * bench.state.config.slots)
     // what came after all counts again
     bench.turn(...taken.map(key => ({ kind: 'content-wait', key, wait: undefined }) as const))
     for (let chunk = 40; chunk < 80; chunk++) bench.lease(chunk, 1n)
-    expect(running('honest').length).toBeLessThan(40)
+    expect(runningOf(bench, 'honest').length).toBeLessThan(40)
   })
 
   it('is not kept from others by leases that are recalled just before their content is late', () => {
@@ -92,25 +92,23 @@ describe('machine time of a worker', () => {
 
   it('is given to one whose leases come while all places wait for content of a host, for as long as that took', () => {
     const bench = new Bench()
-    const running = (peer: string): string[] =>
-      [...bench.state.attempts].flatMap(([key, it]) => (it.coordinator === peer && it.state === 'RUNNING' ? key : []))
     bench.meet(0, '', HOST)
     bench.lease(0, 1n)
     bench.finish(0, 1)
     for (let chunk = 1; chunk < 100; chunk++) bench.lease(chunk, 1n)
-    const taken = running('c')
+    const taken = runningOf(bench, 'c')
     bench.peer = 'honest'
     bench.meet(0, '', '198.51.100.0/24')
     for (let chunk = 0; chunk < 20; chunk++) bench.lease(chunk, 1n)
-    expect(running('honest')).toEqual([])
+    expect(runningOf(bench, 'honest')).toEqual([])
     bench.now += 50
     bench.turn(...taken.map(key => ({ kind: 'content-wait', key, wait: 'moment' }) as const))
-    const begun = running('honest').length
+    const begun = runningOf(bench, 'honest').length
     expect(begun).toBeGreaterThanOrEqual(bench.state.config.slots)
     // one on a slow line keeps its places from those who had more
     for (let chunk = 0; chunk < begun; chunk++) bench.finish(chunk, 1000)
     bench.lease(20, 1n)
-    expect(running('honest')).toEqual([])
+    expect(runningOf(bench, 'honest')).toEqual([])
   })
 
   it.each(['are taken back', 'fail before they run'])('is not spent on any number of leases that %s', how => {
