@@ -47,6 +47,15 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     return { home: await folder({ key: '1234', 'api.json': { token: 'secret' } }), theirs }
   }
 
+  it('keeps no command waiting by a pipe in the place of a file, while pipes of this user are read', async () => {
+    const { home, theirs } = await folders()
+    spawnSync('mkfifo', [join(theirs, 'input'), join(home, 'input')])
+    await chown(join(theirs, 'input'), 65534, 65534)
+    await expect(textOf(fileBytes(join(theirs, 'input')))).rejects.toThrow('is a pipe of another user')
+    const [read] = await Promise.all([textOf(fileBytes(join(home, 'input'))), writeFile(join(home, 'input'), 'mine')])
+    expect(read).toBe('mine')
+  })
+
   it('gives an app and a job no file of this user by a link that comes after its check', async () => {
     const { home, theirs } = await folders()
     const { block, open } = await readBlock(theirs)

@@ -123,7 +123,7 @@ export async function obeyedText(path: string): Promise<string> {
  */
 export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promise<FileHandle> {
   const path = fromRoot(named)
-  const file = flags === 'a' ? await openToAdd(path) : await open(path)
+  const file = flags === 'a' ? await openToAdd(path) : await openToRead(path)
   try {
     const place = await placeOf(file, path)
     if (place === path || OF_SHELL.test(path)) return file
@@ -135,6 +135,19 @@ export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promis
     await file.close()
     throw error
   }
+}
+
+/** Waits for no pipe of another user: they can swap their file for one, and not even Ctrl-C ends that wait. */
+async function openToRead(path: string): Promise<FileHandle> {
+  if (OF_SHELL.test(path)) return await open(path)
+  const info = await stat(path).catch(() => undefined)
+  if (info?.isFile() === false && [0, process.getuid?.()].includes(info.uid)) return await open(path)
+  const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK)
+  if (!(await file.stat()).isFIFO()) return file
+  await file.close()
+  throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a pipe of another user`, {
+    remedy: 'if you mean it, let your shell open it, as in <(cat PIPE)'
+  })
 }
 
 /** Makes none where a link leads: even an empty file can stop logins. */
