@@ -2,17 +2,24 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import Docker from 'dockerode'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { HAS_ENGINE, openRig, WHY_NOT } from './support/engine.ts'
+import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage } from './support/image.ts'
+
+const refusal = Object.assign(new Error('tried to kill container, but did not receive an exit event'), {
+  statusCode: 500
+})
+
+async function removeLeft(rig: Rig): Promise<void> {
+  const { api } = await rig.engine()
+  for (const { Id } of await api.listContainers({ all: true, filters: { label: ['nightshift.task'] } }))
+    await api.getContainer(Id).remove({ force: true })
+}
 
 /** Runs a task whose container the engine loses sight of, and can remove only once `end` was called. */
 async function lingering() {
   const rig = await openRig({ slots: 1 })
   const image = makeImage([await busyboxLayer()])
   const ended = Promise.withResolvers<void>()
-  const refusal = Object.assign(new Error('tried to kill container, but did not receive an exit event'), {
-    statusCode: 500
-  })
   vi.spyOn(Docker.Container.prototype, 'remove').mockRejectedValueOnce(refusal)
   const wait = vi
     .spyOn(Docker.Container.prototype, 'wait')
@@ -56,13 +63,23 @@ describe.runIf(WHY_NOT === undefined && HAS_ENGINE)(
       expect(readdirSync(join(rig.scratchDir, 'results'))).toEqual([])
     })
 
+    it('gives no results while it may still change them', async () => {
+      const rig = await openRig({ slots: 1 })
+      onTestFinished(async () => {
+        vi.restoreAllMocks()
+        await removeLeft(rig)
+        await rig.close()
+      })
+      vi.spyOn(Docker.Container.prototype, 'remove').mockRejectedValue(refusal)
+      const { outcome } = await rig.run(makeImage([await busyboxLayer()]), 'echo result > /results/file')
+      expect(outcome).toMatchObject({ ok: false, failureClass: 'node' })
+    })
+
     it('does not keep its node from stopping', async () => {
       const { rig } = await lingering()
       await rig.executor.close()
       expect(rig.notes.join()).toContain('could not be removed yet')
-      const { api } = await rig.engine()
-      for (const { Id } of await api.listContainers({ all: true, filters: { label: ['nightshift.task'] } }))
-        await api.getContainer(Id).remove({ force: true })
+      await removeLeft(rig)
     })
   }
 )

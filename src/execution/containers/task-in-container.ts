@@ -1,7 +1,7 @@
 import type Docker from 'dockerode'
 import { errorMessage } from '../../model/errors.ts'
 import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
-import { cancelledFailure, entrypointMissing, type Failure, withoutRun } from '../failures.ts'
+import { cancelledFailure, collectorFailure, entrypointMissing, type Failure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
 import type { Slots } from '../../util/waiting-line.ts'
@@ -102,6 +102,9 @@ class ContainerRun {
       return failureOf(error, this.#input.io.signal)
     })
     if ('exitCode' in ended && 'usage' in ended) {
+      // it could swap a folder of its results for a link while they are read
+      if (this.mayLiveOn && ended.stopped === undefined)
+        return { ...withoutRun(collectorFailure('its container could not be removed')), logs: this.#logs.kept }
       const { host, task, io, folders } = this.#input
       return await programOutcome(ended, {
         task,
