@@ -94,7 +94,8 @@ export async function leavesByLink(named: string): Promise<boolean> {
     const parent = dirname(path)
     if (parent === home || (await lstat(path).catch(() => undefined))?.isSymbolicLink() !== true) continue
     const target = await realpath(path).catch(() => undefined)
-    if (target !== undefined && !folderContains(await realpath(parent), target)) return true
+    // one to that folder itself too: it has all that lies beside an unpacked archive, whatever its name is
+    if (target !== undefined && !folderContains(await realpath(parent), dirname(target))) return true
   }
   return false
 }

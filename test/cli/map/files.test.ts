@@ -1,7 +1,7 @@
 import { rename, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { checkForOthers, FileFinder, type LocalFile } from '../../../src/cli/map/files.ts'
+import { checkForNetwork, checkForOthers, FileFinder, type LocalFile } from '../../../src/cli/map/files.ts'
 import { prepareMap } from '../../../src/cli/map/prepare.ts'
 import { runMap } from '../../../src/cli/map/run.ts'
 import { folder } from '../../support/folder.ts'
@@ -135,4 +135,17 @@ it('nor by a link to what lies beside the folder of a stranger, as among downloa
   for (const name of ['theirs/photos/*', 'theirs/*.jpg'])
     await expect(check(name), name).rejects.toThrow('a link that leaves its folder')
   for (const name of ['theirs/latest/*', 'theirs/c.jpg', 'statement.pdf']) await check(name)
+})
+
+it('nor by a link to the folder that it is in, which is all that an archive needs to have', async () => {
+  const downloads = await folder({ 'all/a.jpg': 'a', 'statement.pdf': 'mine' })
+  for (const [name, target] of Object.entries({ photos: '.', latest: 'all' }))
+    await symlink(target, join(downloads, name))
+  const filesOf = async (name: string) =>
+    (await new FileFinder(downloads).named([name])).flatMap(({ file }) => file ?? [])
+  for (const name of ['photos/*', 'photos/**/*.jpg']) {
+    await expect(checkForOthers(await filesOf(name), downloads), name).rejects.toThrow('a link that leaves its folder')
+    await expect(checkForNetwork(await filesOf(name)), name).rejects.toThrow('commands could send away')
+  }
+  await checkForOthers(await filesOf('latest/*'), downloads)
 })
