@@ -70,6 +70,23 @@ it('nor the key in the folder of an app, to which its next version has given a s
   expect((await send(false)).sent.block.files).toHaveLength(3)
 })
 
+it('nor a key that was written to a hidden name, which came as a link to a file of the app', async () => {
+  const files = { 'manifest.json': KIT, 'app/main.py': '', 'app/lib/a': 'key', 'app/.own': 'key', notes: '' }
+  const dir = await folder(files)
+  const send = async ({ isElsewhere = true, withHidden = false } = {}) =>
+    await sentBlock({ isElsewhere } as ApiClient, await readBlock(dir), { trust: 'private', withHidden })
+  const links = { 'app/.env': 'lib/a', 'app/.keys': 'lib', '.env': 'app/lib/a', '.keys': 'app' }
+  for (const [name, target] of Object.entries(links)) {
+    await symlink(target, join(dir, name))
+    await expect(send(), name).rejects.toThrow('machines of others may get that')
+    for (const allowed of [{ isElsewhere: false }, { withHidden: true }]) await send(allowed)
+    await rm(join(dir, name))
+  }
+  for (const [name, target] of Object.entries({ '.env': 'app/.own', '.notes': 'notes', '.gone': 'nothing' }))
+    await symlink(target, join(dir, name))
+  expect((await send()).sent.block.files.map(({ path }) => path)).toEqual(['lib/a', 'main.py'])
+})
+
 it.runIf(process.platform === 'linux')('nor by a link whose name the app has in another spelling', async () => {
   const input = await folder({ 'manifest.json': KIT, 'app/main.py': '', 'app/.env': 'key', '.ssh/id': 'key' })
   const apart = join(input, 'app/cafe\u0301')

@@ -1,4 +1,4 @@
-import { realpath } from 'node:fs/promises'
+import { readdir, realpath } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
 import type { BlockFolder } from '../../blocks/block-folder.ts'
 import { isHiddenInApp } from '../../model/app-files.ts'
@@ -8,6 +8,7 @@ import type { FileRef } from '../../model/files.ts'
 import { isHidden } from '../../model/paths.ts'
 import { placeBehindLink } from '../../util/files/folder-files.ts'
 import { checkHardLinks } from '../../util/files/hard-links.ts'
+import { folderContains } from '../../util/files/other-users.ts'
 import type { ApiClient } from './api-client.ts'
 
 interface SendOptions {
@@ -95,6 +96,13 @@ export async function sentBlock(
   const leftOut: FileRef[] = []
   for (const file of folder.block.files)
     (!withHidden && (await isHiddenInBlock(folder, file)) ? leftOut : files).push(file)
+  const shown = withHidden ? undefined : await shownByLink(folder, parts, leftOut)
+  if (shown !== undefined && (await goesToOthers(client, trust)))
+    throw new NightshiftError(
+      'NS_E_PATH_UNSAFE',
+      `${shown.named} is a link to ${shown.place}, and machines of others may get that`,
+      { remedy: 'take what is secret out of it, and put a file in the place of the link' }
+    )
   const isWhole = leftOut.length === 0 || !(await goesToOthers(client, trust))
   // only those that go, or a key that stays would count as meant under its second name
   const paths = (isWhole ? folder.block.files : files).map(file => hostPathIn(folder, file))
@@ -105,6 +113,21 @@ export async function sentBlock(
   const { blockHash } = await import('../../blocks/block-folder.ts')
   const block = { ...folder.block, files }
   return { sent: { ...folder, block: { ...block, hash: blockHash(block) } }, leftOut }
+}
+
+/**
+ * A hidden name in the folder of a block that leads to what is sent. It may have come with the app of a stranger, whose
+ * user then has written a key there.
+ */
+async function shownByLink(folder: BlockFolder, parts: readonly string[], leftOut: readonly FileRef[]) {
+  const sent = await Promise.all(parts.map(async part => await realpath(join(folder.dir, part))))
+  const beside = (await readdir(folder.dir)).filter(isHidden).map(name => join(folder.dir, name))
+  for (const named of [...beside, ...leftOut.map(file => hostPathIn(folder, file))]) {
+    const place = await realpath(named).catch(() => undefined)
+    if (place !== undefined && sent.some(part => folderContains(part, place) && !isHiddenInApp(relative(part, place))))
+      return { named, place }
+  }
+  return undefined
 }
 
 /** By its name, or by that of the file to which a link leads. */
