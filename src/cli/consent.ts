@@ -234,7 +234,7 @@ async function placeAway(name: string, file: string, from: string): Promise<stri
   if (isAbsolute(name) || name.split(/[/\\]/).includes('..')) return [name]
   const place = await realpath(join(from, name)).catch(() => undefined)
   if (place === undefined || !existsSync(join(place, 'manifest.json'))) return []
-  return folderContains(await realpath(/[/\\]/.test(name) ? dirname(file) : from), place) ? [] : [place]
+  return folderContains(await realpath(/^\.|[/\\]/.test(name) ? dirname(file) : from), place) ? [] : [place]
 }
 
 /** With the server, where it names one: the bucket may have the name of one of the user's. */

@@ -47,3 +47,16 @@ it('nor by a path from the current folder; the name of a built-in engine may be 
   type('n\n')
   await expect(prepareJob({ template: 'loaded/theirs.json' })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
+
+it('nor the current folder itself, unless the template is in it', async () => {
+  const template = { id: 'x', app: '.' }
+  const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
+  const mine = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'own.json': template })
+  const before = process.cwd()
+  onTestFinished(() => process.chdir(before))
+  process.chdir(mine)
+  await prepareJob({ template: 'own.json' })
+  type('n\n')
+  const theirs = join(await folder({ 'theirs.json': template }), 'theirs.json')
+  await expect(prepareJob({ template: theirs })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
