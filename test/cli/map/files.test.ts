@@ -149,3 +149,12 @@ it('nor by a link to the folder that it is in, which is all that an archive need
   }
   await checkForOthers(await filesOf('latest/*'), downloads)
 })
+
+it('nor a file that a hidden name here is a link to, as its user may have written a key there', async () => {
+  const theirs = await folder({ 'in/a.txt': 'KEY=1', 'in/b.txt': 'b' })
+  for (const [name, target] of Object.entries({ '.env': 'in/a.txt', '.gone': 'nothing' }))
+    await symlink(target, join(theirs, name))
+  const check = async (path: string) => await checkForOthers([{ path, hostPath: join(theirs, path) }], theirs)
+  await expect(check('in/a.txt')).rejects.toThrow('to which .env is a link')
+  await check('in/b.txt')
+})
