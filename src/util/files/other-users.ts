@@ -16,6 +16,7 @@ import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { promisify } from 'node:util'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { closedMounts } from './closed-mounts.ts'
 
 // Other users of the machine can swap what is theirs, or in a folder that they may write to, for a link at any time:
 // between a look at it and its use, too. They can also move the current folder, if it is in one of theirs, and so
@@ -209,7 +210,10 @@ export async function checkWay(
     const owner = (await mayBeInGroup(passed.owner)) ? passed.owner : { ...passed.owner, gid: UNKNOWN }
     let isOpen = files.every(({ rights }) => rights.uid !== process.getuid?.() && allows(rights, owner, READ))
     const folders = new Set(files.map(({ hostPath }) => dirname(hostPath)))
+    const closed = await closedMounts()
     for (const folder of folders) {
+      // a link within such a mount is none of a user here
+      if (closed.has(folder)) isOpen &&= passed.owner !== ANYBODY && folderContains(folder, passed.theirs)
       isOpen &&= allows(await stat(folder), owner, ENTER)
       folders.add(dirname(folder))
     }
