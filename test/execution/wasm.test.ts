@@ -146,6 +146,12 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
       { failureClass: 'app', code: 'ENTRYPOINT_INVALID', message: expect.stringContaining('imports env.system') }
     ],
     [
+      'an import whose name fits no frame',
+      () => compile(`(module (import "env" "${'a'.repeat(MIB)}" (func)))`),
+      {},
+      { failureClass: 'app', code: 'ENTRYPOINT_INVALID' }
+    ],
+    [
       'an imported memory',
       () => compile('(module (import "env" "memory" (memory 1)) (func (export "_start")))'),
       {},

@@ -101,7 +101,7 @@ function memoryCap(): (limit: number, fileBytes: () => number) => void {
 }
 
 function describe(error: unknown): string {
-  return (error instanceof Error ? `${error.name}: ${error.message}` : String(error)).slice(0, 1000)
+  return error instanceof Error ? `${error.name}: ${error.message}` : String(error)
 }
 
 await main(process.argv[2], process.argv[3])

@@ -54,10 +54,11 @@ export function startReport(): (end: Pick<DoneReport, 'exit' | 'stop' | 'message
   const started = process.cpuUsage()
   return end => {
     const { user, system } = process.cpuUsage(started)
-    // the node takes a code below zero for a broken sandbox, and its worker gets the blame
+    // the node takes a code below zero or a long frame for a broken sandbox, and its worker gets the blame
     return {
       ...end,
       exit: end.exit >>> 0,
+      message: end.message?.slice(0, 1000),
       cpuMs: (user + system) / 1000,
       peakBytes: process.resourceUsage().maxRSS * 1024
     }

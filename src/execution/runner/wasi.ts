@@ -123,5 +123,5 @@ function totalBytes(files: Files): number {
 }
 
 function describe(error: unknown): string {
-  return (error instanceof Error ? error.message : String(error)).slice(0, 1000)
+  return error instanceof Error ? error.message : String(error)
 }

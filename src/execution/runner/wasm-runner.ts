@@ -69,7 +69,7 @@ function compile(bundle: Bundle, task: TaskHeader): WebAssembly.Module | Refusal
     return problem === undefined ? module : { stop: 'entrypoint', message: problem }
   } catch (error) {
     if (error instanceof ModuleRefused && error.reason === 'memory') return { stop: 'memory', message: error.message }
-    return { stop: 'entrypoint', message: (error as Error).message.slice(0, 1000) }
+    return { stop: 'entrypoint', message: (error as Error).message }
   }
 }
 
