@@ -29,7 +29,8 @@ export class RunClock {
   /** From now on the deadline is `ms` of running time away. */
   restart(ms: number): void {
     this.#halt()
-    this.#leftMs = ms
+    // with none left it would pass for stopped, and not run after a pause
+    this.#leftMs = Math.max(1, ms)
     if (!this.#isPaused) this.#run()
   }
 
@@ -138,7 +139,7 @@ export class RunWatch {
     this.#clock = new RunClock(() => this.#stop(timeoutFailure(limits)))
     signal.addEventListener('abort', this.#onAbort, { once: true })
     if (signal.aborted) this.#onAbort()
-    this.#clock.restart(Math.max(1, limits.wallMs - spentMs))
+    this.#clock.restart(limits.wallMs - spentMs)
     this.#leaveGate = gate?.onChange(() => this.#followGate())
     if (gate?.isOpen === false) this.#followGate()
     this.#repeat(async () => await fewChecks(async () => (this.#isOver ? undefined : await program.check())))

@@ -238,6 +238,15 @@ describe('a clock that can be held', () => {
       vi.useRealTimers()
     }
   })
+
+  it('ends a task that is given no time while it is held', async () => {
+    const onEnd = vi.fn<() => void>()
+    const clock = new RunClock(onEnd)
+    clock.pause()
+    clock.restart(0)
+    clock.resume()
+    await vi.waitFor(() => expect(onEnd).toHaveBeenCalledOnce())
+  })
 })
 
 describe.runIf(process.platform === 'linux')('runners of WebAssembly without a task', () => {
