@@ -160,7 +160,7 @@ function spansAround({ timeZone, hours }: NonNullable<OwnerRules['schedule']>, n
   const spans = DAYS.flatMap(offset => {
     const day = today.plus({ days: offset })
     const name = WEEKDAYS[day.weekday - 1] as (typeof WEEKDAYS)[number]
-    return (hours[name] ?? []).map(text => spanOf(day, text))
+    return (hours[name] ?? []).map(text => spanOf(day, text)).filter(({ from, to }) => from < to)
   }).sort((a, b) => a.from - b.from)
   const joined: Span[] = []
   for (const span of spans) {
@@ -174,9 +174,8 @@ function spansAround({ timeZone, hours }: NonNullable<OwnerRules['schedule']>, n
 
 function spanOf(day: DateTime, text: string): Span {
   const [from = '', to = ''] = text.split('-')
-  const begins = at(day, from)
-  const ends = at(day, to)
-  return { from: begins, to: ends > begins ? ends : at(day.plus({ days: 1 }), to) }
+  // as it is written: where clocks are put forward, its start may come after its end
+  return { from: at(day, from), to: at(to > from ? day : day.plus({ days: 1 }), to) }
 }
 
 function at(day: DateTime, clock: string): number {

@@ -200,6 +200,15 @@ describe('a schedule', () => {
     expect(scheduleAt(nights, vienna('2026-10-24T23:00:00+02:00')).changesAt).toBe(vienna('2026-10-25T06:00:00+01:00'))
   })
 
+  it.each(['02:00-03:00', '02:30-03:15'])('leaves out %s where the clocks skip its start', span => {
+    const early = { timeZone: 'Europe/Vienna', hours: { sunday: [span] } }
+    for (const time of ['01:00:00+01:00', '12:00:00+02:00'])
+      expect(scheduleAt(early, vienna(`2026-03-29T${time}`))).toEqual({
+        open: false,
+        changesAt: vienna(`2026-04-05T${span.slice(0, 5)}:00+02:00`)
+      })
+  })
+
   it('joins spans that touch, and knows days without hours', () => {
     const weekend = { timeZone: 'UTC', hours: { saturday: ['00:00-24:00'], sunday: ['00:00-24:00'] } }
     expect(scheduleAt(weekend, Date.parse('2026-03-07T10:00:00Z'))).toEqual({
