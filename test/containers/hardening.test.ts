@@ -4,11 +4,13 @@ import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import http from 'node:http'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { text } from 'node:stream/consumers'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { OF_FIRST_PROCESS } from '../execution/support/tasks.ts'
 import { argumentsWith } from '../support/arguments.ts'
 import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
-import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
+import { archiveOf, busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 
 describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   let rig: Rig
@@ -321,11 +323,22 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect((await rig.run(image, '', { entrypoint: 'systemd', bundle })).log).toBe('')
   })
 
+  const names = async (of: TestImage): Promise<readonly string[]> =>
+    (await rig.run(of, 'env | cut -d= -f1')).log.split('\n').sort()
+
   it('has the variables of its image, and none of its engine', async () => {
     const asking = makeImage([await busyboxLayer()], { config: { Env: ['PATH=/bin', 'MINE=a=b', '*'] } })
-    const names = async (of: TestImage): Promise<readonly string[]> =>
-      (await rig.run(of, 'env | cut -d= -f1')).log.split('\n').sort()
     expect(await names(asking)).toEqual([...(await names(image)), 'MINE'].sort())
+  })
+
+  it.runIf(HAS_ENGINE)('has none of its engine either where the owner has loaded its image there', async () => {
+    const asking = makeImage([await busyboxLayer()], { config: { Env: ['PATH=/bin', '*'] } })
+    const [{ api }, name] = [await rig.engine(), `localhost/${randomUUID()}:1`]
+    await text(await api.loadImage(Readable.from([await archiveOf(asking, name)])))
+    onTestFinished(async () => {
+      await api.getImage(name).remove()
+    })
+    expect(await names(asking)).toEqual(await names(image))
   })
 
   it('streams its output as it comes and tells the streams apart', async () => {

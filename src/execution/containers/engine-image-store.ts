@@ -271,7 +271,9 @@ export class EngineImageStore implements ImageStore {
       const { Id, Config, Size, RepoTags } = await this.#engine.api.getImage(name).inspect()
       // the id of one that came with a task can be worked out, and must not be a second key for it
       if (name.startsWith('sha256:') && (RepoTags ?? []).some(tag => tag.includes(`${REPOSITORY}:`))) return undefined
-      const { Volumes, Labels } = (Config ?? {}) as { Volumes?: object | null; Labels?: object | null }
+      const { Env, Volumes, Labels } = (Config ?? {}) as Partial<typeof Config>
+      // the owner may have pulled that of a stranger, and Podman would fill these from its own environment
+      if (Env?.some(text => !text.includes('=')) === true) return undefined
       // Docker gives each container two layers; the bytes that were counted have two copies already
       const copies = this.copiesLayers ? 2 : Number(this.#keepsCopy)
       const { bytes, files } = this.#sizes.get(key) ?? NOTHING
