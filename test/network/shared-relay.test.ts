@@ -1,15 +1,17 @@
 import type { Socket } from 'node:net'
 import { setImmediate } from 'node:timers/promises'
+import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Stream } from '@libp2p/interface'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
 import { carriesConnection } from '../../src/network/limits/openings.ts'
+import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { carrier, FRAME, frameHead, sendEncrypted } from './support/carrier.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { answerRelay, behindRelay, circuit, type Muxed, TAKEN } from './support/relayed.ts'
 
-const FIN = 4
+const [SYN, FIN] = [1, 4]
 const ONE_READ_BYTES = 64 * 1024
 
 /** Connections of strangers through the relay, with their streams at both ends. */
@@ -126,4 +128,25 @@ it('a relay joins what a host sends drop by drop, as each piece takes its time a
   }
   await until(() => lengths.reduce((sum, length) => sum + length, 0) === PIECES)
   expect(lengths.length).toBeLessThan(PIECES / 2)
+})
+
+it('a relay throws nothing for a piece that is passed on when its sender has taken too much time', async () => {
+  const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
+  await answerRelay(far, stream => void stream.send(TAKEN))
+  const connection = await near.node.dial(relay.node.getMultiaddrs())
+  const stream = (await carrier(near).createStream()) as Muxed
+  const reader = new StreamReader(stream)
+  const id = far.node.peerId.toMultihash().bytes
+  // the question comes with the name of the protocol, so that the next piece is counted as the question
+  const said = [`/multistream/1.0.0\n`, `${RELAY_V2_HOP_CODEC}\n`, [8, 1, 18, id.length + 2, 10, id.length, ...id]]
+  stream.send(Buffer.concat(said.map(message => framed(Buffer.from(message)).subarray())))
+  for (const _ of said) await reader.readMessage(100)
+  const thrown = vi.fn()
+  process.on('uncaughtExceptionMonitor', thrown)
+  onTestFinished(() => void process.off('uncaughtExceptionMonitor', thrown))
+  const pings = Array.from({ length: 1000 }, () => frameHead(0, 0, FRAME.ping, SYN))
+  Object.assign(carrier(near), { handlePing: () => undefined })
+  carrier(near).maConn.send(Buffer.concat([frameHead(stream.streamId, 2), Buffer.of(100, 0), ...pings]))
+  await until(() => connection.status !== 'open')
+  expect(thrown).not.toHaveBeenCalled()
 })

@@ -12,7 +12,7 @@ import { publicNetwork } from '../addresses.ts'
 import { HostRates, type Share } from '../limits/host-rates.ts'
 import { isOfKey } from '../limits/library-bounds.ts'
 import { carriesConnection } from '../limits/openings.ts'
-import { pace } from '../stream-io.ts'
+import { pace, toError } from '../stream-io.ts'
 
 /** Limits of a node that serves as a relay. */
 export const RELAY_LIMITS = {
@@ -289,8 +289,13 @@ function joinPieces(stream: Stream, share: Share): void {
   const [take, end] = [receiver.onData.bind(receiver), receiver.onRemoteCloseWrite.bind(receiver)]
   const pieces = new ByteQueue()
   const pass = (): void => {
-    // a copy: a piece keeps the packet that it came in, which can be larger
-    if (pieces.length > 0) take(new Uint8Array(pieces.takeAll()))
+    try {
+      // a copy: a piece keeps the packet that it came in, which can be larger
+      if (pieces.length > 0) take(new Uint8Array(pieces.takeAll()))
+    } catch (error) {
+      // the sender is beyond its share of the processor, and in a timer nothing else catches that
+      stream.abort(toError(error))
+    }
   }
   let isDue = false
   const onTurn = (): void => {
