@@ -3,6 +3,7 @@ import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
+import { NUMBER_HASHES, numberHashesAreKnown } from '../util/number-hashes.ts'
 import { Turns } from '../util/waiting-line.ts'
 import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress, withRelays } from './addresses.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
@@ -84,13 +85,18 @@ export interface TransportOptions extends ReachOptions {
  * Joins the network. The first event comes after the caller has had its turn with the returned transport, the last one
  * before `close` is called.
  *
- * @throws NS_E_DATA_CORRUPT when the identity is damaged, NS_E_CONFIG when an address is wrong or taken
+ * @throws NS_E_DATA_CORRUPT when the identity is damaged, NS_E_CONFIG when an address is wrong or taken, or this Node
+ * is not fit for strangers
  */
 export async function openTransport(options: TransportOptions): Promise<Transport> {
   const { log, role, events, isKnown = () => false, isNamed = () => false } = options
   const clock = options.clock ?? { now: () => Date.now() }
   const random = { fraction: Math.random }
   const local = options.profile === 'local'
+  if (!local && options.networkKey === undefined && numberHashesAreKnown())
+    throw new NightshiftError('NS_E_CONFIG', NUMBER_HASHES.hole, {
+      remedy: `${NUMBER_HASHES.remedy}; a private network may do without, with --network-key`
+    })
   const peers = parseAddresses(options.peers)
   parseAddresses([...options.listen, ...(options.announce ?? [])])
   const identity = await loadIdentity(options.dataDir)

@@ -11,6 +11,7 @@ import { errorMessage } from '../../model/errors.ts'
 import { isLendable } from '../../model/machine.ts'
 import { deadline } from '../../util/deadline.ts'
 import { freeBytes, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
+import { NUMBER_HASHES, numberHashesAreKnown } from '../../util/number-hashes.ts'
 import { mostOpenFiles } from '../../util/open-files.ts'
 import { formatBytes } from '../output.ts'
 
@@ -118,9 +119,11 @@ export async function checkMachine(): Promise<readonly Finding[]> {
 function nodeVersion(): Finding {
   const { node } = process.versions
   const [major = 0, minor = 0] = node.split('.').map(Number)
-  return major > 20 || (major === 20 && minor >= 19)
-    ? ok('NODE_VERSION', `Node ${node}`)
-    : broken('NODE_VERSION', `Node ${node} is too old`, 'install Node 20.19 or newer')
+  if (major < 20 || (major === 20 && minor < 19))
+    return broken('NODE_VERSION', `Node ${node} is too old`, 'install Node 20.19 or newer')
+  return numberHashesAreKnown()
+    ? warning('NODE_VERSION', `${NUMBER_HASHES.hole}, so nodes start only in private networks`, NUMBER_HASHES.remedy)
+    : ok('NODE_VERSION', `Node ${node}`)
 }
 
 async function isolation(): Promise<Finding> {
