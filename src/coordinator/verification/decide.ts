@@ -30,7 +30,7 @@ import {
   weighedVote
 } from '../scheduling/trust.ts'
 import { type Chunk, isStored, type Job, type JobRecord } from '../job-state.ts'
-import type { CoordinatorState } from '../state.ts'
+import { type CoordinatorState, RETURN_MS } from '../state.ts'
 import {
   checksEachResult,
   equalValue,
@@ -42,6 +42,7 @@ import {
 import { failuresHere } from './unable-hosts.ts'
 import {
   areEnough,
+  isBeyondLuck,
   lacksChecks,
   MOST_DIFFERING,
   mostRunsOf,
@@ -345,8 +346,9 @@ const ENOUGH_TO_STRIKE = 0.989999
 function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
   if (hasResultChecker(job) || voters.some(voter => voter.trusted && countedValue(voter) === value)) return true
-  if (!outvotes(state, job, chunk, value, now)) return false
-  if (!isAdaptive(job)) return true
+  if (!outvotes(state, job, chunk, value, now) || !isBeyondLuck(state, job, chunk, value)) return false
+  // such a job does not wait for missing hosts, and after a break the liars are back first
+  if (!isAdaptive(job)) return now >= state.heardSince + RETURN_MS
   const best = mostCredible(weighVotes(state, job, voters, now))
   return best?.value === value && best.credibility >= ENOUGH_TO_STRIKE
 }

@@ -27,6 +27,7 @@ import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
 import type { Blame } from './decide.ts'
 import { doubtPaidResults } from './paid-results.ts'
 import { reviewOnce, reviewResults, supportOf } from './second-looks.ts'
+import { outvotes } from './votes.ts'
 
 /**
  * Ends an attempt whose result differs from the accepted one. Its worker is shown why, and struck if it is to blame.
@@ -54,6 +55,9 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
       chunk: found.chunk.index
     })
   }
+  // else a liar that no strike stops would have each chunk of the job run five times
+  if (fault === 'unclear' && !isAdaptive(found.job) && outvotes(turn.state, found.job, found.chunk, accepted, turn.now))
+    payForRefused(turn, found.job, found.attempt, 'no')
   const code = fault === 'result-checker' ? 'RESULT_CHECKER_FAILED' : 'WRONG_RESULT'
   const why = reason(code, `${text}; no worker is struck, because ${BLAMELESS[fault]}`)
   endAttempt(turn, found, 'REJECTED', why, { evidence })

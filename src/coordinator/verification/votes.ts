@@ -45,7 +45,9 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   const first = voters.filter(voter => voter.isCheck !== true && countedValue(voter) === value).length
   const byLot = hasManyTries(job, voters) ? checksByLot(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first) : 0
   const needed = Math.max(checksOfNewcomers(job, hosts.size), byLot)
-  const isChecked = checks >= needed || (voters.length >= NEWCOMERS && areFewLeft(state, job, chunk, value, now))
+  const isChecked =
+    (checks >= needed && isBeyondLuck(state, job, chunk, value, checks)) ||
+    (voters.length >= NEWCOMERS && areFewLeft(state, job, chunk, value, now))
   // a run too many would fail the chunk, and each key that has itself caught undoes the checks so far
   if ((isChecked || voters.length >= MOST_CONTESTED) && outvotes(state, job, chunk, value, now)) return true
   // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
@@ -66,11 +68,39 @@ function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: stri
   if (wasBreak(state, chunk, now) || hostsAreMissing(job)) return false
   const voters = revealedAttempts(chunk)
   const there = [...workersThere(state, job), ...pausedWorkers(state, job)]
-  const hosts = new Set([...there, ...leftOut(state, job), ...voters].map(hostOf))
-  const liars = COALITION * Math.max(hosts.size, job.record.mostHosts ?? 0)
+  const liars = mostLiars(state, job, voters)
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
   const left = there.filter(worker => !agreeing.has(hostOf(worker)) && mayStillAnswer(job, chunk, worker))
   return agreeing.size > liars && new Set(left.map(hostOf)).size <= liars
+}
+
+function mostLiars(state: CoordinatorState, job: Job, voters: readonly Attempt[]): number {
+  const all = [...workersThere(state, job), ...pausedWorkers(state, job), ...leftOut(state, job), ...voters]
+  // with a fixed number of replicas no count of hosts is kept, and liars can have the outvoted ones pause
+  const earlier = isAdaptive(job) ? [] : job.hostMs.keys()
+  return COALITION * Math.max(new Set([...all.map(hostOf), ...earlier]).size, job.record.mostHosts ?? 0)
+}
+
+/** The lots put a coalition so far ahead in less than 1 % of its disputes, however long these go on. */
+const CHECKS_AHEAD = 6
+
+/**
+ * False while a coalition may have outvoted those that differ by luck. It can begin a chunk with two results, and has
+ * further lots after each that falls on an honest host: so it would get many more lies through than where none differs.
+ * @param checks those of the value that count
+ */
+export function isBeyondLuck(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  value: string,
+  checks = checksOf(chunk, value).length
+): boolean {
+  const voters = revealedAttempts(chunk)
+  const agreeing = voters.filter(voter => countedValue(voter) === value)
+  const differing = voters.length - agreeing.length
+  if (differing === 0 || checks - differing >= CHECKS_AHEAD || voters.length >= MOST_CONTESTED) return true
+  return new Set(agreeing.map(hostOf)).size > mostLiars(state, job, voters)
 }
 
 function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
@@ -220,7 +250,7 @@ export function weighVotes(state: CoordinatorState, job: Job, voters: readonly A
 /** Results of a chunk that nothing but more of them can decide: all are kept, with the lists of their files. */
 export const MOST_DIFFERING = 2 * MOST_REPLICAS
 
-/** Runs of a chunk on which several agree: the lot may fall on the same few liars for a long while. */
+/** Runs of a chunk after which a clear majority is enough: the lot may fall on the same few liars for a long while. */
 const MOST_CONTESTED = 5 * MOST_REPLICAS
 
 export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
@@ -231,5 +261,6 @@ export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): num
   if (!chunk.disputed) return MOST_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)
   const values = revealedAttempts(chunk).map(countedValue)
   const isContested = values.some(value => values.filter(other => other === value).length >= NEWCOMERS)
-  return isContested ? MOST_CONTESTED : MOST_DIFFERING
+  // now and then the lots leave neither side ahead by then
+  return isContested ? 2 * MOST_CONTESTED : MOST_DIFFERING
 }

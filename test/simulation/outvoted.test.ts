@@ -1,0 +1,58 @@
+import { expect, it } from 'vitest'
+import type { JobRecord } from '../../src/coordinator/job-state.ts'
+import { simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+// The coordinator cannot run the app, so votes end each dispute. Here it goes by the number of a run whether a liar has
+// it, which stands for the lots.
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+
+function networkOf(hosts: number, isLie: (epoch: number) => boolean): SimulatedNetwork {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const worker = { taskMs: 20, slots: 1, coalition: 'x' }
+  for (let i = 0; i < hosts; i++)
+    net.addWorker(`w${i}`, { ...worker, network: `w${i}`, lies: ({ epoch }) => isLie(epoch) })
+  net.quiet(300)
+  return net
+}
+
+function runJob(net: SimulatedNetwork, replicas?: number, chunks = 1): JobRecord {
+  const record = simulatedJob(ID, { replicas, estimate: 1 }, 200_000_000_000n)
+  net.submit(record, chunks)
+  net.run(200_000)
+  return record
+}
+
+it('a few lucky lots do not let liars outvote an honest check', () => {
+  const net = networkOf(20, epoch => [1, 2, 4, 5, 6].includes(epoch))
+  expect(runJob(net)).toMatchObject({ state: 'COMPLETED', strikes: 5 })
+  expect(net.wrong(ID)).toEqual([])
+})
+
+it('a chunk does not fail as neither side is ahead after 35 results', () => {
+  const net = networkOf(70, epoch => epoch < 36 && epoch % 2 === 0)
+  expect(runJob(net).state).toBe('COMPLETED')
+  expect(net.wrong(ID)).toEqual([])
+})
+
+const OUTVOTING = (epoch: number): boolean => epoch !== 2
+
+it('liars that outvote an honest worker among fixed replicas do not have it struck', () => {
+  expect(runJob(networkOf(20, OUTVOTING), 2)).toMatchObject({ state: 'COMPLETED', disputes: 1, strikes: 0 })
+})
+
+it('nor do they where few hosts are back after a break', () => {
+  const net = networkOf(6, OUTVOTING)
+  net.coordinator.heardSince = net.now
+  expect(runJob(net, 2)).toMatchObject({ state: 'COMPLETED', disputes: 1, strikes: 0 })
+})
+
+it('a host that is outvoted there again and again has to pause', () => {
+  const net = networkOf(15, () => false)
+  net.addWorker('x', { taskMs: 20, slots: 1, network: 'x', lies: true, priceLevel: 1 })
+  net.quiet(300)
+  const record = runJob(net, 2, 300)
+  expect(record.state).toBe('COMPLETED')
+  expect(record.disputes).toBeLessThan(15)
+})
