@@ -92,6 +92,8 @@ export interface Block {
   readonly hash: string
   /** schema.json, when the block has one */
   readonly paramsSchema?: Readonly<Record<string, unknown>>
+  /** in a job of the coordinator's owner: it runs in a container, and only other users have pushed it */
+  readonly isMembersContainer?: true
 }
 
 /** Ids of the secrets that a block is given when it runs. */

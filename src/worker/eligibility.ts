@@ -14,7 +14,7 @@ const MIB = 1024 ** 2
 /** Why this machine does not run such a job at any price. */
 export function obstacleTo(state: WorkerState, peer: string, announce: Announce, now: number): Reason | undefined {
   const needs = needsOf(announce)
-  const ofMember = announce.member !== undefined
+  const ofMember = announce.member !== undefined || announce.isMembersContainer === true
   return (
     whyNoNewWork(state) ??
     appDenied(state, announce.appName) ??
@@ -44,7 +44,7 @@ function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember
   if (!ofMember && (isPrivate === true || isOwn(state, peer))) return undefined
   return reason(
     'NOT_OWN_MACHINE',
-    `this machine runs containers only for jobs of its owner: ${exposure}; its log says what helps`
+    `this machine runs containers only for jobs and apps of its owner: ${exposure}; its log says what helps`
   )
 }
 

@@ -42,7 +42,7 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   const secrets = secretsOf(block)
   const user = io.state.jobs.get(run.env.jobId)?.record.user
   // a job outlasts a restart, and may be why the owner takes such containers no more
-  if (manifest.platform === 'docker' && user !== undefined) requireContainersFor(io, user)
+  if (user !== undefined) requireContainersFor(io, user, block)
   const task: Task = {
     id: run.id,
     kind: manifest.type,
@@ -70,11 +70,15 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   })
 }
 
-/** @throws NS_E_FORBIDDEN where containers of this user could harm the coordinator */
-export function requireContainersFor(io: CoordinatorIo, user: string): void {
-  if (user === io.state.config.user) return
+/** @throws NS_E_FORBIDDEN where a block in a job of this user is a container that could harm the coordinator */
+export function requireContainersFor(io: CoordinatorIo, user: string, { manifest, isMembersContainer }: Block): void {
   const exposure = io.executors.get('docker')?.exposure
-  if (exposure === undefined) return
+  if (manifest.platform !== 'docker' || exposure === undefined) return
+  if (isMembersContainer === true)
+    throw new NightshiftError('NS_E_FORBIDDEN', `${manifest.name} is a container of another user: ${exposure.text}`, {
+      remedy: `when you trust what it does, push a copy under a name of your own; or ${exposure.remedy}`
+    })
+  if (user === io.state.config.user) return
   throw new NightshiftError('NS_E_FORBIDDEN', `this coordinator runs containers only for its owner: ${exposure.text}`, {
     remedy: `ask its operator to ${exposure.remedy}; or to start it with --no-containers`
   })

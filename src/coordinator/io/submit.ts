@@ -173,7 +173,13 @@ async function findBlock(
   const { network } = manifest.platform_config
   // the owner's machines reach more than is for others to see
   const config = isOwner || network !== 'egress' ? {} : { network: 'internet' as const }
-  return { ...block, manifest: { ...manifest, platform, platform_config: { ...manifest.platform_config, ...config } } }
+  // whose job it is makes no difference to the kernel
+  const isOfMember = isOwner && platform === 'docker' && !(await io.blocks.isOfOwner(block.hash))
+  return {
+    ...block,
+    ...(isOfMember ? { isMembersContainer: true } : {}),
+    manifest: { ...manifest, platform, platform_config: { ...manifest.platform_config, ...config } }
+  }
 }
 
 /** An unknown engine may be a built-in one whose name was mistyped. */
@@ -256,10 +262,9 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
  * containers that could end this coordinator: it runs engines, and some chunks of any app.
  */
 function checkPlatforms(io: CoordinatorIo, spec: JobSpec, user: string): void {
+  for (const block of blocksOf(spec)) requireContainersFor(io, user, block)
   if (user === io.state.config.user) return
-  const blockFor = (platform: string) => blocksOf(spec).find(({ manifest }) => manifest.platform === platform)
-  if (blockFor('docker') !== undefined) requireContainersFor(io, user)
-  const block = blockFor('host')
+  const block = blocksOf(spec).find(({ manifest }) => manifest.platform === 'host')
   if (block === undefined) return
   throw new NightshiftError(
     'NS_E_FORBIDDEN',

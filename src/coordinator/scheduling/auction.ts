@@ -52,8 +52,9 @@ export function runAuction(turn: Turn, job: Job): void {
 }
 
 /** Workers tell members apart by the beginning of a signature: from a hash they could guess the name. */
-function whoseJob({ config, signer }: CoordinatorState, { record: { user } }: Job): { readonly member?: string } {
-  return user === config.user ? {} : { member: signDocument('member', user, signer).slice(0, 16) }
+function whoseJob({ config, signer }: CoordinatorState, { record: { user, spec } }: Job) {
+  if (user !== config.user) return { member: signDocument('member', user, signer).slice(0, 16) }
+  return spec.app.isMembersContainer === true ? { isMembersContainer: true } : {}
 }
 
 /**

@@ -1,0 +1,83 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { runReference } from '../../src/coordinator/io/reference-run.ts'
+import { resolveJobRequest, resolveMendedApp } from '../../src/coordinator/io/submit.ts'
+import type { Chunk, JobRecord } from '../../src/coordinator/job-state.ts'
+import { newJob } from '../../src/coordinator/jobs.ts'
+import { NOT_OPENED } from '../../src/execution/containers/exposure.ts'
+import { cancelledFailure, withoutRun } from '../../src/execution/failures.ts'
+import type { BlockKind } from '../../src/model/block.ts'
+import type { Executor } from '../../src/model/task.ts'
+import { makeImage } from '../containers/support/image.ts'
+import { simulatedJob } from '../simulation/jobs.ts'
+import { SimulatedNetwork } from '../simulation/network.ts'
+import { Bench } from './support.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+
+/** A coordinator with containers, whose owner runs blocks that others may have pushed. */
+async function openBench() {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  vi.spyOn(bench.io.images, 'ensure').mockResolvedValue(makeImage([]).image)
+  const run = vi.fn<Executor['run']>().mockResolvedValue(withoutRun(cancelledFailure()))
+  const ioWith = (exposure: Executor['exposure']) => ({
+    ...bench.io,
+    executors: new Map([['docker', { exposure, run } as unknown as Executor]])
+  })
+  const { spec } = simulatedJob(ID)
+  const push = async (name: string, by?: string, type: BlockKind = 'app'): Promise<string> => {
+    const file = await bench.put('pass')
+    const container = { platform: 'docker', platform_config: { container: 'a/b:1' } } as const
+    const manifest = { ...spec.app.manifest, ...container, name, type, entrypoint: file.path }
+    return (await bench.io.blocks.push({ manifest, files: [file], register: true, by })).tag
+  }
+  const submit = async (exposure: Executor['exposure'], app: string, assembler = 'passthrough'): Promise<JobRecord> =>
+    await resolveJobRequest(
+      ioWith(exposure),
+      { ...spec, source: [], app, partitioner: 'passthrough', assembler },
+      { id: ID }
+    )
+  return { bench, run, ioWith, push, submit }
+}
+
+it("a member's container needs the owner's yes also in a job of the owner", async () => {
+  const { ioWith, push, submit } = await openBench()
+  const [own, app, engine] = [await push('own'), await push('app', 'eve'), await push('engine', 'eve', 'assembler')]
+  const refusal = { code: 'NS_E_FORBIDDEN' }
+  await expect(submit(NOT_OPENED, app)).rejects.toMatchObject(refusal)
+  await expect(submit(NOT_OPENED, own, engine)).rejects.toMatchObject(refusal)
+  const job = newJob(await submit(NOT_OPENED, own))
+  await expect(resolveMendedApp(ioWith(NOT_OPENED), job, app)).rejects.toMatchObject(refusal)
+  await expect(submit(undefined, app, engine)).resolves.toBeDefined()
+  await expect(submit(NOT_OPENED, await push('app'))).resolves.toBeDefined()
+})
+
+it('and runs no more once the yes is taken back', async () => {
+  const { bench, run, ioWith, push, submit } = await openBench()
+  const job = newJob(await submit(undefined, await push('app', 'eve')))
+  job.chunks.push({ input: await bench.put('input') } as unknown as Chunk)
+  bench.io.state.jobs.set(ID, job)
+  for (const exposure of [undefined, NOT_OPENED])
+    await runReference(ioWith(exposure), job, { jobId: ID, chunk: 0, epoch: 1 }, new AbortController().signal)
+  expect(run).toHaveBeenCalledOnce()
+})
+
+it.each([
+  ['of the owner', undefined, 1],
+  ['of a member', 'eve', 0]
+])(
+  'a machine of the owner that takes no containers of others, and a job of the owner with one %s',
+  async (_, by, runs) => {
+    const { push, submit } = await openBench()
+    const { spec } = await submit(undefined, await push('app', by))
+    const network = new SimulatedNetwork(1, { platforms: [] })
+    network.addWorker('home', { taskMs: 100 })
+    network.quiet(1000)
+    const offered = { platforms: ['docker'], runtimes: [], egress: false, exposure: NOT_OPENED.text, isPrivate: true }
+    network.onWorker('home', { kind: 'offered', offered })
+    const job = simulatedJob(ID, { replicas: 1 })
+    network.submit({ ...job, spec: { ...spec, config: job.spec.config } }, 1)
+    network.quiet(10_000)
+    expect(network.ran.get('home') ?? 0).toBe(runs)
+  }
+)
