@@ -204,3 +204,21 @@ it.skipIf(!hasBrowser)(
   },
   300_000
 )
+
+it.skipIf(!hasBrowser)(
+  'the page says of no stranger that it has joined, whatever it calls itself',
+  async () => {
+    const { api, dir, addWorker, close } = await localNetwork(0)
+    const { page, close: closeAll } = await ownersPage(dir, close)
+    onTestFinished(closeAll)
+    await page.getByRole('button', { name: 'Add a machine' }).first().click()
+    await page.getByText('Waiting for it to join').waitFor()
+    const { peerId } = await addWorker({ name: 'laptop' })
+    await page.locator('.house', { hasText: 'laptop' }).waitFor({ state: 'attached' })
+    const joined = page.getByText('laptop has joined')
+    expect(await joined.count()).toBe(0)
+    await api.call('PUT', `/v1/computing/machines/${peerId}/own`)
+    await joined.waitFor()
+  },
+  300_000
+)

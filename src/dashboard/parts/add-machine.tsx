@@ -32,7 +32,8 @@ const FRESH_MS = 600_000
 
 function HowToJoin() {
   const { machines } = useSeen()
-  const here = [...(machines?.values() ?? [])].filter(({ connected }) => connected)
+  // a stranger can come at any time, and under the name that is waited for
+  const here = [...(machines?.values() ?? [])].filter(({ connected, own }) => connected && own)
   const [before] = useState(() => new Set(here.map(({ peer }) => peer)))
   const code = useQuery({
     queryKey: ['join code'],
