@@ -4,7 +4,6 @@ import { readEndpoint } from '../api/endpoint.ts'
 import { sentBlock, sentFiles } from '../api/client/sent-files.ts'
 import { uploadFile } from '../api/client/uploads.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
-import { locationOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import { counted } from '../model/words.ts'
@@ -96,10 +95,9 @@ export async function blockToSend(
 export async function uploadInput(
   client: ApiClient,
   input: string,
-  { hidden: withHidden = false, trust, out }: SendCommand & { readonly out?: string | undefined },
+  { hidden: withHidden = false, trust, toAddress }: SendCommand & { readonly toAddress?: boolean },
   signal: AbortSignal
 ): Promise<readonly FileRef[]> {
-  const toAddress = out !== undefined && locationOf(out) !== undefined
   const source = await openSource(input, { signal })
   try {
     const { sent: files, leftOut } = await sentFiles(client, source.files, { input, trust, withHidden, toAddress })

@@ -6,13 +6,15 @@ import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { requestOf } from '../../src/api/client/run-request.ts'
 import { sentBlock, sentFiles } from '../../src/api/client/sent-files.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
-import { uploadInput } from '../../src/cli/connection.ts'
+import { normaliseTemplate } from '../../src/blocks/template.ts'
+import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
 import { checkResultFolder } from '../../src/cli/job/result-folder.ts'
 import { checkForNetwork, checkForOthers } from '../../src/cli/map/files.ts'
 import { provideImage } from '../../src/cli/map/manifest.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { readSecret } from '../../src/cli/user-input.ts'
 import { locationOf } from '../../src/model/address.ts'
+import type { Template } from '../../src/model/block.ts'
 import { openSource } from '../../src/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
 import { logInElsewhere } from '../support/login-elsewhere.ts'
@@ -131,19 +133,27 @@ it('nor does a job of own machines whose result goes to an address, which may be
   const home = await folder({ '.ssh/id': 'key', 'kit/README': '' })
   const [input, keys] = [join(home, 'kit/data'), join(home, '.ssh')]
   await symlink('../.ssh', input)
-  const client = { isElsewhere: false, hasContent: async () => true } as unknown as ApiClient
+  const bucket = 's3://theirs/out/'
+  const get = async (path: string) => ({ dataDestination: path.endsWith('/shared') ? locationOf(bucket) : null })
+  const client = { isElsewhere: false, hasContent: async () => true, get } as unknown as Nightshift
   const { signal } = new AbortController()
-  const command = async (input: string, out: string) =>
-    await uploadInput(client, input, { trust: 'private', out }, signal)
+  const shared = normaliseTemplate({ id: 'shared', app: 'theirs', dataDestination: locationOf(bucket) }, 'shared')
+  const command = async (input: string, out?: string, template?: Template) => {
+    const job = await prepareJob({ app: 'theirs@1.0', input, trust: 'private', out })
+    return (await uploadJob(client, { ...job, template }, signal)).files
+  }
   const program = async (more: object) =>
     await requestOf(client, { app: 'theirs', input, config: { trust: 'private' }, ...more })
-  const bucket = 's3://theirs/out/'
   await expect(command(input, bucket)).rejects.toThrow('by a link')
+  await expect(command(input, undefined, shared)).rejects.toThrow('by a link')
+  await expect(program({ templateId: 'shared' })).rejects.toThrow('by a link')
   await expect(program({ output: bucket })).rejects.toThrow('by a link')
   await expect(program({ dataDestination: locationOf(bucket) })).rejects.toThrow('by a link')
   expect(await command(keys, bucket)).toHaveLength(1)
   expect(await command(input, 'result')).toHaveLength(1)
+  expect(await command(input, 'result', shared)).toHaveLength(1)
   expect((await program({})).files).toHaveLength(1)
+  expect((await program({ templateId: 'plain' })).files).toHaveLength(1)
 })
 
 it('nor a hidden folder that the shell has entered by such a link, which gets no result either', async () => {

@@ -2,7 +2,7 @@ import { basename } from 'node:path'
 import { Readable } from 'node:stream'
 import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
 import { isRemote, locationOf } from '../../model/address.ts'
-import type { BlockKind, Template } from '../../model/block.ts'
+import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { openSource } from '../../sources/input-files.ts'
@@ -37,7 +37,8 @@ export async function requestOf(
     throw new NightshiftError('NS_E_USAGE', `${output} is no address that the coordinator can write to`, {
       remedy: 'leave it out, and save the results: for (const file of await job.results()) await file.save(PATH)'
     })
-  const toAddress = output !== undefined || (request.dataDestination !== undefined && isRemote(request.dataDestination))
+  const isOfHere = typeof input === 'string' && dataSource === undefined
+  const toAddress = isOfHere && (output !== undefined || (await goesToAddress(client, request)))
   return {
     ...(await withBlocks(client, request, { withHidden: hidden, allowProcessIsolation })),
     ...(input === undefined || dataSource !== undefined
@@ -46,6 +47,15 @@ export async function requestOf(
     ...(dataSource === undefined ? {} : { dataSource }),
     ...(dataDestination === undefined ? {} : { dataDestination })
   }
+}
+
+/** Whether the result goes to an address, by the request or by the template that it names. */
+async function goesToAddress(client: ApiClient, { dataDestination, templateId = '' }: JobRequest): Promise<boolean> {
+  if (dataDestination !== undefined) return isRemote(dataDestination)
+  if (templateId === '') return false
+  const path = `/v1/dev/templates/${encodeURIComponent(templateId)}`
+  const stored = await client.get<{ readonly dataDestination: DataLocation | null }>(path)
+  return stored.dataDestination !== null && isRemote(stored.dataDestination)
 }
 
 async function uploaded(

@@ -217,8 +217,9 @@ export async function uploadJob(client: Nightshift, job: PreparedJob, signal: Ab
   }
   const { input, out, secret, outSecret = secret } = options
   const dataSource = input === undefined ? remote(template?.dataSource) : locationOf(input, secret)
-  const files = input === undefined || dataSource !== undefined ? [] : await uploadInput(client, input, options, signal)
   const dataDestination = out === undefined ? remote(template?.dataDestination) : locationOf(out, outSecret)
+  const ofInput = { ...options, toAddress: dataDestination !== undefined }
+  const files = input === undefined || dataSource !== undefined ? [] : await uploadInput(client, input, ofInput, signal)
   if (secret !== undefined && dataSource === undefined && dataDestination === undefined)
     throw new NightshiftError('NS_E_USAGE', '--secret is for addresses, and neither --input nor --out is one', {
       remedy: 'leave it out, or name an address such as s3://BUCKET/PATH'
