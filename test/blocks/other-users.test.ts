@@ -17,6 +17,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
+import { ResultFile } from '../../src/api/client/job.ts'
 import { placeFile } from '../../src/api/client/lent-file.ts'
 import { uploadFile } from '../../src/api/client/uploads.ts'
 import { readEndpoint } from '../../src/api/endpoint.ts'
@@ -32,7 +33,7 @@ import type { TaskOutcome } from '../../src/model/task.ts'
 import { readOwnCluster } from '../../src/node/own-cluster.ts'
 import { writtenSettings } from '../../src/node/owner-watch.ts'
 import { openSource } from '../../src/sources/input-files.ts'
-import { checkOwner, fileBytes, isLedAway, withHeldFolder } from '../../src/util/files/other-users.ts'
+import { checkOwner, fileBytes, isLedAway, openChecked, withHeldFolder } from '../../src/util/files/other-users.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
 
@@ -54,6 +55,20 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await expect(textOf(fileBytes(join(theirs, 'input')))).rejects.toThrow('is a pipe of another user')
     const [read] = await Promise.all([textOf(fileBytes(join(home, 'input'))), writeFile(join(home, 'input'), 'mine')])
     expect(read).toBe('mine')
+  })
+
+  it('nor by one in the place of a result or a log, which goes to no file of theirs in a shared folder', async () => {
+    const { home, theirs } = await folders()
+    const [pipe, log] = [join(theirs, 'log'), join(home, 'log')]
+    spawnSync('mkfifo', [pipe])
+    await writeFile(log, '')
+    for (const file of [pipe, log]) await chown(file, 65534, 65534)
+    await chmod(home, 0o1777)
+    await expect(openChecked(log, 'a')).rejects.toThrow(/belongs to another user|EACCES/)
+    await expect(openChecked(pipe, 'a')).rejects.toThrow('cannot add to')
+    const result = new ResultFile({} as never, { path: 'log', size: 0, sha256: '' })
+    await expect(result.save(pipe)).rejects.toThrow('ENXIO')
+    await (await openChecked(join(home, 'own'), 'a')).close()
   })
 
   it('gives an app and a job no file of this user by a link that comes after its check', async () => {

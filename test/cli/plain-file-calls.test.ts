@@ -14,7 +14,6 @@ const ONLY_LOOKS = /^(type .*|constants|(access|exists|l?stat|readdir|realpath|c
  */
 const ALLOWED: Readonly<Record<string, string>> = {
   // within `withHeldFolder`, or on an open file
-  'api/client/job.ts': 'open',
   'api/client/lent-file.ts': 'link rm symlink',
   'cli/job/job-wait.ts': 'mkdir',
   'cli/job/result-folder.ts': 'open rename rm rmdir',

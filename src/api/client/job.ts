@@ -1,4 +1,4 @@
-import { constants, open } from 'node:fs/promises'
+import { constants } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
@@ -8,7 +8,7 @@ import type { JobView } from '../../model/job.ts'
 import { keptName } from '../../model/paths.ts'
 import { existingPart, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
 import { checkHardLinks } from '../../util/files/hard-links.ts'
-import { checkOwner, makeFolders, withHeldFolder } from '../../util/files/other-users.ts'
+import { checkOwner, makeFolders, openNoPipe, withHeldFolder } from '../../util/files/other-users.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
 import type { Nightshift } from './nightshift.ts'
 
@@ -103,7 +103,7 @@ export class ResultFile {
     if (place !== undefined) throw ledByLink(named, place)
     await makeFolders(dirname(path))
     await checkHardLinks([path])
-    const file = await withHeldFolder(path, async held => await open(held, REPLACING)).catch((error: unknown) => {
+    const file = await withHeldFolder(path, async held => await openNoPipe(held, REPLACING)).catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link`, { remedy: 'name the file that you mean' })
     })

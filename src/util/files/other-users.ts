@@ -124,9 +124,11 @@ export async function obeyedText(path: string): Promise<string> {
  */
 export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promise<FileHandle> {
   const path = fromRoot(named)
-  const file = flags === 'a' ? await openToAdd(path) : await openToRead(path)
+  const file = flags === 'a' ? await openToAdd(path) : await openNoPipe(path)
   try {
     const place = await placeOf(file, path)
+    // not every system refuses a file that another user has put in /tmp
+    if (flags === 'a' && !OF_SHELL.test(path)) await checkOwner(path)
     if (place === path || OF_SHELL.test(path)) return file
     // that they may read a file gives them no right to have lines added to it
     if (flags === 'a' && (await isLedAway(named, place))) throw ledAway(named, place)
@@ -139,11 +141,11 @@ export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promis
 }
 
 /** Waits for no pipe of another user: they can swap their file for one, and not even Ctrl-C ends that wait. */
-async function openToRead(path: string): Promise<FileHandle> {
-  if (OF_SHELL.test(path)) return await open(path)
+export async function openNoPipe(path: string, flags = constants.O_RDONLY): Promise<FileHandle> {
+  if (OF_SHELL.test(path)) return await open(path, flags)
   const info = await stat(path).catch(() => undefined)
-  if (info?.isFile() === false && [0, process.getuid?.()].includes(info.uid)) return await open(path)
-  const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK)
+  if (info?.isFile() === false && [0, process.getuid?.()].includes(info.uid)) return await open(path, flags)
+  const file = await open(path, flags | constants.O_NONBLOCK)
   if (!(await file.stat()).isFIFO()) return file
   await file.close()
   throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a pipe of another user`, {
@@ -156,9 +158,8 @@ async function openToAdd(path: string): Promise<FileHandle> {
   const { O_WRONLY, O_APPEND, O_CREAT, O_NOFOLLOW } = constants
   try {
     if (OF_SHELL.test(path) || (await lstat(path).catch(() => undefined))?.isSymbolicLink() === true)
-      return await open(path, O_WRONLY | O_APPEND)
-    // only with O_CREAT does Linux refuse a file that another user has put in /tmp
-    return await withHeldFolder(path, async held => await open(held, O_WRONLY | O_APPEND | O_CREAT | O_NOFOLLOW))
+      return await openNoPipe(path, O_WRONLY | O_APPEND)
+    return await withHeldFolder(path, async held => await openNoPipe(held, O_WRONLY | O_APPEND | O_CREAT | O_NOFOLLOW))
   } catch (cause) {
     throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `cannot add to ${path}: ${errorMessage(cause)}`, {
       remedy: 'name another file',
