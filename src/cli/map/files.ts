@@ -6,7 +6,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths, isHidden } from '../../model/paths.ts'
 import { hidesByLink, isEnteredByHidingLink, leavesByLink, placeBehindLink } from '../../util/files/folder-files.ts'
 import { checkHardLinks } from '../../util/files/hard-links.ts'
-import { OF_SHELL } from '../../util/files/other-users.ts'
+import { folderContains, OF_SHELL } from '../../util/files/other-users.ts'
 import { fileApart } from './elsewhere.ts'
 import type { Value } from './replacement.ts'
 
@@ -183,17 +183,18 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
       remedy: 'if machines of others may get files of it, and bring some, say "cd -P ." first'
     })
   const leaving = new Map<string, boolean>()
-  const hiddenNames = await hiddenLinksIn(here)
+  const hiddenLinks = await hiddenLinksIn(here)
   for (const { hostPath, path, root } of new Map(files.map(file => [file.hostPath, file])).values()) {
     const named = isWithin(cwd, hostPath) ? here : (root ?? dirname(hostPath))
     const folder = named === here ? here : await realpath(named)
     if (!leaving.has(named)) leaving.set(named, await leavesByLink(named))
     const place = await realpath(hostPath)
-    if (hiddenNames.has(place))
+    const shown = hiddenLinks.find(({ target }) => folderContains(target, place))
+    if (shown !== undefined)
       throw new NightshiftError(
         'NS_E_USAGE',
-        `machines of others would get ${hostPath}, to which ${hiddenNames.get(place)} is a link`,
-        { remedy: 'take what is secret out of it, and put a file in the place of the link' }
+        `machines of others would get ${hostPath}, to which ${shown.name} is a link`,
+        { remedy: 'take what is secret out of it, and put a file or folder in the place of the link' }
       )
     const isSecret = isHidden(path) || isHidden(relative(folder, place)) || (await hidesByLink(hostPath, place))
     const isLedOut = root !== undefined && ![cwd, root].some(inside => isWithin(inside, hostPath))
@@ -214,12 +215,15 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
   await checkHardLinks(files.map(file => file.hostPath))
 }
 
-/** By where they lead. One like `.env` may have come with the folder of a stranger, and got a key of its user since. */
-async function hiddenLinksIn(folder: string): Promise<ReadonlyMap<string | undefined, string>> {
+/** One like `.env` or `.secrets` may have come with the folder of a stranger, and got a key of its user since. */
+async function hiddenLinksIn(folder: string): Promise<readonly { readonly name: string; readonly target: string }[]> {
   const entries = await readdir(folder, { withFileTypes: true }).catch(() => [])
-  const found = new Map<string | undefined, string>()
-  for (const { name } of entries.filter(entry => entry.isSymbolicLink() && isHidden(entry.name)))
-    found.set(await realpath(join(folder, name)).catch(() => undefined), name)
+  const found: { name: string; target: string }[] = []
+  for (const { name } of entries.filter(entry => entry.isSymbolicLink() && isHidden(entry.name))) {
+    const target = await realpath(join(folder, name)).catch(() => undefined)
+    // one to a folder above, such as the top of a project, would hide every input here
+    if (target !== undefined && !folderContains(target, dirname(folder))) found.push({ name, target })
+  }
   return found
 }
 

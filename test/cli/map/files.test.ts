@@ -158,3 +158,14 @@ it('nor a file that a hidden name here is a link to, as its user may have writte
   await expect(check('in/a.txt')).rejects.toThrow('to which .env is a link')
   await check('in/b.txt')
 })
+
+it('nor one in a folder that such a name is a link to, unless that is above this one', async () => {
+  const theirs = await folder({ 'in/token': 'KEY=1', 'input/b.txt': 'b' })
+  for (const [name, target] of Object.entries({ '.secrets': 'in', '.top': '..' }))
+    await symlink(target, join(theirs, name))
+  const check = async (path: string) => await checkForOthers([{ path, hostPath: join(theirs, path) }], theirs)
+  await expect(check('in/token')).rejects.toThrow('to which .secrets is a link')
+  await check('input/b.txt')
+  await symlink('.', join(theirs, '.keys'))
+  await expect(check('input/b.txt')).rejects.toThrow('to which .keys is a link')
+})
