@@ -183,6 +183,10 @@ export function countedValue({ result }: Attempt): string {
   return result?.sameAs ?? result?.value ?? ''
 }
 
+export function resultsDiffer(chunk: Attempted): boolean {
+  return new Set(revealedAttempts(chunk).map(countedValue)).size > 1
+}
+
 /** True while the result of an attempt is taken without a commitment: its worker is trusted still. */
 export function mayShowAtOnce({ state, showsAtOnce, trusted }: Attempt): boolean {
   return showsAtOnce === true && trusted && (state === 'LEASED' || state === 'RUNNING')

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
-import { simulatedJob } from './jobs.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 // The coordinator cannot run the app, so votes end each dispute. Here it goes by the number of a run whether a liar has
@@ -27,6 +27,20 @@ function runJob(net: SimulatedNetwork, replicas?: number, chunks = 1): JobRecord
 it('a few lucky lots do not let liars outvote an honest check', () => {
   const net = networkOf(20, epoch => [1, 2, 4, 5, 6].includes(epoch))
   expect(runJob(net)).toMatchObject({ state: 'COMPLETED', strikes: 5 })
+  expect(net.wrong(ID)).toEqual([])
+})
+
+it('liars that are most of the proven hosts do not outvote the others there', () => {
+  const net = new SimulatedNetwork(5, { platforms: [], unchecked: true })
+  const add = (name: string, lies = false): void =>
+    net.addWorker(name, { taskMs: 20, slots: 1, network: name, coalition: 'x', lies })
+  for (let i = 0; i < 12; i++) add(`x${i}`, true)
+  for (let i = 0; i < 8; i++) add(`p${i}`)
+  proveAll(net)
+  for (let i = 0; i < 20; i++) add(`w${i}`)
+  net.quiet(300)
+  expect(runJob(net)).toMatchObject({ state: 'COMPLETED', disputes: 1 })
+  expect(net.coordinator.incidents.filter(({ worker }) => !worker.startsWith('x'))).toEqual([])
   expect(net.wrong(ID)).toEqual([])
 })
 

@@ -1,5 +1,5 @@
 import { STRANGER_SHARE } from '../../verification/worker-reputation.ts'
-import { type Attempt, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
+import { type Attempt, hostOf, openAttempts, resultsDiffer, revealedAttempts } from '../attempt.ts'
 import { affordsTooFew, canAfford } from '../payment/agreements.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
@@ -44,14 +44,17 @@ export function provenAwards(turn: Turn, job: Job): readonly WorkerView[] {
   return halfOrTrusted(turn, job, proven, [...workers, ...outOfCredit(state, job)])
 }
 
-function halfOrTrusted({ state, now }: Turn, job: Job, proven: readonly WorkerView[], all: readonly WorkerView[]) {
-  if (2 * independentAmong(proven) >= independentAmong([...new Set(all)])) return proven
-  return proven.filter(({ peer }) => isTrusted(state, peer, now, job.record.user))
+function halfOrTrusted(turn: Turn, job: Job, proven: readonly WorkerView[], all: readonly WorkerView[]) {
+  return 2 * independentAmong(proven) >= independentAmong([...new Set(all)]) ? proven : trustedOf(turn, job, proven)
+}
+
+function trustedOf({ state, now }: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
+  return workers.filter(({ peer }) => isTrusted(state, peer, now, job.record.user))
 }
 
 /**
- * Those of `provenAwards` that the checks of a chunk are for. Who works elsewhere, or is of another numeric class, adds
- * nothing to that half of the hosts: the rest of it may be a coalition.
+ * Those of `provenAwards` that the checks of a chunk are for. Where its results differ, only trusted ones: a coalition
+ * may be most of the proven hosts, and would outvote the honest ones there and have them struck.
  */
 export function provenCheckers(
   turn: Turn,
@@ -59,6 +62,12 @@ export function provenCheckers(
   chunk: Chunk,
   proven: () => readonly WorkerView[]
 ): readonly WorkerView[] {
+  const checkers = provenOfClass(turn, job, chunk, proven)
+  return resultsDiffer(chunk) ? trustedOf(turn, job, checkers) : checkers
+}
+
+/** Who works elsewhere, or is of another numeric class, adds nothing to that half: the rest may be a coalition. */
+function provenOfClass(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly WorkerView[]): readonly WorkerView[] {
   const { state } = turn
   const { checkers } = factsOf(turn, job)
   const known = checkers.get(chunkNumericClass(chunk))
@@ -234,7 +243,7 @@ interface Facts {
   readonly patienceMs: number
   /** see `areEnoughFree` */
   readonly areEnoughFree: boolean
-  /** see `provenCheckers`; by numeric class */
+  /** see `provenOfClass`; by numeric class */
   readonly checkers: Map<string | undefined, readonly WorkerView[]>
   /** see `affordsTooFew`; unset until it is asked for */
   affordsTooFew?: boolean
