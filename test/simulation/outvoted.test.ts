@@ -50,6 +50,20 @@ it('a chunk does not fail as neither side is ahead after 35 results', () => {
   expect(net.wrong(ID)).toEqual([])
 })
 
+it('liars that are most of the hosts which are not too dear do not win by 35 results', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch === 1 || epoch > 15
+  for (let i = 0; i < 70; i++) {
+    const priceLevel = i < 35 ? 1000 : 90_000
+    net.addWorker(`w${i}`, { taskMs: 20, slots: 1, network: `w${i}`, coalition: 'x', lies, priceLevel })
+  }
+  net.quiet(300)
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 200_000_000_000n)
+  net.submit(record, 1)
+  net.run(200_000, () => ['STALLED', 'COMPLETED'].includes(record.state))
+  expect(record).toMatchObject({ state: 'STALLED', executions: 35, strikes: 0 })
+})
+
 const OUTVOTING = (epoch: number): boolean => epoch !== 2
 
 it('liars that outvote an honest worker among fixed replicas do not have it struck', () => {

@@ -31,8 +31,8 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   const voters = revealedAttempts(chunk)
   if (voters.length < 2 || (needsCheckHere(state, job, chunk, now) && failuresHere(state, chunk) === 0)) return false
   // a run too many would fail the chunk
-  if (chunk.quorum < MOST_CONTESTED && restsOnFew(state, job, chunk)) return false
-  const lost = chunk.quorum < MOST_CONTESTED ? checksTakenAway(state, job, withMissed(chunk), value) : 0
+  if (!hasHadItsRuns(chunk) && restsOnFew(state, job, chunk)) return false
+  const lost = hasHadItsRuns(chunk) ? 0 : checksTakenAway(state, job, withMissed(chunk), value)
   if (lost === Infinity) return false
   const unheard = unheardOn(state, job, chunk, value)
   const checks = Math.floor((checksOf(chunk, value).length - unheard.length - lost) / checksForOne(state, job, chunk))
@@ -45,11 +45,11 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   const first = voters.filter(voter => voter.isCheck !== true && countedValue(voter) === value).length
   const byLot = hasManyTries(job, voters) ? checksByLot(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first) : 0
   const needed = Math.max(checksOfNewcomers(job, hosts.size), byLot)
-  const isChecked =
-    (checks >= needed && isBeyondLuck(state, job, chunk, value, checks)) ||
-    (voters.length >= NEWCOMERS && areFewLeft(state, job, chunk, value, now))
   // a run too many would fail the chunk, and each key that has itself caught undoes the checks so far
-  if ((isChecked || voters.length >= MOST_CONTESTED) && outvotes(state, job, chunk, value, now)) return true
+  const isChecked =
+    ((checks >= needed || voters.length >= MOST_CONTESTED) && isBeyondLuck(state, job, chunk, value, checks)) ||
+    (voters.length >= NEWCOMERS && areFewLeft(state, job, chunk, value, now))
+  if (isChecked && outvotes(state, job, chunk, value, now)) return true
   // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
@@ -99,7 +99,7 @@ export function isBeyondLuck(
   const voters = revealedAttempts(chunk)
   const agreeing = voters.filter(voter => countedValue(voter) === value)
   const differing = voters.length - agreeing.length
-  if (differing === 0 || checks - differing >= CHECKS_AHEAD || voters.length >= MOST_CONTESTED) return true
+  if (differing === 0 || checks - differing >= CHECKS_AHEAD || hasHadItsRuns(chunk, voters.length)) return true
   return new Set(agreeing.map(hostOf)).size > mostLiars(state, job, voters)
 }
 
@@ -114,7 +114,7 @@ function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
  */
 function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: string): readonly string[] {
   // a run too many would fail the chunk
-  if (chunk.drawn === undefined || chunk.quorum >= MOST_CONTESTED) return []
+  if (chunk.drawn === undefined || hasHadItsRuns(chunk)) return []
   const voters = revealedAttempts(chunk)
   // after a break those that were passed over look as if they had left
   if (hostsAreMissing(job)) return chunk.drawn.filter(peer => !voters.some(({ worker }) => worker === peer))
@@ -215,8 +215,7 @@ function awaitsPaused(state: CoordinatorState, job: Job, chunk: Chunk): boolean 
   if (paused.some(worker => job.extraAwards.has(worker.peer) && mayRun(job, chunk, worker, Infinity))) return true
   const voters = revealedAttempts(chunk)
   const hosts = new Set([...workersThere(state, job), ...voters, ...paused].map(hostOf))
-  const agreeing = Math.max(...countsOf(voters.map(countedValue)).values())
-  return agreeing <= COALITION * Math.max(hosts.size, job.record.mostHosts ?? 0)
+  return mostAgreeing(chunk) <= COALITION * Math.max(hosts.size, job.record.mostHosts ?? 0)
 }
 
 function mayStillAnswer(job: Job, chunk: Chunk, worker: WorkerView | undefined): boolean {
@@ -253,14 +252,27 @@ export const MOST_DIFFERING = 2 * MOST_REPLICAS
 /** Runs of a chunk after which a clear majority is enough: the lot may fall on the same few liars for a long while. */
 const MOST_CONTESTED = 5 * MOST_REPLICAS
 
+/** A mere majority would be that of a coalition wherever many hosts are in no lot, as they are too dear or busy. */
+const CLEAR_MAJORITY = 0.9
+
+/** True where so many runs end the wait for the hosts that had no part in them. */
+function hasHadItsRuns(chunk: Chunk, runs = chunk.quorum): boolean {
+  return runs >= MOST_CONTESTED && mostAgreeing(chunk) >= CLEAR_MAJORITY * revealedAttempts(chunk).length
+}
+
+function mostAgreeing(chunk: Chunk): number {
+  return Math.max(0, ...countsOf(revealedAttempts(chunk).map(countedValue)).values())
+}
+
+/** Without a clear majority: room for a whole coalition among 300 hosts, and for more honest ones than that. */
+const MOST_DIVIDED = 6 * MOST_CONTESTED
+
 export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
+  if (chunk.disputed && mostAgreeing(chunk) >= NEWCOMERS) return MOST_DIVIDED
   if (lacksChecks(state, job, chunk)) return MOST_CONTESTED
   const hasFailed = (chunk.unable ?? chunk.missed) !== undefined || chunk.failedAtTrusted === true
   if (!chunk.disputed && (hasFailed || checksForOne(state, job, chunk) > 1)) return MOST_CONTESTED
   // the two further checks must not fail a chunk that had copies
   if (!chunk.disputed) return MOST_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)
-  const values = revealedAttempts(chunk).map(countedValue)
-  const isContested = values.some(value => values.filter(other => other === value).length >= NEWCOMERS)
-  // now and then the lots leave neither side ahead by then
-  return isContested ? 2 * MOST_CONTESTED : MOST_DIFFERING
+  return MOST_DIFFERING
 }
