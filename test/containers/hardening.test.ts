@@ -10,7 +10,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { OF_FIRST_PROCESS } from '../execution/support/tasks.ts'
 import { argumentsWith } from '../support/arguments.ts'
 import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
-import { archiveOf, busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
+import { archiveOf, busyboxLayer, layoutOf, makeImage, tar, type TestImage } from './support/image.ts'
 
 describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   let rig: Rig
@@ -339,6 +339,22 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
       await api.getImage(name).remove()
     })
     expect(await names(asking)).toEqual(await names(image))
+  })
+
+  it.runIf(HAS_ENGINE)('gets no annotations for its runtime from an image that the owner has pulled', async test => {
+    const [{ api, info }, name] = [await rig.engine(), `localhost/${randomUUID()}:1`]
+    if (info.name !== 'podman' || Number.parseInt(info.version) >= 5) test.skip()
+    const pulled = makeImage([await busyboxLayer()], { config: { Env: ['PATH=/bin', `NAME=${name}`] } })
+    const runWith = async (annotations: Record<string, string>): Promise<unknown> => {
+      await text(await api.loadImage(Readable.from([await layoutOf(pulled, name, annotations)])))
+      return (await rig.run(pulled, 'true')).outcome
+    }
+    onTestFinished(async () => {
+      await api.getImage(name).remove()
+    })
+    expect(await runWith({ 'org.opencontainers.image.version': '1' })).toMatchObject({ ok: true })
+    // a filter that allows all, for an image that the node knows by now
+    expect(await runWith({ 'run.oci.seccomp_bpf_data': 'BgAAAAAA/38=' })).toMatchObject({ code: 'IMAGE_REFUSED' })
   })
 
   it('streams its output as it comes and tells the streams apart', async () => {

@@ -14,7 +14,7 @@ import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { nanoCpus } from './container-spec.ts'
-import { abortable, engineGone, type EngineInfo, engineIsGone, killProcesses, statusOf } from './engine.ts'
+import { abortable, askPodman, engineGone, type EngineInfo, engineIsGone, killProcesses, statusOf } from './engine.ts'
 import type { Full, ResultArea } from '../result-area.ts'
 import type { SocketLimits } from './socket-limits.ts'
 import type { UsageReader } from './usage.ts'
@@ -154,14 +154,8 @@ async function setCores(container: Docker.Container, engine: EngineInfo['name'],
     await container.update({ NanoCpus: nanoCpus(cores) })
     return
   }
-  const request = {
-    method: 'POST',
-    path: `/v4.3.0/libpod/containers/${container.id}/update`,
-    options: { cpu: { quota: Math.round((nanoCpus(cores) / 1e9) * PERIOD_US), period: PERIOD_US } },
-    statusCodes: { 200: true, 201: true }
-  }
-  const modem = container.modem as { dial: (request: object, done: (error: Error | null) => void) => void }
-  await promisify(modem.dial.bind(modem))(request)
+  const cpu = { quota: Math.round((nanoCpus(cores) / 1e9) * PERIOD_US), period: PERIOD_US }
+  await askPodman(container, 'POST', `containers/${container.id}/update`, { cpu })
 }
 
 /** The part of each task changes a little with their number, which is not worth the work that it has done. */

@@ -8,7 +8,7 @@ import { CHECKED_BYTES, isDiskLow, RESERVE_BYTES } from '../../util/files/disk-r
 import { diskFull, TaskFailure } from '../failures.ts'
 import { Turns } from '../../util/waiting-line.ts'
 import { archiveOfKnown, engineArchive } from './engine-archive.ts'
-import { type ContainerEngine, engineIsGone, statusOf } from './engine.ts'
+import { askPodman, type ContainerEngine, engineIsGone, statusOf } from './engine.ts'
 import type { ImageContent, ImageRoom, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
 
 /** The engine's repository for images that came with tasks. The tag is the hash of the config. */
@@ -16,6 +16,9 @@ const REPOSITORY = 'localhost/nightshift/image'
 
 /** Podman first copies an image there: as it was sent, and then unpacked. */
 const COPIES_FOLDER = '/var/tmp'
+
+/** Those of crun, runc, gVisor and Kata, and of the hooks that come with Podman. */
+const OBEYED_ANNOTATION = /^(run\.oci|module\.wasm|krun|org\.(systemd|criu)|dev\.gvisor|io\.(kata)?containers)\./
 
 interface Coming {
   readonly unpackedBytes: () => number
@@ -81,6 +84,23 @@ export class EngineImageStore implements ImageStore {
       if (endTurn !== undefined) this.#copying = NOTHING
       endTurn?.()
     }
+  }
+
+  /**
+   * To be called for each container once it is made, and before it starts. Podman before 4.5.1 hands it the annotations
+   * of its image. One that came with a task has none, until the owner pulls one of a stranger that has the same id.
+   * @throws TaskFailure where a runtime would obey one: by these crun drops the filter of system calls, for example
+   */
+  async checkAnnotations({ id }: ReadyImage, reference: string): Promise<void> {
+    const { api, info } = this.#engine
+    if (info.name !== 'podman' || Number.parseInt(info.version) >= 5) return
+    const { Annotations } = (await askPodman(api, 'GET', `images/${id}/json`)) as { Annotations?: object | null }
+    if (Object.keys(Annotations ?? {}).some(name => OBEYED_ANNOTATION.test(name)))
+      throw new TaskFailure({
+        failureClass: 'transport',
+        code: 'IMAGE_REFUSED',
+        message: `the image ${reference} is in this machine's Podman with annotations that change its container`
+      })
   }
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {

@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { homedir } from 'node:os'
 import { basename, isAbsolute, join } from 'node:path'
+import { promisify } from 'node:util'
 import Docker from 'dockerode'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
@@ -165,6 +166,18 @@ export async function abortable<T>(promise: Promise<T>, signal: AbortSignal): Pr
     signal.removeEventListener('abort', onAbort)
     promise.catch(() => undefined)
   }
+}
+
+/** For what only Podman's own API can do or tell. */
+export async function askPodman(
+  by: { readonly modem: unknown },
+  method: 'GET' | 'POST',
+  path: string,
+  options?: object
+): Promise<unknown> {
+  const modem = by.modem as { dial: (request: object, done: (error: Error | null, answer: unknown) => void) => void }
+  const request = { method, path: `/v4.3.0/libpod/${path}`, options, statusCodes: { 200: true, 201: true } }
+  return await promisify(modem.dial.bind(modem))(request)
 }
 
 /** Whether an error means that the engine does not answer, or stopped in the middle. */

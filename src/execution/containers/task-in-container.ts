@@ -131,6 +131,7 @@ class ContainerRun {
         const create = async (): Promise<Docker.Container> => await this.#create(command, madeCores)
         const next = await workspace.store.whileCopied(image, io.signal, create)
         created.push(next)
+        await workspace.store.checkAnnotations(image, container.image.reference)
         hasSlot ||= await slots.acquire(io.signal)
         if (!hasSlot) return cancelledFailure()
         this.#logs = new LogCapture(task.limits.logBytes, (stream, text) => {

@@ -46,7 +46,7 @@ export function containerApps(dir: string, { quotaBytes }: ImageRules): AppFolde
 export interface Workspace {
   readonly engine: ContainerEngine
   readonly images: TaskImages
-  readonly store: Pick<EngineImageStore, 'whileCopied'>
+  readonly store: Pick<EngineImageStore, 'whileCopied' | 'checkAnnotations'>
   readonly areas: ResultAreas
   readonly apps: AppFolders
   readonly inputs: string

@@ -166,3 +166,29 @@ export async function archiveOf({ image, parts }: TestImage, name: string): Prom
     }
   ])
 }
+
+/** The image as an OCI layout, whose manifest can have annotations. */
+export async function layoutOf(
+  { image, parts }: TestImage,
+  name: string,
+  annotations: Readonly<Record<string, string>>
+): Promise<Buffer> {
+  const named = (kind: string, part: ImagePart): object => ({
+    mediaType: `application/vnd.oci.image.${kind}`,
+    digest: `sha256:${part.sha256}`,
+    size: part.size
+  })
+  const layers = image.layers.map(layer => named('layer.v1.tar+gzip', layer))
+  const manifest = Buffer.from(
+    JSON.stringify({ schemaVersion: 2, config: named('config.v1+json', image.config), layers, annotations })
+  )
+  const entry = {
+    ...named('manifest.v1+json', { sha256: sha256(manifest), size: manifest.byteLength }),
+    annotations: { 'org.opencontainers.image.ref.name': name }
+  }
+  return await tar([
+    { name: 'oci-layout', content: '{"imageLayoutVersion":"1.0.0"}' },
+    { name: 'index.json', content: JSON.stringify({ schemaVersion: 2, manifests: [entry] }) },
+    ...[manifest, ...parts.values()].map(content => ({ name: `blobs/sha256/${sha256(content)}`, content }))
+  ])
+}
