@@ -93,6 +93,13 @@ print([open(name).read() for name in sorted(os.listdir())])`
     })
   })
 
+  it('writes what waits in the buffers of files that are still open at its end', async () => {
+    const source = 'import log\nout = open("/results/out", "w")\nout.write("a")\nlog.Log.file.write("b")'
+    const log = 'class Log:\n    file = open("/results/log", "w")'
+    const { files } = await run(executor, pythonTask(source, {}, { 'log.py': log }))
+    expect([...files].map(([path, bytes]) => `${path} ${bytes.toString()}`)).toEqual(['log b', 'out a'])
+  })
+
   it('runs exit handlers and asyncio programs', async () => {
     const { outcome } = await run(
       executor,

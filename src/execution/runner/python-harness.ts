@@ -70,7 +70,8 @@ const PACKAGES_HINT =
  */
 export const HARNESS = `
 def __nightshift():
-    import asyncio, atexit, builtins, errno, importlib.abc, json, os, posix, random, sys, time, traceback, types
+    import asyncio, atexit, builtins, contextlib, errno, gc, importlib.abc, io, json
+    import os, posix, random, sys, time, traceback, types
 
     hidden = {'js', 'pyodide', '_pyodide', 'pyodide_js', '_pyodide_core', '_pyodide_impl', 'webbrowser_pyodide'}
 
@@ -132,6 +133,22 @@ def __nightshift():
         print(value, file=sys.stderr)
         return 1
 
+    def close_files():
+        # What waits in their buffers is written when Python lets go of the app's modules. That takes time, so it is
+        # done only with more open than the three streams and this list.
+        if len(os.listdir('/proc/self/fd')) <= 4:
+            return
+        for names in [vars(module) for module in list(sys.modules.values()) if type(module) is types.ModuleType]:
+            if str(names.get('__file__')).startswith('${APP_DIR}/'):
+                # the youngest first, whose last steps may need the older ones
+                names.update(dict.fromkeys(name for name in reversed(names) if name != '__builtins__'))
+        # of those in circles, a file may be closed before its buffer
+        for file in gc.get_objects():
+            if type(file) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
+                with contextlib.suppress(ValueError):
+                    file.flush()
+        gc.collect()
+
     def finish(code):
         try:
             atexit._run_exitfuncs()
@@ -142,6 +159,10 @@ def __nightshift():
                 stream.flush()
             except BaseException:
                 code = code or 120
+        try:
+            close_files()
+        except BaseException:
+            traceback.print_exc()
         return code
 
     def run(entry, environment):
