@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import http from 'node:http'
 import { join } from 'node:path'
@@ -224,6 +224,13 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
 
   it.runIf(existsSync('/proc/keys'))('does not see which keys its user has in the kernel', async () => {
     expect((await rig.run(image, 'test -c /proc/keys && echo covered')).log).toBe('covered\n')
+  })
+
+  it.skipIf(HAS_ENGINE)('cannot watch the file by which programs of the machine read keys', async () => {
+    const { dev, ino } = statSync('/dev/tty')
+    const { log } = await rig.run(image, 'stat -c %d:%i /dev/tty')
+    expect(log).toMatch(/^\d+:\d+\n$/)
+    expect(log).not.toBe(`${dev}:${ino}\n`)
   })
 
   it('does not choose the runtime that holds it', async () => {

@@ -47,6 +47,8 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...PROC_ARGS,
     ...['--dev', '/dev', ...memoryFolder('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2)))],
     ...['--tmpfs', TERMINALS, '--remount-ro', TERMINALS],
+    // it is that of the machine: a watch on it tells the moment of each key that a program of the owner reads there
+    ...['--ro-bind', '/dev/null', '/dev/tty'],
     ...['--remount-ro', '/dev', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
     ...(group?.shown ?? []).flatMap(([from, to]) => ['--ro-bind', from, to]),
     ...['--remount-ro', '/sys', '--tmpfs', '/extra', '--tmpfs', '/cache/shared', '--remount-ro', '/cache/shared'],
