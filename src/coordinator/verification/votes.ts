@@ -67,15 +67,20 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
 function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   if (wasBreak(state, chunk, now) || hostsAreMissing(job)) return false
   const voters = revealedAttempts(chunk)
-  const there = [...workersThere(state, job), ...pausedWorkers(state, job)]
-  const liars = mostLiars(state, job, voters)
+  const there = thereOrPaused(state, job)
+  const liars = mostLiars(state, job, [...there, ...voters])
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
   const left = there.filter(worker => !agreeing.has(hostOf(worker)) && mayStillAnswer(job, chunk, worker))
   return agreeing.size > liars && new Set(left.map(hostOf)).size <= liars
 }
 
-function mostLiars(state: CoordinatorState, job: Job, voters: readonly Attempt[]): number {
-  const all = [...workersThere(state, job), ...pausedWorkers(state, job), ...leftOut(state, job), ...voters]
+function thereOrPaused(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return [...workersThere(state, job), ...pausedWorkers(state, job)]
+}
+
+/** Hosts that a coalition may have, among those that take part and those that the job leaves out. */
+function mostLiars(state: CoordinatorState, job: Job, takingPart: readonly (WorkerView | Attempt)[]): number {
+  const all = [...takingPart, ...leftOut(state, job)]
   // with a fixed number of replicas no count of hosts is kept, and liars can have the outvoted ones pause
   const earlier = isAdaptive(job) ? [] : job.hostMs.keys()
   return COALITION * Math.max(new Set([...all.map(hostOf), ...earlier]).size, job.record.mostHosts ?? 0)
@@ -100,7 +105,7 @@ export function isBeyondLuck(
   const agreeing = voters.filter(voter => countedValue(voter) === value)
   const differing = voters.length - agreeing.length
   if (differing === 0 || checks - differing >= CHECKS_AHEAD || hasHadItsRuns(chunk, voters.length)) return true
-  return new Set(agreeing.map(hostOf)).size > mostLiars(state, job, voters)
+  return new Set(agreeing.map(hostOf)).size > mostLiars(state, job, [...thereOrPaused(state, job), ...voters])
 }
 
 function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
