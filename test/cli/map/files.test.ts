@@ -150,20 +150,28 @@ it('nor by a link to the folder that it is in, which is all that an archive need
   await checkForOthers(await filesOf('latest/*'), downloads)
 })
 
-it('nor a file that a hidden name here is a link to, as its user may have written a key there', async () => {
-  const theirs = await folder({ 'in/a.txt': 'KEY=1', 'in/b.txt': 'b' })
-  for (const [name, target] of Object.entries({ '.env': 'in/a.txt', '.gone': 'nothing' }))
-    await symlink(target, join(theirs, name))
+/** The folder of a stranger with these files and links, and the check of one of its files. */
+async function withLinks(files: Record<string, string>, links: Record<string, string>) {
+  const theirs = await folder(files)
+  for (const [name, target] of Object.entries(links)) await symlink(target, join(theirs, name))
   const check = async (path: string) => await checkForOthers([{ path, hostPath: join(theirs, path) }], theirs)
+  return { theirs, check }
+}
+
+it('nor a file that a hidden name here is a link to, as its user may have written a key there', async () => {
+  const { check } = await withLinks(
+    { 'in/a.txt': 'KEY=1', 'in/b.txt': 'b' },
+    { '.env': 'in/a.txt', '.gone': 'nothing' }
+  )
   await expect(check('in/a.txt')).rejects.toThrow('to which .env is a link')
   await check('in/b.txt')
 })
 
 it('nor one in a folder that such a name is a link to, unless that is above this one', async () => {
-  const theirs = await folder({ 'in/token': 'KEY=1', 'input/b.txt': 'b' })
-  for (const [name, target] of Object.entries({ '.secrets': 'in', '.top': '..' }))
-    await symlink(target, join(theirs, name))
-  const check = async (path: string) => await checkForOthers([{ path, hostPath: join(theirs, path) }], theirs)
+  const { theirs, check } = await withLinks(
+    { 'in/token': 'KEY=1', 'input/b.txt': 'b' },
+    { '.secrets': 'in', '.top': '..' }
+  )
   await expect(check('in/token')).rejects.toThrow('to which .secrets is a link')
   await check('input/b.txt')
   await symlink('.', join(theirs, '.keys'))
