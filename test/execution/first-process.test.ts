@@ -4,14 +4,17 @@ import { expect, it } from 'vitest'
 it.runIf(process.platform === 'linux')('a node without free descriptors takes no sandbox for ended', () => {
   const script = `
     const { endAllProcesses } = await import('./src/execution/first-process.ts')
-    const { processMark } = await import('./src/execution/processes.ts')
-    const { openSync, writeSync } = await import('node:fs')
+    const { isAlive, processMark } = await import('./src/execution/processes.ts')
+    const { closeSync, openSync, writeSync } = await import('node:fs')
     const first = (await import('node:child_process')).spawn('cat')
     const mark = processMark(first.pid)
+    const spare = openSync('/dev/null')
     try { for (;;) openSync('/dev/null') } catch {}
     await endAllProcesses(mark)
-    writeSync(1, String(first.signalCode))
+    closeSync(spare)
+    // Node may not have heard of the end yet, so the system is asked
+    writeSync(1, isAlive(mark) ? 'runs' : 'ended')
     process.exit()`
   const node = [process.execPath, '--import', 'tsx', '--input-type=module', '-e', script]
-  expect(execFileSync('sh', ['-c', 'ulimit -n 100; exec "$@"', 'sh', ...node], { encoding: 'utf8' })).toBe('SIGKILL')
+  expect(execFileSync('sh', ['-c', 'ulimit -n 100; exec "$@"', 'sh', ...node], { encoding: 'utf8' })).toBe('ended')
 })
