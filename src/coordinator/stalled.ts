@@ -12,7 +12,8 @@ import { decisiveClasses } from './scheduling/decisive-classes.ts'
 import { awardedWorkers, canBeTaken, mayRun, obstacles, whyClosed } from './scheduling/eligibility.ts'
 import { MANY_LEFT_OUT, restsOnFew } from './scheduling/left-out.ts'
 import { HOSTS_MISSING, hostsAreMissing } from './scheduling/missing-hosts.ts'
-import { canBeginFresh, mayCheck, waitsForMoney } from './scheduling/next-chunk.ts'
+import { mayCheck, waitsForMoney } from './scheduling/checkers.ts'
+import { canBeginFresh } from './scheduling/next-chunk.ts'
 import {
   canRunReference,
   decidesAlone,

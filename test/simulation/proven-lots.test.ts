@@ -1,12 +1,8 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
 import { noteExpiry } from '../../src/coordinator/scheduling/eligibility.ts'
-import {
-  longestPatienceOf,
-  patienceFor,
-  provenAwards,
-  provenCheckers
-} from '../../src/coordinator/scheduling/next-chunk.ts'
+import { provenAwards, provenCheckers } from '../../src/coordinator/scheduling/checkers.ts'
+import { longestPatienceOf, patienceFor } from '../../src/coordinator/scheduling/turn-facts.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'

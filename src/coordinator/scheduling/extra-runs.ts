@@ -9,7 +9,8 @@ import { needsCreditForChecks, outOfCredit, workersThere } from './credit.ts'
 import { attemptsWanted, awardedWorkers, mayRun, obstacles } from './eligibility.ts'
 import { lease } from './leases.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
-import { mayCheck, patienceFor } from './next-chunk.ts'
+import { mayCheck } from './checkers.ts'
+import { patienceFor } from './turn-facts.ts'
 import { canRunReference, drawByHost, isAdaptive } from './trust.ts'
 
 // Workers that wait for their pay could wait for each other's checks for good. So each lends one extra run, and a

@@ -24,7 +24,10 @@ import { decidesAlone, isAdaptive, isProven, passesFor, plannedReplicas, reputat
 import { noLeaseLeft, spendLease } from './leases-in-vain.ts'
 import { noteLeftOut } from './left-out.ts'
 import { countHosts } from './missing-hosts.ts'
-import { countBegun, countRun, isFull, isNewcomer, nextChunk, provenAwards } from './next-chunk.ts'
+import { provenAwards } from './checkers.ts'
+import { countBegun } from './newcomers.ts'
+import { isFull, nextChunk } from './next-chunk.ts'
+import { countRun, isNewcomer } from './turn-facts.ts'
 import { isFreeWithin, lineOf } from './work-left.ts'
 
 /** A job that could lease chunks in this turn. */

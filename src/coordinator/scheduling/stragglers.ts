@@ -17,7 +17,10 @@ import { canBeTaken, mayRun, participants } from './eligibility.ts'
 import { usualMsOf, workMs } from './estimates.ts'
 import { lease, once } from './leases.ts'
 import { usualCheckMs } from './left-out.ts'
-import { isFull, longestPatienceOf, mayBegin, mayCheck, provenAwards, provenCheckers } from './next-chunk.ts'
+import { mayCheck, provenAwards, provenCheckers } from './checkers.ts'
+import { mayBegin } from './newcomers.ts'
+import { isFull } from './next-chunk.ts'
+import { longestPatienceOf } from './turn-facts.ts'
 import { canRunReference, drawByHost, independentAmong } from './trust.ts'
 
 /**

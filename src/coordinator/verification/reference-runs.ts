@@ -7,7 +7,7 @@ import { endAttempt, findAttempt, requeue } from '../scheduling/attempts.ts'
 import { comparesByClass, isComparable, coordinatorClass } from '../scheduling/comparability.ts'
 import { hostsThere, outOfCredit } from '../scheduling/credit.ts'
 import { awardedWorkers, mayRun } from '../scheduling/eligibility.ts'
-import { mayCheck } from '../scheduling/next-chunk.ts'
+import { mayCheck } from '../scheduling/checkers.ts'
 import { attestationOf } from '../scheduling/task.ts'
 import {
   canRunReference,
