@@ -1,5 +1,6 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { readMounts } from '../util/files/mounts.ts'
 
 /** What cgroups allow this process. Without a limit a value is Infinity. */
 export interface CgroupLimits {
@@ -17,7 +18,7 @@ export interface CgroupLimits {
  * @param root the folder that has /proc and /sys
  */
 export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
-  const mounts = parseMounts((await textOf(join(root, 'proc/self/mountinfo'))) ?? '')
+  const mounts = await cgroupMounts(join(root, 'proc/self/mountinfo'))
   const own = parseOwn((await textOf(join(root, 'proc/self/cgroup'))) ?? '')
   const least = async (controller: string, v1: Rule, v2: Rule): Promise<number> => {
     const found = mounts
@@ -51,7 +52,7 @@ export interface CgroupFolder {
 
 /** This process's control groups, and those above them as far as they are visible. */
 export async function ownCgroups(): Promise<readonly CgroupFolder[]> {
-  const mounts = parseMounts((await textOf('/proc/self/mountinfo')) ?? '')
+  const mounts = await cgroupMounts()
   const own = parseOwn((await textOf('/proc/self/cgroup')) ?? '')
   const found = mounts.flatMap(mount => {
     const path = own.get(mount.v2 ? '' : (mount.controllers.find(name => own.has(name)) ?? '-'))
@@ -68,7 +69,7 @@ export async function ownCgroups(): Promise<readonly CgroupFolder[]> {
   return await Promise.all(found)
 }
 
-interface Mount {
+interface CgroupMount {
   readonly v2: boolean
   /** the cgroup that is mounted there */
   readonly root: string
@@ -125,16 +126,10 @@ function countCpus(list: string): number {
   return count
 }
 
-/** Each line of proc(5) mountinfo has: id, parent, device, root, mount point, …, "-", type, source, options. */
-function parseMounts(text: string): Mount[] {
-  return text.split('\n').flatMap(line => {
-    const [mount = '', fileSystem = ''] = line.split(' - ')
-    const [type, , options = ''] = fileSystem.split(' ')
-    const [, , , root = '', at = ''] = mount.split(' ')
-    return type === 'cgroup' || type === 'cgroup2'
-      ? [{ v2: type === 'cgroup2', root, at, controllers: options.split(',') }]
-      : []
-  })
+async function cgroupMounts(file?: string): Promise<readonly CgroupMount[]> {
+  return (await readMounts(file))
+    .filter(({ type }) => type === 'cgroup' || type === 'cgroup2')
+    .map(({ type, root, at, options }) => ({ v2: type === 'cgroup2', root, at, controllers: options }))
 }
 
 /** The process's cgroups by controller. That of version 2 has an empty name. */
@@ -153,7 +148,7 @@ function parseOwn(text: string): ReadonlyMap<string, string> {
 /**
  * The folders of the process's cgroup and of those above it. When they are not visible from here, only the mount point.
  */
-function foldersOf({ root, at }: Mount, path: string): readonly string[] {
+function foldersOf({ root, at }: CgroupMount, path: string): readonly string[] {
   const above = root === '/' ? '' : root
   const below = path === root || !path.startsWith(`${above}/`) || path.includes('..') ? '' : path.slice(above.length)
   const parts = below.split('/').filter(part => part !== '')

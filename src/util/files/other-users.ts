@@ -16,7 +16,7 @@ import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { promisify } from 'node:util'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { closedMounts } from './closed-mounts.ts'
+import { closedMounts } from './mounts.ts'
 
 // Other users of the machine can swap what is theirs, or in a folder that they may write to, for a link at any time:
 // between a look at it and its use, too. They can also move the current folder, if it is in one of theirs, and so
