@@ -7,7 +7,7 @@ import type { Submission } from '../model/job.ts'
 import type { Clock, Random, Store } from '../model/services.ts'
 import { newJobId } from '../model/task.ts'
 import { notWritable } from '../sources/http.ts'
-import { memoryOf } from '../util/json-memory.ts'
+import { compacted, memoryOf } from '../util/json-memory.ts'
 import { Turns } from '../util/waiting-line.ts'
 import type { JobPlan } from '../coordinator/reports/plan.ts'
 import type { People, User } from './people.ts'
@@ -218,7 +218,7 @@ export class Orders {
 
   async #submit(wanted: Order, requireRight?: RequireRight): Promise<OrderedJob> {
     const { jobs, uploads, places } = this.#context
-    const order = places.sealedIn(wanted.user, wanted)
+    const order = this.#kept(wanted)
     this.#list.requireRoom(order)
     const { id, user, dataSource } = order
     if (dataSource !== undefined && kindOf(dataSource) === 'file' && (await uploads.size(id)) === 0)
@@ -313,8 +313,13 @@ export class Orders {
     return order !== undefined && order.isStarted !== true
   }
 
+  /** An order as it may stay on disk and in memory. Its files are many, and have no fields that its user chose. */
+  #kept({ files, ...order }: Order): Order {
+    return { ...compacted(this.#context.places.sealedIn(order.user, order)), ...(files === undefined ? {} : { files }) }
+  }
+
   async #save(wanted: Order): Promise<OrderedJob> {
-    const order = this.#context.places.sealedIn(wanted.user, wanted)
+    const order = this.#kept(wanted)
     if (order.isStarted !== true) this.#list.requireRoom(order)
     await this.#context.store.batch([ORDERS.put(order.id, order)])
     if (order.isStarted === true || !this.#context.jobs.has(order.id)) return this.#list.put(order)

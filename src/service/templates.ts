@@ -4,7 +4,7 @@ import type { DataLocation, Template } from '../model/block.ts'
 import { withoutMoney } from '../model/bytechip.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Clock, Store } from '../model/services.ts'
-import { memoryOf } from '../util/json-memory.ts'
+import { compacted, memoryOf } from '../util/json-memory.ts'
 import type { Orderings } from './sorting.ts'
 import { OWNER } from './people.ts'
 import type { Places } from './places.ts'
@@ -76,7 +76,7 @@ export class Templates {
       updatedAt: now
     }
     await this.#store.batch([TEMPLATES.put(key, stored)])
-    all.set(key, stored)
+    all.set(key, compacted(stored))
     return stored
   }
 

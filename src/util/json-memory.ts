@@ -24,6 +24,12 @@ export function memoryOf(value: unknown): number {
   return Math.max(JSON.stringify(value).length, bytesOfParts(value))
 }
 
+/**
+ * The same JSON in a form that `memoryOf` is true of, for what stays in memory. V8 has room for each time that a name
+ * was written, and in the copy of an object for all numbers below a name like "3000".
+ */
+export const compacted = <T>(value: T): T => JSON.parse(JSON.stringify(value)) as T
+
 /** @param before what stands before it in its list */
 function bytesOfParts(value: unknown, before?: unknown): number {
   if (typeof value === 'string') return VALUE_BYTES + bytesOfText(value)

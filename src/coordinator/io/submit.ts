@@ -8,6 +8,7 @@ import { checkRelativePath } from '../../model/paths.ts'
 import type { EngineChoice, Submission, JobSpec } from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { hex } from '../../util/hex.ts'
+import { compacted } from '../../util/json-memory.ts'
 import type { MendedApp } from '../job-app.ts'
 import { taskOf } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
@@ -178,7 +179,7 @@ async function findBlock(
   return {
     ...block,
     ...(isOfMember ? { isMembersContainer: true } : {}),
-    manifest: { ...manifest, platform, platform_config: { ...manifest.platform_config, ...config } }
+    manifest: compacted({ ...manifest, platform, platform_config: { ...manifest.platform_config, ...config } })
   }
 }
 
