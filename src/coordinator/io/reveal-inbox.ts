@@ -239,6 +239,8 @@ const FETCH_MS = 60_000
  * each file. Others have their turn before the next one.
  */
 const REST_MS_PER_FILE = 0.1
+/** So many bytes count as a file, where that makes more: a long path with many accents takes as long as thirty. */
+const FILE_BYTES = 200
 const MARK_BYTES = 16
 const FileList = Type.Array(FileRefSchema, { maxItems: LIMITS.resultFiles })
 
@@ -280,9 +282,14 @@ class ResultLists {
       return await this.#inTurn(peer, async () => {
         const parts: Uint8Array[] = []
         for await (const part of blobs.open(kept, { start: MARK_BYTES })) parts.push(part)
-        const files = parseResultList(Buffer.concat(parts).toString('utf8'))
-        await rest(files.length * REST_MS_PER_FILE)
-        return files
+        let files: readonly FileRef[] = []
+        try {
+          files = parseResultList(Buffer.concat(parts).toString('utf8'))
+          return files
+        } finally {
+          // also for one that is refused: its last byte may be the first wrong one
+          await rest(Math.min(LIMITS.resultFiles, Math.max(files.length, ref.size / FILE_BYTES)) * REST_MS_PER_FILE)
+        }
       })
     } finally {
       if (kept !== '') await blobs.delete(kept)

@@ -1,0 +1,58 @@
+import { createHash } from 'node:crypto'
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
+import type { Attempt } from '../../src/coordinator/attempt.ts'
+import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
+import { newChunk } from '../../src/coordinator/job-state.ts'
+import { refToWire } from '../../src/protocol/codec.ts'
+import { rest } from '../../src/util/breaks.ts'
+import { Bench } from './support.ts'
+
+// test files share the modules that they load, and these are for this one alone
+vi.hoisted(() => vi.resetModules())
+afterAll(() => void vi.resetModules())
+
+vi.mock('../../src/util/breaks.ts', async original => ({
+  ...(await original<typeof import('../../src/util/breaks.ts')>()),
+  rest: vi.fn()
+}))
+
+const JOB = 'j-aaaaaaaaaaaaaaaa'
+const FILE = { path: 'a', size: 1, sha256: 'a'.repeat(64) }
+const LEASE = { trusted: false, price: 1n, holdId: '', leasedAt: 0, ahead: 0, expiresAt: 1e12, network: '192.0.2.1' }
+
+const listOf = (count: number, name: string): string =>
+  JSON.stringify(Array.from({ length: count }, (_, i) => ({ ...FILE, path: `${name}${i}` })))
+
+/** Has keys of one host show this list. Resolves with the rests that the coordinator has asked for. */
+async function restsAfter(text: string, keys = ['w']): Promise<readonly number[]> {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const job = await bench.job(JOB, 'RUNNING')
+  const attempts = keys.map((worker, epoch): Attempt => {
+    const reveal = { askedAt: 1, lost: 0 }
+    return { ...LEASE, worker, epoch, state: 'COMMITTED', commitment: { hash: '', at: 1 }, reveal }
+  })
+  job.chunks[0] = { ...newChunk(0, FILE, 2), attempts }
+  const list = Buffer.from(text)
+  bench.fetch = async (_, __, into) => {
+    await into.put(list)
+  }
+  const fileList = refToWire({ sha256: createHash('sha256').update(list).digest('hex'), size: list.length })
+  const inbox = new RevealInbox(bench.io)
+  const bytes = new Uint8Array(32)
+  vi.mocked(rest).mockClear()
+  for (const [epoch, peer] of keys.entries()) {
+    const attempt = { jobId: JOB, chunk: 0, epoch }
+    const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files: [], attestation: bytes, fileList }
+    inbox.receive({ peer, messages: [{ reveal }] })
+  }
+  const shown = () => bench.posted.filter(({ kind }) => kind === 'message')
+  await vi.waitFor(() => expect(shown()).toHaveLength(keys.length), { timeout: 30_000 })
+  return vi.mocked(rest).mock.calls.map(([ms]) => ms)
+}
+
+it('a list of long paths counts as one of many files, also when its end is wrong', async () => {
+  const long = listOf(100, `${'\u0301'.repeat(63)}${'\u0316'.repeat(63)}/`.repeat(8))
+  expect(await restsAfter(listOf(1000, 'folder/'.repeat(10)))).toEqual([100])
+  for (const text of [long, `${long}]`]) expect((await restsAfter(text))[0]).toBeGreaterThan(100)
+})
