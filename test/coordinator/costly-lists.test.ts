@@ -23,8 +23,14 @@ const LEASE = { trusted: false, price: 1n, holdId: '', leasedAt: 0, ahead: 0, ex
 const listOf = (count: number, name: string): string =>
   JSON.stringify(Array.from({ length: count }, (_, i) => ({ ...FILE, path: `${name}${i}` })))
 
+interface Rest {
+  readonly ms: number
+  /** lists that were read by its end */
+  readonly read: number
+}
+
 /** Has keys of one host show this list. Resolves with the rests that the coordinator has asked for. */
-async function restsAfter(text: string, keys = ['w']): Promise<readonly number[]> {
+async function restsAfter(text: string, keys = ['w']): Promise<readonly Rest[]> {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job(JOB, 'RUNNING')
@@ -34,13 +40,20 @@ async function restsAfter(text: string, keys = ['w']): Promise<readonly number[]
   })
   job.chunks[0] = { ...newChunk(0, FILE, 2), attempts }
   const list = Buffer.from(text)
+  let came = 0
   bench.fetch = async (_, __, into) => {
     await into.put(list)
+    came++
   }
   const fileList = refToWire({ sha256: createHash('sha256').update(list).digest('hex'), size: list.length })
   const inbox = new RevealInbox(bench.io)
   const bytes = new Uint8Array(32)
-  vi.mocked(rest).mockClear()
+  const open = vi.spyOn(bench.io.blobs, 'open')
+  const rests: Rest[] = []
+  vi.mocked(rest).mockImplementation(async ms => {
+    await vi.waitFor(() => expect(came).toBe(keys.length), { timeout: 30_000 })
+    rests.push({ ms, read: open.mock.calls.length })
+  })
   for (const [epoch, peer] of keys.entries()) {
     const attempt = { jobId: JOB, chunk: 0, epoch }
     const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files: [], attestation: bytes, fileList }
@@ -48,11 +61,16 @@ async function restsAfter(text: string, keys = ['w']): Promise<readonly number[]
   }
   const shown = () => bench.posted.filter(({ kind }) => kind === 'message')
   await vi.waitFor(() => expect(shown()).toHaveLength(keys.length), { timeout: 30_000 })
-  return vi.mocked(rest).mock.calls.map(([ms]) => ms)
+  return rests
 }
 
 it('a list of long paths counts as one of many files, also when its end is wrong', async () => {
   const long = listOf(100, `${'\u0301'.repeat(63)}${'\u0316'.repeat(63)}/`.repeat(8))
-  expect(await restsAfter(listOf(1000, 'folder/'.repeat(10)))).toEqual([100])
-  for (const text of [long, `${long}]`]) expect((await restsAfter(text))[0]).toBeGreaterThan(100)
+  expect(await restsAfter(listOf(1000, 'folder/'.repeat(10)))).toMatchObject([{ ms: 100 }])
+  for (const text of [long, `${long}]`]) expect((await restsAfter(text))[0]?.ms).toBeGreaterThan(100)
+})
+
+it('lists of one host take turns also where its keys are not here as workers any more', async () => {
+  const rests = await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'])
+  expect(rests.map(({ read }) => read)).toEqual([1, 2, 3, 4])
 })

@@ -3,7 +3,6 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
 import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
 import { newChunk } from '../../src/coordinator/job-state.ts'
-import { newWorker } from '../../src/coordinator/workers.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 import type { BlobRef } from '../../src/model/services.ts'
 import type { Message, Reveal } from '../../src/protocol/control.ts'
@@ -168,10 +167,10 @@ describe('reveals that point to more', () => {
       await into.put(long)
     }
     const began = performance.now()
-    for (const peer of ['w1', 'w2'] as const) {
-      bench.io.state.workers.set(peer, { ...newWorker(peer, true), network: '192.0.2.1' })
+    for (const attempt of bench.io.state.jobs.get(JOB)?.chunks[0]?.attempts ?? [])
+      Object.assign(attempt, { network: '192.0.2.1' })
+    for (const peer of ['w1', 'w2'] as const)
       receive(peer, { reveal: { ...(reveal(peer, 0).reveal as Reveal), fileList } })
-    }
     await posted('message', 2)
     expect(performance.now() - began).toBeGreaterThan(990)
   })

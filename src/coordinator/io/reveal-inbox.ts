@@ -50,8 +50,8 @@ interface Gates {
 export class RevealInbox {
   readonly #io: CoordinatorIo
   readonly #gates = new Map<string, Gates>()
-  /** reveals being completed, by worker and attempt, and when they came, milliseconds */
-  readonly #coming = new Map<string, number>()
+  /** reveals being completed, by worker and attempt: when they came, milliseconds, and the host of their lease */
+  readonly #coming = new Map<string, { readonly at: number; readonly host: string }>()
   readonly #lists: ResultLists
   /** files that may still come from any host before the undecided ones are counted again */
   #sureRoom = 0
@@ -81,7 +81,8 @@ export class RevealInbox {
     if (attempt === undefined || found === undefined || !isExpected(found.attempt)) return
     const key = `${peer}/${attemptKey(attempt)}`
     if (this.#coming.has(key)) return
-    this.#coming.set(key, this.#io.clock.now())
+    // a worker that has left, or came back in another role, is forgotten: each of its keys would count as a host
+    this.#coming.set(key, { at: this.#io.clock.now(), host: hostOf(found.attempt) })
     this.#io.post({ kind: 'reveal-coming', peer, attempt })
     const gates = this.#gates.get(peer) ?? { inline: new Gate(INLINE_AT_A_TIME), lists: new Gate(LISTS_OF_ONE) }
     this.#gates.set(peer, gates)
@@ -143,10 +144,10 @@ export class RevealInbox {
 
   async #filesOf(peer: string, list: Ref, key: string): Promise<Reveal['files']> {
     // the time in line counts: hundreds of lists that come slowly, one after the other, would keep a job for hours
-    const { clock } = this.#io
-    const leftMs = (this.#coming.get(key) ?? 0) + FETCH_MS - clock.now()
+    const { at = 0, host = peer } = this.#coming.get(key) ?? {}
+    const leftMs = at + FETCH_MS - this.#io.clock.now()
     if (leftMs <= 0) throw new NightshiftError('NS_E_UNREACHABLE', 'the lists before it took all the time')
-    const files = await this.#lists.fetch(peer, refFromWire(list), leftMs)
+    const files = await this.#lists.fetch(peer, host, refFromWire(list), leftMs)
     return files.map(file => ({ path: file.path, content: refToWire(file) }))
   }
 
@@ -263,7 +264,7 @@ class ResultLists {
    * @throws NS_E_TOO_LARGE, NS_E_PROTOCOL or NS_E_BLOB_CORRUPT for what the worker is to blame for, others when it
    * could not be had
    */
-  async fetch(peer: string, ref: BlobRef, mostMs: number): Promise<readonly FileRef[]> {
+  async fetch(peer: string, host: string, ref: BlobRef, mostMs: number): Promise<readonly FileRef[]> {
     if (ref.size > MOST_BYTES)
       throw new NightshiftError(
         'NS_E_TOO_LARGE',
@@ -279,7 +280,7 @@ class ResultLists {
     }
     try {
       await transport.fetch(peer, ref, { has: () => Promise.resolve(false), put }, deadline(mostMs))
-      return await this.#inTurn(peer, async () => {
+      return await this.#inTurn(host, async () => {
         const parts: Uint8Array[] = []
         for await (const part of blobs.open(kept, { start: MARK_BYTES })) parts.push(part)
         let files: readonly FileRef[] = []
@@ -296,8 +297,7 @@ class ResultLists {
     }
   }
 
-  async #inTurn<T>(peer: string, read: () => Promise<T>): Promise<T> {
-    const host = this.#io.state.workers.get(peer)?.network ?? peer
+  async #inTurn<T>(host: string, read: () => Promise<T>): Promise<T> {
     const gate = this.#hosts.get(host) ?? new Gate(1)
     this.#hosts.set(host, gate)
     try {
