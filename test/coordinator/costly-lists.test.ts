@@ -30,7 +30,7 @@ interface Rest {
 }
 
 /** Has keys of one host show this list. Resolves with the rests that the coordinator has asked for. */
-async function restsAfter(text: string, keys = ['w']): Promise<readonly Rest[]> {
+async function restsAfter(text: string, keys = ['w'], size = Buffer.byteLength(text)): Promise<readonly Rest[]> {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job(JOB, 'RUNNING')
@@ -40,12 +40,13 @@ async function restsAfter(text: string, keys = ['w']): Promise<readonly Rest[]> 
   })
   job.chunks[0] = { ...newChunk(0, FILE, 2), attempts }
   const list = Buffer.from(text)
+  vi.spyOn(bench.io.reserve, 'admit').mockResolvedValue()
   let came = 0
   bench.fetch = async (_, __, into) => {
     await into.put(list)
     came++
   }
-  const fileList = refToWire({ sha256: createHash('sha256').update(list).digest('hex'), size: list.length })
+  const fileList = refToWire({ sha256: createHash('sha256').update(list).digest('hex'), size })
   const inbox = new RevealInbox(bench.io)
   const bytes = new Uint8Array(32)
   const open = vi.spyOn(bench.io.blobs, 'open')
@@ -59,7 +60,7 @@ async function restsAfter(text: string, keys = ['w']): Promise<readonly Rest[]> 
     const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files: [], attestation: bytes, fileList }
     inbox.receive({ peer, messages: [{ reveal }] })
   }
-  const shown = () => bench.posted.filter(({ kind }) => kind === 'message')
+  const shown = () => bench.posted.filter(({ kind }) => kind !== 'reveal-coming')
   await vi.waitFor(() => expect(shown()).toHaveLength(keys.length), { timeout: 30_000 })
   return rests
 }
@@ -73,4 +74,9 @@ it('a list of long paths counts as one of many files, also when its end is wrong
 it('lists of one host take turns also where its keys are not here as workers any more', async () => {
   const rests = await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'])
   expect(rests.map(({ read }) => read)).toEqual([1, 2, 3, 4])
+})
+
+it('lists of one host that wait for their turn take only so much of the disk', async () => {
+  const keys = Array.from({ length: 100 }, (_, i) => `key${i}`)
+  expect(await restsAfter(listOf(10, 'out'), keys, 64 * 2 ** 20)).toHaveLength(16)
 })

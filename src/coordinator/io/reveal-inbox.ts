@@ -231,6 +231,8 @@ class Gate {
 
 /** A list of result files that travels as a blob, bytes. */
 const MOST_BYTES = 64 * 1024 * 1024
+/** Of the lists of one host that wait on the disk for their turn. They stay when their keys have left. */
+const MOST_WAITING_BYTES = 16 * MOST_BYTES
 /** It is a record of the database for each worker that showed it, and several lists are written at a time. */
 const LIST_COPIES = 16
 /** It must be here so soon after its result was shown. */
@@ -254,7 +256,7 @@ class ResultLists {
   /** a worker that is slow to send its list takes no place here */
   readonly #reading = new Gate(LISTS_OF_ALL)
   /** strangers of one host take one place together */
-  readonly #hosts = new Map<string, Gate>()
+  readonly #hosts = new Map<string, { readonly gate: Gate; bytes: number }>()
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -280,7 +282,7 @@ class ResultLists {
     }
     try {
       await transport.fetch(peer, ref, { has: () => Promise.resolve(false), put }, deadline(mostMs))
-      return await this.#inTurn(host, async () => {
+      return await this.#inTurn(host, ref.size, async () => {
         const parts: Uint8Array[] = []
         for await (const part of blobs.open(kept, { start: MARK_BYTES })) parts.push(part)
         let files: readonly FileRef[] = []
@@ -297,13 +299,17 @@ class ResultLists {
     }
   }
 
-  async #inTurn<T>(host: string, read: () => Promise<T>): Promise<T> {
-    const gate = this.#hosts.get(host) ?? new Gate(1)
-    this.#hosts.set(host, gate)
+  async #inTurn<T>(host: string, bytes: number, read: () => Promise<T>): Promise<T> {
+    const line = this.#hosts.get(host) ?? { gate: new Gate(1), bytes: 0 }
+    if (line.bytes + bytes > MOST_WAITING_BYTES)
+      throw new NightshiftError('NS_E_UNREACHABLE', 'too many lists of its host wait to be read')
+    this.#hosts.set(host, line)
+    line.bytes += bytes
     try {
-      return await gate.run(async () => await this.#reading.run(read))
+      return await line.gate.run(async () => await this.#reading.run(read))
     } finally {
-      if (gate.idle) this.#hosts.delete(host)
+      line.bytes -= bytes
+      if (line.gate.idle) this.#hosts.delete(host)
     }
   }
 }
