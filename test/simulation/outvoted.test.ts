@@ -64,6 +64,38 @@ it('liars that are most of the hosts which are not too dear do not win by 35 res
   expect(record).toMatchObject({ state: 'STALLED', executions: 35, strikes: 0 })
 })
 
+/** Adds sixteen hosts to fourteen that are in no lot. Nine of them lie, and only one other is drawn between these. */
+function expectLiarsToLose(net: SimulatedNetwork): void {
+  const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch !== 3 && epoch <= 10
+  for (let i = 0; i < 16; i++) net.addWorker(`x${i}`, { taskMs: 20, slots: 1, network: `x${i}`, coalition: 'x', lies })
+  net.quiet(300)
+  expect(runJob(net)).toMatchObject({ state: 'COMPLETED', strikes: 9 })
+  expect(net.wrong(ID)).toEqual([])
+}
+
+it('liars that are most of the hosts which no other job keeps busy do not win a dispute', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const taskMs = (jobId: string): number => (jobId === ID ? 20 : 20_000)
+  for (let i = 0; i < 14; i++) net.addWorker(`w${i}`, { taskMs, slots: 1, network: `w${i}` })
+  net.quiet(300)
+  net.submit(simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: 1, estimate: 20 }, 200_000_000_000n), 14)
+  net.quiet(300)
+  expectLiarsToLose(net)
+})
+
+it('nor do those that are most of the hosts which do not wait for their pay', () => {
+  const net = networkOf(14, () => false)
+  // they count as waiting for ten seconds after their last undecided run
+  for (const worker of net.coordinator.workers.values()) worker.undecidedAt = net.now
+  const [paidAt, handle] = [net.now + 10_000, net.onCoordinator.bind(net)]
+  net.onCoordinator = event => {
+    if (event.kind !== 'message' || event.message.bid === undefined) return handle(event)
+    const noBid = { ...event.message.bid, reason: { code: 'CREDIT_LIMIT', text: '' } }
+    handle(event.peer.startsWith('w') && net.now < paidAt ? { ...event, message: { noBid } } : event)
+  }
+  expectLiarsToLose(net)
+})
+
 const OUTVOTING = (epoch: number): boolean => epoch !== 2
 
 it('liars that outvote an honest worker among fixed replicas do not have it struck', () => {

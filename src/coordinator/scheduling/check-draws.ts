@@ -1,12 +1,12 @@
-import { attemptsIn, hostOf, revealedAttempts } from '../attempt.ts'
+import { attemptsIn, hostOf, resultsDiffer, revealedAttempts } from '../attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { workersThere } from './credit.ts'
+import { heldBack, workersThere } from './credit.ts'
 import { mayRun } from './eligibility.ts'
 import { usualMsOf } from './estimates.ts'
 import { noteLeftOut } from './left-out.ts'
-import { COALITION, drawByHost } from './trust.ts'
+import { COALITION, drawByHost, isNamed } from './trust.ts'
 
 // A liar that runs a coordinator can keep the other hosts busy, until the lot for a check falls on its accomplice. No
 // job can wait for each host that is drawn. So a chunk remembers them, and each that was passed over costs a check.
@@ -35,7 +35,9 @@ export function drawChecker(
   }
   noteLeftOut(state, job, chunk)
   const readyHosts = new Set(ready.map(hostOf))
-  let others = [...all, ...pausedWorkers(state, job)].filter(
+  // in a dispute also those that work elsewhere or wait for their pay: liars may be most of the rest
+  const isAmongAll = resultsDiffer(chunk) && ready.some(({ peer }) => !isNamed(state, peer))
+  let others = [...(isAmongAll ? workersThere(state, job) : all), ...pausedWorkers(state, job)].filter(
     worker => !readyHosts.has(hostOf(worker)) && mayRun(job, chunk, worker, Infinity)
   )
   const lot = [...ready, ...others]
@@ -115,7 +117,9 @@ export function passedOver(
   // one that has left has lost its place
   const last = Math.max(0, ...checkers.map(host => (hosts.includes(host) ? hosts.indexOf(host) : hosts.length)))
   const voters = new Set(revealedAttempts(chunk).map(hostOf))
-  return drawn.slice(0, last).filter(worker => !voters.has(hostOf(worker)) && mayDeliver(job, worker))
+  const unpaid = new Set(resultsDiffer(chunk) ? heldBack(state, job) : [])
+  const couldAnswer = (worker: WorkerView): boolean => mayDeliver(job, worker) || unpaid.has(worker)
+  return drawn.slice(0, last).filter(worker => !voters.has(hostOf(worker)) && couldAnswer(worker))
 }
 
 /** Workers that have lost their award with their leases, and will bid again. */

@@ -3,7 +3,7 @@ import { attemptIsLive } from '../../model/states.ts'
 import { countsOf } from '../../util/counts.ts'
 import type { WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/worker-reputation.ts'
-import { type Attempt, countedValue, hostOf, openAttempts, revealedAttempts } from '../attempt.ts'
+import { type Attempt, countedValue, hostOf, openAttempts, resultsDiffer, revealedAttempts } from '../attempt.ts'
 import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
 import { heldBack, workersThere } from '../scheduling/credit.ts'
 import { ableClasses, hasOtherClass, needsCheckHere } from '../scheduling/decisive-classes.ts'
@@ -99,7 +99,7 @@ export function isBeyondLuck(
   job: Job,
   chunk: Chunk,
   value: string,
-  checks = checksOf(chunk, value).length
+  checks = checksOf(chunk, value).length - unheardOn(state, job, chunk, value).length
 ): boolean {
   const voters = revealedAttempts(chunk)
   const agreeing = voters.filter(voter => countedValue(voter) === value)
@@ -115,7 +115,8 @@ function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
 /**
  * The workers that were passed over for the checks of a value. Each might have contradicted it, and so takes one check
  * away, until more hosts agree than may cheat together. Not where half of the hosts deliver meanwhile: some are always
- * busy, and honest jobs would take twice as long.
+ * busy, and honest jobs would take twice as long. But always where results differ: a coalition that is most of the free
+ * hosts would get any number of checks ahead, and have the others struck.
  */
 function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: string): readonly string[] {
   // a run too many would fail the chunk
@@ -127,14 +128,16 @@ function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
   if (passed.length === 0) return []
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
   const paused = pausedWorkers(state, job)
-  const hosts = new Set([...workersThere(state, job), ...paused, ...passed, ...voters].map(hostOf))
+  const all = [...workersThere(state, job), ...paused, ...passed, ...voters]
+  const peers = passed.map(({ peer }) => peer)
+  if (resultsDiffer(chunk)) return agreeing.size > mostLiars(state, job, all) ? [] : peers
+  const hosts = new Set(all.map(hostOf))
   const begunAt = Math.min(...voters.map(({ leasedAt }) => leasedAt))
   // one that has given its leases back since then is in no lot, whatever it has delivered
   const away = new Set(paused.map(hostOf))
   const delivering = [...hosts].filter(host => !away.has(host) && (job.deliveredAt.get(host) ?? -Infinity) >= begunAt)
   const doHalfDeliver = 2 * delivering.length >= hosts.size && chunk.wasDrawnAmongFew !== true
-  if (agreeing.size > COALITION * hosts.size || doHalfDeliver) return []
-  return passed.map(({ peer }) => peer)
+  return agreeing.size > COALITION * hosts.size || doHalfDeliver ? [] : peers
 }
 
 /** True for a chunk with a result that needs more checks, because hosts were passed over. */
