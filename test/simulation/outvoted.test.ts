@@ -1,5 +1,8 @@
 import { expect, it } from 'vitest'
-import type { JobRecord } from '../../src/coordinator/job-state.ts'
+import { revealedAttempts } from '../../src/coordinator/attempt.ts'
+import type { Chunk, Job, JobRecord } from '../../src/coordinator/job-state.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
+import { failEndlessChunk } from '../../src/coordinator/verification/failures.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -94,6 +97,18 @@ it('nor do those that are most of the hosts which do not wait for their pay', ()
     handle(event.peer.startsWith('w') && net.now < paidAt ? { ...event, message: { noBid } } : event)
   }
   expectLiarsToLose(net)
+})
+
+it('a lease that runs out does not fail a dispute of many results', () => {
+  const net = networkOf(20, epoch => epoch === 1)
+  net.submit(simulatedJob(ID, { replicas: undefined, estimate: 1 }, 200_000_000_000n), 1)
+  net.run(10_000, ({ record }) => record.disputes > 0)
+  const job = net.coordinator.jobs.get(ID) as Job
+  const [disputed] = job.chunks as [Chunk]
+  // as among hundreds of hosts
+  const chunk = { ...disputed, attempts: Array.from({ length: 60 }, () => revealedAttempts(disputed)).flat() }
+  failEndlessChunk(new Turn(net.coordinator, net.now), job, chunk, 'LEASE_EXPIRED')
+  expect(chunk.state).toBe('ACTIVE')
 })
 
 const OUTVOTING = (epoch: number): boolean => epoch !== 2

@@ -5,7 +5,7 @@ import { attemptIsLive } from '../../model/states.ts'
 import type { Usage } from '../../model/task.ts'
 import type { Failed } from '../../protocol/control.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
-import { attemptsIn, hostOf } from '../attempt.ts'
+import { attemptsIn, hostOf, resultsDiffer, revealedAttempts } from '../attempt.ts'
 import {
   endAttempt,
   exclude,
@@ -149,7 +149,9 @@ const MOST_ATTEMPTS = 100
 
 /** Gives a chunk up that has had too many attempts. A result that none of them could confirm counts as made up. */
 export function failEndlessChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode): void {
-  if (chunk.attempts.length < MOST_ATTEMPTS || runHereInstead(turn, job, chunk)) return
+  // among hundreds of hosts a dispute needs more results than that, see `mostRunsOf`
+  const votes = resultsDiffer(chunk) ? revealedAttempts(chunk).length : 0
+  if (chunk.attempts.length - votes < MOST_ATTEMPTS || runHereInstead(turn, job, chunk)) return
   if (chunk.state === 'ACTIVE' && isRefuted(turn.state, job, withMissed(chunk)))
     for (const attempt of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt })
   failChunk(turn, job, chunk, code, `${chunk.epoch} attempts ended without a result`)
