@@ -45,6 +45,12 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     await fails('x=x; while true; do x="$x$x"; done', 'MEMORY_EXCEEDED', /more than 64 MiB of memory/)
   })
 
+  it('a pipe of which the kernel has ended one program gives no result', async () => {
+    // an older Podman does not tell of it, and the node needs a moment to see it
+    const script = '(x=x; while true; do x="$x$x"; done) | wc -l > /results/lines; sleep 1'
+    await fails(script, 'MEMORY_EXCEEDED', /more than 64 MiB of memory/)
+  })
+
   it('memory filled through /tmp and /dev/shm counts as well', async () => {
     const { outcome } = await rig.run(
       image,

@@ -75,7 +75,10 @@ function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineIn
   const ended = runContainer(container as unknown as Docker.Container, {
     limits: { wallMs: 10_000, memoryMiB: 64, outputBytes: 2 ** 40, outputFiles: 1, logBytes: 10 },
     area: { path: tmpdir(), fullness: async () => await look },
-    usage: { read: () => Promise.resolve(undefined) } as unknown as UsageReader,
+    usage: {
+      read: () => Promise.resolve(undefined),
+      ranOutOfMemory: () => Promise.resolve(false)
+    } as unknown as UsageReader,
     sockets: { around: async (_id, _bytes, start) => await start() },
     used: { cpuMs: 0 },
     logs: new LogCapture(10, undefined),

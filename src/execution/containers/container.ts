@@ -67,7 +67,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
   let watch: RunWatch | undefined
   try {
     const { ended } = await bounds.sockets.around(container.id, limits.memoryMiB * 1024 * 1024, async () => {
-      output = await started(attachOutput(container, logs))
+      output = await started(attachOutput(container, logs, () => running.lookAtMemory()))
       if (engine.name === 'podman' && engine.rootless) await forbidDumps(container)
       await bounds.beforeStart?.(container)
       await started(container.start())
@@ -82,7 +82,8 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     const wallMs = watch.ranMs
     watch.end()
     await ended()
-    const oomKilled = end.StatusCode !== 0 && (await container.inspect()).State.OOMKilled
+    const oomKilled =
+      (await running.ranOutOfMemory) || (end.StatusCode !== 0 && (await container.inspect()).State.OOMKilled)
     const missing = missingProgram(end.StatusCode, logs)
     if (missing !== undefined) throw new ProgramMissing(missing, wallMs)
     const { cpuMs, peakBytes } = running.peak
@@ -175,6 +176,8 @@ class RunningContainer implements Watched {
   #askedCores: number
   #heldCores: number
   peak = { cpuMs: 0, peakBytes: 0 }
+  /** as far as `lookAtMemory` has seen */
+  ranOutOfMemory = Promise.resolve(false)
 
   constructor(container: Docker.Container, bounds: RunBounds) {
     this.#container = container
@@ -204,6 +207,12 @@ class RunningContainer implements Watched {
         cpuMs: Math.max(this.peak.cpuMs, sample.cpuMs),
         peakBytes: Math.max(this.peak.peakBytes, sample.peakBytes)
       }
+  }
+
+  /** Podman before 5 does not tell when the kernel has ended a process. Its control group does, while that is there. */
+  lookAtMemory(): void {
+    const looks = [this.ranOutOfMemory, this.#bounds.usage.ranOutOfMemory(this.#container.id)]
+    this.ranOutOfMemory = Promise.all(looks).then(found => found.includes(true))
   }
 
   /** Kills it where it cannot be fenced, and says why. */
@@ -236,6 +245,7 @@ class RunningContainer implements Watched {
 
   /** It has to end where it keeps far more than is lent now: not all engines and runtimes can change a container */
   async limitCores(): Promise<Failure | undefined> {
+    this.lookAtMemory()
     await this.readUsage()
     const { engine } = this.#bounds
     const cores = this.#bounds.cores()
@@ -287,13 +297,14 @@ interface Output {
 }
 
 /** Reads a container's output into `logs`. Call it before the container starts, or the first bytes are lost. */
-async function attachOutput(container: Docker.Container, logs: LogCapture): Promise<Output> {
+async function attachOutput(container: Docker.Container, logs: LogCapture, onEnd: () => void): Promise<Output> {
   const stream = (await container.attach({ stream: true, stdout: true, stderr: true })) as unknown as Readable
   const demux = new Demux((name, bytes) => logs.add(name, bytes))
   stream.on('data', (bytes: Buffer) => {
     demux.push(bytes)
     logs.slowDown(stream)
   })
+  stream.once('end', onEnd)
   // An engine that dies breaks the stream. The wait for the container reports that.
   stream.on('error', () => undefined)
   return {

@@ -138,7 +138,7 @@ class ContainerRun {
           if (!INIT_FAILURE.test(text)) io.onLog?.(stream, text)
         })
         try {
-          return await host.kernel.around(
+          const end = await host.kernel.around(
             { memoryMiB: task.limits.memoryMiB, hasGpus: devices.length > 0, onCpu: io.onCpu },
             io.signal,
             async signal =>
@@ -160,6 +160,11 @@ class ContainerRun {
                 madeCores
               })
           )
+          if (end.exitCode !== 0 || end.oomKilled) return end
+          // the answer takes a while, in which the next one can run
+          slots.release()
+          hasSlot = false
+          return { ...end, oomKilled: (await next.inspect()).State.OOMKilled }
         } catch (error) {
           if (!(error instanceof ProgramMissing)) {
             // it may still have its memory, so no other gets its slot before it is gone

@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { type GroupUsage, usageV1, usageV2 } from '../programs/control-groups.ts'
+import { type GroupUsage, hasLostProcess, usageV1, usageV2 } from '../programs/control-groups.ts'
 import type { EngineInfo } from './engine.ts'
 
 const ROOT = '/sys/fs/cgroup'
@@ -42,6 +42,13 @@ export class UsageReader {
       return usage
     }
     return undefined
+  }
+
+  /** See `hasLostProcess`; false when the container's control group is not found. */
+  async ranOutOfMemory(id: string): Promise<boolean> {
+    const folders = this.#groups.map(group => join(ROOT, this.#v2 ? '' : 'memory', group(id)))
+    const found = await Promise.all(folders.map(async path => await hasLostProcess(path, this.#v2).catch(() => false)))
+    return found.includes(true)
   }
 }
 

@@ -178,6 +178,11 @@ export async function usageV2(group: string): Promise<GroupUsage> {
   return { cpuMs: Number(/^usage_usec (\d+)/m.exec(cpu)?.[1] ?? 0) / 1000, peakBytes: Number(bytes) }
 }
 
+/** Whether the kernel has ended a process of the group for want of memory. Throws when there is no such group. */
+export async function hasLostProcess(memory: string, isV2: boolean): Promise<boolean> {
+  return /^oom_kill [1-9]/m.test(await readFile(join(memory, isV2 ? 'memory.events' : 'memory.oom_control'), 'utf8'))
+}
+
 class GroupV1 implements ControlGroup {
   readonly joins: readonly string[]
   readonly shown: ControlGroup['shown']
@@ -209,7 +214,7 @@ class GroupV1 implements ControlGroup {
   }
 
   async ranOutOfMemory(): Promise<boolean> {
-    return Number(/^oom_kill (\d+)/m.exec(await this.#read('memory', 'memory.oom_control'))?.[1] ?? 0) > 0
+    return await hasLostProcess(this.#folders.get('memory') ?? '', false)
   }
 
   async freeze(isFrozen: boolean): Promise<void> {
@@ -222,10 +227,6 @@ class GroupV1 implements ControlGroup {
 
   async #write(controller: string, file: string, value: number | string): Promise<void> {
     await writeFile(join(this.#folders.get(controller) ?? '', file), String(value))
-  }
-
-  async #read(controller: string, file: string): Promise<string> {
-    return await readFile(join(this.#folders.get(controller) ?? '', file), 'utf8')
   }
 }
 
@@ -261,7 +262,7 @@ class GroupV2 implements ControlGroup {
   }
 
   async ranOutOfMemory(): Promise<boolean> {
-    return Number(/^oom_kill (\d+)/m.exec(await this.#read('memory.events'))?.[1] ?? 0) > 0
+    return await hasLostProcess(this.#folder, true)
   }
 
   async freeze(isFrozen: boolean): Promise<void> {
@@ -274,9 +275,5 @@ class GroupV2 implements ControlGroup {
 
   async #write(file: string, value: number | string): Promise<void> {
     await writeFile(join(this.#folder, file), String(value))
-  }
-
-  async #read(file: string): Promise<string> {
-    return await readFile(join(this.#folder, file), 'utf8')
   }
 }

@@ -73,13 +73,14 @@ function endFailure(
   limits: Limits,
   logs: TaskLogs
 ): Failure | undefined {
-  if (exitCode === 0) return undefined
+  // also where it says that all is well: a shell does, when the kernel has ended a program in the middle of a pipe
   if (oomKilled)
     return appFailure(
       'MEMORY_EXCEEDED',
       `used more than ${limits.memoryMiB} MiB of memory and was ended by the kernel`,
       exitCode
     )
+  if (exitCode === 0) return undefined
   if (diskFreeMiB < DISK_LOW_MIB) return diskFull(diskFreeMiB)
   if (exitCode === SIGXFSZ)
     return appFailure('OUTPUT_EXCEEDED', 'wrote a single file larger than everything it may write', exitCode)
