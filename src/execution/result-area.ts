@@ -14,6 +14,8 @@ import {
   outputNamesFailure
 } from './failures.ts'
 
+const MIB = 1024 * 1024
+
 /** Folders and whatever else an app may make beside its result files. */
 const EXTRA_ENTRIES = 4096
 
@@ -40,6 +42,14 @@ interface AreaSize {
 export interface Owner {
   readonly uid: number
   readonly gid: number
+}
+
+/**
+ * The size at which the kernel cuts off each file of a task, bytes. It is more than its results may have: else a file
+ * that was cut off would pass for a whole one, where a script goes on after the program that wrote it.
+ */
+export function largestFile({ outputBytes, memoryMiB }: Limits): number {
+  return Math.max(MIB, outputBytes + 1, Math.floor((memoryMiB * MIB) / 2))
 }
 
 /** Makes folders for results below one that is there. */

@@ -79,6 +79,11 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     )
   })
 
+  it('a file that was cut off at the limit is no result', async () => {
+    const limits = { outputBytes: 32 * MIB }
+    await fails('head -c 40000000 /dev/zero > /results/a; echo done', 'OUTPUT_EXCEEDED', /32 MiB/, { limits })
+  })
+
   // no other user sees the files that a container of an engine has open
   it.runIf(root || !HAS_ENGINE)('files that it deletes while they are open count as well', async () => {
     await fails(

@@ -2,6 +2,7 @@ import { posix } from 'node:path'
 import type { ContainerCreateOptions } from 'dockerode'
 import type { ContainerTask, Task } from '../../model/task.ts'
 import { DUMP_BYTES, dumpBytesOfUser, LOCKED_KIB, processorShares } from '../processes.ts'
+import { largestFile } from '../result-area.ts'
 import type { Mount } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
 import type { EngineInfo } from './engine.ts'
@@ -131,7 +132,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
         { Name: 'core', Soft: dumpBytes, Hard: dumpBytes },
         // Without a value Podman sets one that it may not set.
         ...(engine.name === 'podman' ? [{ Name: 'nproc', Soft: MAX_PROCESSES, Hard: MAX_PROCESSES }] : []),
-        { Name: 'fsize', Soft: fileBytes(plan), Hard: fileBytes(plan) }
+        { Name: 'fsize', Soft: largestFile(task.limits), Hard: largestFile(task.limits) }
       ],
       Tmpfs: {
         '/tmp': `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777`,
@@ -182,9 +183,4 @@ export function nanoCpus(cores: number): number {
 function networkMode({ container, egressNetwork = 'none' }: ContainerPlan): string {
   if (container.network === 'none') return 'none'
   return container.isOwn === true ? 'host' : egressNetwork
-}
-
-/** The largest file, which is as large as all that the task may write. */
-function fileBytes({ task }: ContainerPlan): number {
-  return Math.max(MIB, task.limits.outputBytes, Math.floor((task.limits.memoryMiB * MIB) / 2))
 }

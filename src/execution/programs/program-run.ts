@@ -9,7 +9,7 @@ import { areaFull, cancelledFailure, type Failure, memoryFailure, sandboxFailure
 import { endAllProcesses } from '../first-process.ts'
 import type { LogCapture } from '../log-capture.ts'
 import { GIVE_WAY, LOCKED_KIB, markInGroup, stepBack } from '../processes.ts'
-import type { ResultArea } from '../result-area.ts'
+import { largestFile, type ResultArea } from '../result-area.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { endSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
 import { feed } from '../sandbox/isolation.ts'
@@ -105,8 +105,7 @@ async function runIn(
   bounds: ProgramBounds
 ): Promise<ProgramEnd> {
   const { limits, logs, niceness } = bounds
-  const largest = Math.max(MIB, limits.outputBytes, Math.floor((limits.memoryMiB * MIB) / 2))
-  const blocks = Math.ceil(largest / 512)
+  const blocks = Math.ceil(largestFile(limits) / 512)
   const inside = settingArgs(command.inside ?? {})
   const pipes = command.inNamespaces ? ['stdout', 'stderr'].map(name => `${bounds.areas[0].path}.${name}`) : []
   // before the relay, which a signal of the app can crash too
