@@ -1,7 +1,7 @@
 import type { Limits } from '../../model/task.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
-import { bubblewrapArgs, bubblewrapFor, PROC_ARGS } from '../sandbox/bubblewrap.ts'
+import { bubblewrapArgs, bubblewrapFor, DEV_ARGS, PROC_ARGS } from '../sandbox/bubblewrap.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { TaskFolders } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
@@ -45,10 +45,9 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...['--ro-bind', image.id, '/'],
     ...(hasNetwork ? ['--ro-bind-try', RESOLVER, RESOLVER] : []),
     ...PROC_ARGS,
-    ...['--dev', '/dev', ...memoryFolder('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2)))],
+    ...DEV_ARGS,
+    ...memoryFolder('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2))),
     ...['--tmpfs', TERMINALS, '--remount-ro', TERMINALS],
-    // it is that of the machine: a watch on it tells the moment of each key that a program of the owner reads there
-    ...['--ro-bind', '/dev/null', '/dev/tty'],
     ...['--remount-ro', '/dev', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
     ...(group?.shown ?? []).flatMap(([from, to]) => ['--ro-bind', from, to]),
     ...['--remount-ro', '/sys', '--tmpfs', '/extra', '--tmpfs', '/cache/shared', '--remount-ro', '/cache/shared'],

@@ -2,7 +2,7 @@ import { existsSync, lstatSync, readlinkSync, realpathSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { HostTask } from '../../model/task.ts'
-import { bubblewrapArgs, bubblewrapFor, PROC_ARGS } from '../sandbox/bubblewrap.ts'
+import { bubblewrapArgs, bubblewrapFor, DEV_ARGS, PROC_ARGS } from '../sandbox/bubblewrap.ts'
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { Mount, TaskFolders } from '../task-folders.ts'
@@ -119,7 +119,8 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
       ...shown.flatMap(path => ['--ro-bind-try', path, path]),
       ...Object.keys(OWN_SETTINGS).flatMap(name => ['--ro-bind', join(settings, name), `/etc/${name}`]),
       ...PROC_ARGS,
-      ...['--dev', '/dev', '--bind', tmp, '/tmp'],
+      ...DEV_ARGS,
+      ...['--bind', tmp, '/tmp'],
       ...['--perms', '1777', '--size', String(memoryMiB * 512 * 1024), '--tmpfs', '/dev/shm', '--remount-ro', '/dev'],
       ...shownAndHidden,
       ...folders.mounts.flatMap(({ host: from, target, writable }) => [

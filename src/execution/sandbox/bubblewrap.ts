@@ -45,6 +45,12 @@ export const PROC_ARGS: readonly string[] = [
 ]
 
 /**
+ * The `/dev` of a sandbox for programs. Its `tty` would be that of the machine: a watch on it tells the moment of each
+ * key that a program of the owner reads there.
+ */
+export const DEV_ARGS: readonly string[] = ['--dev', '/dev', '--ro-bind', '/dev/null', '/dev/tty']
+
+/**
  * Mounts the file of its first word read-only, and becomes that. Where it cannot, nothing runs. The `mount` of BusyBox
  * leaves a new one writable without a word, and needs a second call.
  */
