@@ -71,6 +71,13 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect([...files.keys()]).toEqual(['\ufeffa'])
   })
 
+  it('names a file by an address beyond 2 GiB', async () => {
+    const high = `(i32.const ${2 ** 31})`
+    const body = `(i32.store8 ${high} (i32.const 97)) (drop ${create('a').replace('(i32.const 1024)', high)})`
+    const { files } = await run(executor, wasmTask(command(body, '32769'), { limits: { memoryMiB: 2100 } }))
+    expect([...files.keys()]).toEqual(['a'])
+  })
+
   it('passes the self-test', () => executor.selfTest(new AbortController().signal))
 
   it.each<readonly [string, () => Uint8Array, Parameters<typeof wasmTask>[1], object]>([

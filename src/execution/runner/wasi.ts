@@ -61,7 +61,8 @@ export function runModule(
   let memory: WebAssembly.Memory | undefined
   quota.memoryBytes = () => memory?.buffer.byteLength ?? 0
   try {
-    const instance = new WebAssembly.Instance(module, { [NAMESPACE]: host.wasiImport })
+    const calls = task.limits.memoryBytes > 2 ** 31 ? unsigned(host.wasiImport) : host.wasiImport
+    const instance = new WebAssembly.Instance(module, { [NAMESPACE]: calls })
     memory = instance.exports['memory'] as WebAssembly.Memory
     // a module chooses the types of what it imports
     const exit = Number(start(host, instance))
@@ -73,6 +74,16 @@ export function runModule(
     const stop = quota.exceeded ?? memoryStop(quota.memoryBytes(), task.limits).stop ?? 'trap'
     return { exit: 134, stop, message: describe(error), results: [] }
   }
+}
+
+/**
+ * Addresses from 2 GiB on come as numbers below zero, which the library would count from the end of the memory. Tasks
+ * with less do without this, as it makes each call slower.
+ */
+function unsigned(calls: WASI['wasiImport']): WASI['wasiImport'] {
+  for (const [name, call] of Object.entries(calls))
+    calls[name] = (...args: unknown[]) => call(...args.map(arg => (typeof arg === 'number' ? arg >>> 0 : arg)))
+  return calls
 }
 
 /** Standard input, which is empty. */
