@@ -252,6 +252,22 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(live).toBe(before.live)
   })
 
+  it('lists every file of a folder, also where it removes each before it asks for the next', async () => {
+    // an entry has 24 bytes before its name, and begins with the number of the next one
+    const module = compile(`(module ${WASI} "fd_readdir" (func $list (param i32 i32 i32 i64 i32) (result i32)))
+      ${WASI} "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+      ${WASI} "path_unlink_file" (func $unlink (param i32 i32 i32) (result i32))) (memory (export "memory") 1)
+      ${name('abcd')} (func (export "_start") ${['a', 'ab', 'abc'].map(path => `(drop ${create(path)})`).join(' ')}
+        (loop $next
+          (drop (call $list (i32.const 6) (i32.const 64) (i32.const 27) (i64.load (i32.const 64)) (i32.const 4)))
+          (if (i32.eqz (i32.load (i32.const 4))) (then (return)))
+          (drop (call $unlink (i32.const 6) (i32.const 88) (i32.load (i32.const 80))))
+          (br $next))))`)
+    const { outcome, files } = await run(executor, wasmTask(module))
+    expect(outcome).toMatchObject({ ok: true })
+    expect([...files.keys()]).toEqual([])
+  })
+
   it('has what it needs of an app whose last task was refused', async () => {
     const task = wasmTask(copy)
     const files = [{ path: '../x', size: 0, content: new Uint8Array() }]

@@ -218,9 +218,15 @@ export class WritableDirectory extends Directory {
   }
 }
 
+/** Each listing begins with "." and "..". */
+const DOT_NAMES = 2
+
 /** An open folder. It is pre-opened when it has a name. */
 export class TaskDirectory extends OpenDirectory {
   readonly #name: string | undefined
+  /** what was in it when its listing began */
+  #listed: readonly string[] | undefined
+
   constructor(directory: Directory, name?: string) {
     super(directory)
     this.#name = name
@@ -234,6 +240,20 @@ export class TaskDirectory extends OpenDirectory {
     return this.#name === undefined
       ? { ret: wasi.ERRNO_BADF, prestat: null }
       : { ret: wasi.ERRNO_SUCCESS, prestat: wasi.Prestat.dir(this.#name) }
+  }
+
+  /** The library counts among the files that are there now: an app that removes some as it goes would miss others. */
+  override fd_readdir_single(cookie: bigint): { ret: number; dirent: wasi.Dirent | null } {
+    if (cookie === 0n || this.#listed === undefined) this.#listed = [...this.dir.contents.keys()]
+    if (cookie < DOT_NAMES) return super.fd_readdir_single(cookie)
+    for (let at = Number(cookie) - DOT_NAMES; at < this.#listed.length; at++) {
+      const name = this.#listed[at] ?? ''
+      const entry = this.dir.contents.get(name)
+      if (entry === undefined) continue
+      const next = BigInt(DOT_NAMES + at + 1)
+      return { ret: wasi.ERRNO_SUCCESS, dirent: new wasi.Dirent(next, entry.ino, name, entry.stat().filetype) }
+    }
+    return { ret: wasi.ERRNO_SUCCESS, dirent: null }
   }
 
   override path_unlink(path: string): { ret: number; inode_obj: Inode | null } {
