@@ -71,6 +71,19 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await (await openChecked(join(home, 'own'), 'a')).close()
   })
 
+  it('nor is a device read or written that root has unpacked, while those of the system are', async ({ skip }) => {
+    const home = await folder()
+    const device = join(home, 'image.tar')
+    // in some containers not even root makes one
+    if (spawnSync('mknod', [device, 'c', '1', '3']).status !== 0) skip()
+    await expect(openChecked(device)).rejects.toThrow('is a device')
+    await expect(openChecked(device, 'a')).rejects.toThrow('is a device')
+    const result = new ResultFile({} as never, { path: 'log', size: 0, sha256: '' })
+    await expect(result.save(device)).rejects.toThrow('is a device')
+    await symlink('/dev/null', join(home, 'log'))
+    for (const path of ['/dev/null', join(home, 'log')]) await (await openChecked(path, 'a')).close()
+  })
+
   it('gives an app and a job no file of this user by a link that comes after its check', async () => {
     const { home, theirs } = await folders()
     const { block, open } = await readBlock(theirs)

@@ -35,6 +35,8 @@ const PROC = 0x9fa0
 const O_PATH = 0o10000000
 /** How a shell names its pipes, to which no way leads that could be checked. */
 export const OF_SHELL = /^\/(dev|proc\/self)\/(std(in|out|err)|fd\/\d+)$/
+/** Only those of the system: one that is elsewhere may have come in the archive of a stranger. */
+export const DEVICE = /^\/dev\/(pts\/)?[^/]+$/
 
 export type Rights = Pick<Stats, 'uid' | 'gid' | 'mode'>
 
@@ -140,10 +142,17 @@ export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promis
   }
 }
 
-/** Waits for no pipe of another user: they can swap their file for one, and not even Ctrl-C ends that wait. */
+/**
+ * Waits for no pipe of another user: they can swap their file for one, and not even Ctrl-C ends that wait. Nor does it
+ * open a device that root has unpacked, which may be a whole disk.
+ */
 export async function openNoPipe(path: string, flags = constants.O_RDONLY): Promise<FileHandle> {
   if (OF_SHELL.test(path)) return await open(path, flags)
   const info = await stat(path).catch(() => undefined)
+  const isDevice =
+    process.platform !== 'win32' && (info?.isBlockDevice() === true || info?.isCharacterDevice() === true)
+  if (isDevice && !DEVICE.test(await realpath(path)))
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a device`, { remedy: 'remove it, or name that in /dev' })
   if (info?.isFile() === false && [0, process.getuid?.()].includes(info.uid)) return await open(path, flags)
   const file = await open(path, flags | constants.O_NONBLOCK)
   if (!(await file.stat()).isFIFO()) return file

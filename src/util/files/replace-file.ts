@@ -3,7 +3,7 @@ import { type FileHandle, link, lstat, open, rename, rm, writeFile } from 'node:
 import { basename, dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { makeFolders, OF_SHELL, withHeldFolder } from './other-users.ts'
+import { DEVICE, makeFolders, OF_SHELL, withHeldFolder } from './other-users.ts'
 
 /**
  * Replaces a file in one step: after a crash or a power loss it has its old content or the new one, whole. The new
@@ -72,9 +72,6 @@ async function fillPipe(path: string, data: AsyncIterable<Uint8Array>): Promise<
   await pipe.close()
   throw new NightshiftError('NS_E_PATH_UNSAFE', 'the named pipe was swapped for something else')
 }
-
-/** Only those of the system: one that is elsewhere may have come in the archive of a stranger. */
-const DEVICE = /^\/dev\/(pts\/)?[^/]+$/
 
 /**
  * As `saveStream`, for a file that a user named. It takes the place of a link, which may be another user's or a
