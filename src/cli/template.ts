@@ -3,6 +3,7 @@ import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { LIST_BYTES } from '../api/client/answer-room.ts'
 import { findCoordinator } from '../api/client/connect.ts'
+import { checkNoLinkToTemplate } from '../api/client/sent-files.ts'
 import { readTemplate } from '../blocks/template.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../service/templates.ts'
@@ -73,6 +74,7 @@ async function push(file: string, command: CommandOptions & { readonly public?: 
   const template = await readTemplate(file)
   await requireTrustInTemplate(file, template)
   const client = await findCoordinator(command.data)
+  await checkNoLinkToTemplate(client, file, template)
   const { id } = template
   if (!showsName(file, `${id}.json`)) await requireTrustToReplaceTemplate(client, file, template)
   // the file may be a stranger's, and has no say in who sees it

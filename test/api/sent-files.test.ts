@@ -221,6 +221,30 @@ it('nor one that "image build" makes of it', async () => {
   expect(said).toHaveBeenCalledWith(expect.stringContaining('by a link'))
 })
 
+it('nor a template behind such a link, as its places for data may have keys', async () => {
+  const dataSource = locationOf('https://example.org/data?signature=1')
+  const home = await realpath(await folder({ 'jobs/own.json': { id: 'own', app: 'a', dataSource }, 'kit/README': '' }))
+  const [own, theirs] = [join(home, 'jobs/own.json'), join(home, 'kit/own.json')]
+  await symlink(own, theirs)
+  const asked: string[] = []
+  await logInElsewhere(path => {
+    asked.push(path)
+    return '{}'
+  })
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', own)
+  const written = [process.stdout, process.stderr].map(stream => vi.spyOn(stream, 'write').mockReturnValue(true))
+  onTestFinished(() => written.forEach(spy => spy.mockRestore()))
+  await runCommand(['', '', 'template', 'push', theirs])
+  expect(written[1]).toHaveBeenCalledWith(expect.stringContaining('by a link'))
+  await runCommand(['', '', 'template', 'push', own])
+  expect(asked).toEqual(['/v1/dev/templates'])
+  const request = async (template: string, isElsewhere: boolean) =>
+    await uploadJob({ isElsewhere } as Nightshift, await prepareJob({ template }), new AbortController().signal)
+  await expect(request(theirs, true)).rejects.toThrow('by a link')
+  expect(await request(own, true)).toMatchObject({ dataSource })
+  expect(await request(theirs, false)).toMatchObject({ dataSource })
+})
+
 it("a home that is a link is no stranger's", async () => {
   const home = join(await folder(), 'home')
   await symlink(await folder({ 'letters/a.txt': 'a', '.cache/example/a.txt': 'a' }), home)

@@ -1,14 +1,15 @@
 import { readdir, realpath } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
 import type { BlockFolder } from '../../blocks/block-folder.ts'
+import { isRemote } from '../../model/address.ts'
 import { isHiddenInApp } from '../../model/app-files.ts'
-import type { SourceFile } from '../../model/block.ts'
+import type { SourceFile, Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { isHidden } from '../../model/paths.ts'
 import { placeBehindLink } from '../../util/files/folder-files.ts'
 import { checkHardLinks } from '../../util/files/hard-links.ts'
-import { folderContains } from '../../util/files/other-users.ts'
+import { folderContains, OF_SHELL } from '../../util/files/other-users.ts'
 import type { ApiClient } from './api-client.ts'
 
 interface SendOptions {
@@ -71,6 +72,12 @@ export async function checkNoLink(
   throw new NightshiftError('NS_E_USAGE', `${named} leads to ${place} by a link, and ${who} may get it`, {
     remedy: 'name that place itself, if you mean it'
   })
+}
+
+/** The same for the file of a template, which only a coordinator gets. Its places for data may have keys. */
+export async function checkNoLinkToTemplate(client: ApiClient, file: string, template: Template): Promise<void> {
+  const hasPlace = [template.dataSource, template.dataDestination].some(place => place !== undefined && isRemote(place))
+  if (hasPlace && client.isElsewhere && !OF_SHELL.test(file)) await checkNoLink(client, file, 'local')
 }
 
 /** Also by a link: that may have come with the folder, before its user put keys there. */

@@ -1,6 +1,7 @@
 import { basename, dirname, join } from 'node:path'
 import { findCoordinator } from '../../api/client/connect.ts'
 import type { JobRequest, Nightshift } from '../../api/client/nightshift.ts'
+import { checkNoLinkToTemplate } from '../../api/client/sent-files.ts'
 import type { BlockFolder } from '../../blocks/block-folder.ts'
 import type { JsonObject } from '../../blocks/json-file.ts'
 import { normaliseTemplate, readTemplate } from '../../blocks/template.ts'
@@ -204,6 +205,8 @@ function assign(target: Record<string, unknown>, path: readonly string[], value:
 /** Uploads what the coordinator lacks and returns the request to submit. */
 export async function uploadJob(client: Nightshift, job: PreparedJob, signal: AbortSignal): Promise<JobRequest> {
   const { options, template } = job
+  if (template !== undefined && options.template !== undefined && isTemplateFile(options.template))
+    await checkNoLinkToTemplate(client, options.template, template)
   const sending = { hidden: options.hidden, trust: options.trust ?? template?.config.trust }
   const toSend = async (block: string | BlockFolder): Promise<string | BlockFolder> =>
     typeof block === 'string' ? block : await blockToSend(client, block, sending, signal)
