@@ -29,8 +29,19 @@ interface Rest {
   readonly read: number
 }
 
+interface Ways {
+  /** that the list is said to have */
+  readonly size?: number
+  /** what happens to the leases during each rest */
+  readonly onRest?: (attempts: readonly Attempt[]) => void
+}
+
 /** Has keys of one host show this list. Resolves with the rests that the coordinator has asked for. */
-async function restsAfter(text: string, keys = ['w'], size = Buffer.byteLength(text)): Promise<readonly Rest[]> {
+async function restsAfter(
+  text: string,
+  keys = ['w'],
+  { size = Buffer.byteLength(text), onRest }: Ways = {}
+): Promise<readonly Rest[]> {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job(JOB, 'RUNNING')
@@ -54,6 +65,7 @@ async function restsAfter(text: string, keys = ['w'], size = Buffer.byteLength(t
   vi.mocked(rest).mockImplementation(async ms => {
     await vi.waitFor(() => expect(came).toBe(keys.length), { timeout: 30_000 })
     rests.push({ ms, read: open.mock.calls.length })
+    onRest?.(attempts)
   })
   for (const [epoch, peer] of keys.entries()) {
     const attempt = { jobId: JOB, chunk: 0, epoch }
@@ -78,5 +90,10 @@ it('lists of one host take turns also where its keys are not here as workers any
 
 it('lists of one host that wait for their turn take only so much of the disk', async () => {
   const keys = Array.from({ length: 100 }, (_, i) => `key${i}`)
-  expect(await restsAfter(listOf(10, 'out'), keys, 64 * 2 ** 20)).toHaveLength(16)
+  expect(await restsAfter(listOf(10, 'out'), keys, { size: 64 * 2 ** 20 })).toHaveLength(16)
+})
+
+it('a list is not read once its lease has ended', async () => {
+  const onRest = (attempts: readonly Attempt[]): void => attempts.forEach(it => (it.state = 'EXPIRED'))
+  expect(await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'], { onRest })).toHaveLength(1)
 })

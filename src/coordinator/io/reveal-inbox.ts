@@ -106,9 +106,10 @@ export class RevealInbox {
     }
     try {
       this.#takeRoom(peer, reveal, reveal.files)
-      const files = reveal.fileList === undefined ? reveal.files : await this.#filesOf(peer, reveal.fileList, key)
+      const { fileList } = reveal
+      const files = fileList === undefined ? reveal.files : await this.#filesOf(peer, attempt, fileList, key)
       // the lists of other keys may have come meanwhile
-      if (reveal.fileList !== undefined) this.#takeRoom(peer, reveal, files)
+      if (fileList !== undefined) this.#takeRoom(peer, reveal, files)
       // all must have ended before `stored` is told: else they would stay for good
       const puts = await Promise.allSettled(
         files.map(async ({ content }) => {
@@ -142,12 +143,12 @@ export class RevealInbox {
     this.#sureRoom -= listSize(files)
   }
 
-  async #filesOf(peer: string, list: Ref, key: string): Promise<Reveal['files']> {
+  async #filesOf(peer: string, attempt: AttemptId, list: Ref, key: string): Promise<Reveal['files']> {
     // the time in line counts: hundreds of lists that come slowly, one after the other, would keep a job for hours
     const { at = 0, host = peer } = this.#coming.get(key) ?? {}
     const leftMs = at + FETCH_MS - this.#io.clock.now()
     if (leftMs <= 0) throw new NightshiftError('NS_E_UNREACHABLE', 'the lists before it took all the time')
-    const files = await this.#lists.fetch(peer, host, refFromWire(list), leftMs)
+    const files = await this.#lists.fetch({ peer, host, attempt }, refFromWire(list), leftMs)
     return files.map(file => ({ path: file.path, content: refToWire(file) }))
   }
 
@@ -247,6 +248,13 @@ const FILE_BYTES = 200
 const MARK_BYTES = 16
 const FileList = Type.Array(FileRefSchema, { maxItems: LIMITS.resultFiles })
 
+/** Who has shown a list, from which host it had the lease, and for what. */
+interface Shown {
+  readonly peer: string
+  readonly host: string
+  readonly attempt: AttemptId
+}
+
 /**
  * Fetches lists of result files. A list is kept with its attempt, and is content only until it was read. It has random
  * bytes before it there: under the hash that its worker names, the output of a job could be removed in its place.
@@ -266,13 +274,13 @@ class ResultLists {
    * @throws NS_E_TOO_LARGE, NS_E_PROTOCOL or NS_E_BLOB_CORRUPT for what the worker is to blame for, others when it
    * could not be had
    */
-  async fetch(peer: string, host: string, ref: BlobRef, mostMs: number): Promise<readonly FileRef[]> {
+  async fetch({ peer, host, attempt }: Shown, ref: BlobRef, mostMs: number): Promise<readonly FileRef[]> {
     if (ref.size > MOST_BYTES)
       throw new NightshiftError(
         'NS_E_TOO_LARGE',
         `a list of result files of ${ref.size} bytes is over the limit of ${MOST_BYTES}`
       )
-    const { blobs, transport, reserve, random } = this.#io
+    const { state, blobs, transport, reserve, random } = this.#io
     await reserve.admit(LIST_COPIES * ref.size)
     let kept = ''
     const put: BlobStore['put'] = async (data, options) => {
@@ -283,6 +291,9 @@ class ResultLists {
     try {
       await transport.fetch(peer, ref, { has: () => Promise.resolve(false), put }, deadline(mostMs))
       return await this.#inTurn(host, ref.size, async () => {
+        // those of keys that have left would keep the turn of their host, and a place of all, for a quarter of an hour
+        if (findAttempt(state, peer, attempt) === undefined)
+          throw new NightshiftError('NS_E_ABORTED', 'its lease has ended while it waited')
         const parts: Uint8Array[] = []
         for await (const part of blobs.open(kept, { start: MARK_BYTES })) parts.push(part)
         let files: readonly FileRef[] = []
