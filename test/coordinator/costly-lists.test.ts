@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto'
+import { setImmediate } from 'node:timers/promises'
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
 import type { Attempt } from '../../src/coordinator/attempt.ts'
 import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
@@ -32,6 +33,8 @@ interface Rest {
 interface Ways {
   /** that the list is said to have */
   readonly size?: number
+  /** a machine of the owner among the keys; each other is a host by itself then */
+  readonly own?: string
   /** what happens to the leases during each rest */
   readonly onRest?: (attempts: readonly Attempt[]) => void
 }
@@ -40,21 +43,24 @@ interface Ways {
 async function restsAfter(
   text: string,
   keys = ['w'],
-  { size = Buffer.byteLength(text), onRest }: Ways = {}
+  { size = Buffer.byteLength(text), onRest, own }: Ways = {}
 ): Promise<readonly Rest[]> {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job(JOB, 'RUNNING')
   const attempts = keys.map((worker, epoch): Attempt => {
     const reveal = { askedAt: 1, lost: 0 }
-    return { ...LEASE, worker, epoch, state: 'COMMITTED', commitment: { hash: '', at: 1 }, reveal }
+    const lease = own === undefined ? LEASE : { ...LEASE, network: undefined }
+    return { ...lease, worker, epoch, state: 'COMMITTED', commitment: { hash: '', at: 1 }, reveal }
   })
   job.chunks[0] = { ...newChunk(0, FILE, 2), attempts }
+  if (own !== undefined) bench.io.state.ownMachines.add(own)
   const list = Buffer.from(text)
   vi.spyOn(bench.io.reserve, 'admit').mockResolvedValue()
   let came = 0
-  bench.fetch = async (_, __, into) => {
+  bench.fetch = async (peer, _, into) => {
     await into.put(list)
+    if (peer === own) await vi.waitFor(() => expect(came).toBe(keys.length - 1), { timeout: 30_000 })
     came++
   }
   const fileList = refToWire({ sha256: createHash('sha256').update(list).digest('hex'), size })
@@ -64,6 +70,8 @@ async function restsAfter(
   const rests: Rest[] = []
   vi.mocked(rest).mockImplementation(async ms => {
     await vi.waitFor(() => expect(came).toBe(keys.length), { timeout: 30_000 })
+    // what can begin meanwhile has done so
+    await setImmediate()
     rests.push({ ms, read: open.mock.calls.length })
     onRest?.(attempts)
   })
@@ -96,4 +104,9 @@ it('lists of one host that wait for their turn take only so much of the disk', a
 it('a list is not read once its lease has ended', async () => {
   const onRest = (attempts: readonly Attempt[]): void => attempts.forEach(it => (it.state = 'EXPIRED'))
   expect(await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'], { onRest })).toHaveLength(1)
+})
+
+it('the list of a machine of the owner is read while strangers have all their places', async () => {
+  const [first] = await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd', 'e', 'f', 'own'], { own: 'own' })
+  expect(first?.read).toBe(5)
 })

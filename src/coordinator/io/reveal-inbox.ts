@@ -16,6 +16,7 @@ import { hex } from '../../util/hex.ts'
 import { type Attempt, hostOf, listSize, mayShowAtOnce } from '../attempt.ts'
 import type { CoordinatorEvent } from '../events.ts'
 import { findAttempt } from '../scheduling/attempts.ts'
+import { isNamed } from '../scheduling/trust.ts'
 import { chunksAt } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { SHORT_LIST } from '../tables.ts'
@@ -28,7 +29,7 @@ const THEIR_FAULT: readonly ErrorCode[] = ['NS_E_BLOB_CORRUPT', 'NS_E_PROTOCOL',
 const INLINE_AT_A_TIME = 64
 /** Lists of result files of one worker that are fetched at a time. */
 const LISTS_OF_ONE = 1
-/** Lists of all workers that are read into memory at a time. */
+/** Lists that are read into memory at a time: of all strangers, and of all workers that the owner named. */
 const LISTS_OF_ALL = 4
 
 /** Files of results that nothing is decided on yet: their lists are in memory, and strangers may disagree for long. */
@@ -262,7 +263,9 @@ interface Shown {
 class ResultLists {
   readonly #io: CoordinatorIo
   /** a worker that is slow to send its list takes no place here */
-  readonly #reading = new Gate(LISTS_OF_ALL)
+  readonly #ofStrangers = new Gate(LISTS_OF_ALL)
+  /** a long list keeps its place for ten seconds, so that four hosts would have most results of these come too late */
+  readonly #ofNamed = new Gate(LISTS_OF_ALL)
   /** strangers of one host take one place together */
   readonly #hosts = new Map<string, { readonly gate: Gate; bytes: number }>()
 
@@ -314,10 +317,12 @@ class ResultLists {
     const line = this.#hosts.get(host) ?? { gate: new Gate(1), bytes: 0 }
     if (line.bytes + bytes > MOST_WAITING_BYTES)
       throw new NightshiftError('NS_E_UNREACHABLE', 'too many lists of its host wait to be read')
+    // a named worker is a host by itself
+    const reading = isNamed(this.#io.state, host) ? this.#ofNamed : this.#ofStrangers
     this.#hosts.set(host, line)
     line.bytes += bytes
     try {
-      return await line.gate.run(async () => await this.#reading.run(read))
+      return await line.gate.run(async () => await reading.run(read))
     } finally {
       line.bytes -= bytes
       if (line.gate.idle) this.#hosts.delete(host)
