@@ -15,7 +15,6 @@ import { owePay, oweWorker, setPay } from '../payment/settlement.ts'
 import {
   endAttempt,
   endUnneeded,
-  failChunk,
   requeue,
   retryLater,
   runHereInstead,
@@ -36,7 +35,7 @@ import { checksEachResult, hasResultChecker } from './checker-verdicts.ts'
 import { decideAuditedResult, decideChunk, decideLateResults, isSuspect, type Plan } from './decide.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
 import { revokeResult } from './second-looks.ts'
-import { chargeHost, doubtWorker, rejectAndStrike, rejectWrongResult } from './strikes.ts'
+import { chargeHost, doubtWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -107,7 +106,7 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       reopen(turn, job, chunk)
       return true
     case 'fail':
-      failChunk(turn, job, chunk, plan.code, plan.text)
+      giveUpChunk(turn, job, chunk, plan.code, plan.text)
       return false
   }
 }

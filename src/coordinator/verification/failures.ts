@@ -24,7 +24,7 @@ import { type Chunk, chunksAt, type Found, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { doubtPaidResults } from './paid-results.ts'
-import { doubtWorker, restsOnRecord } from './strikes.ts'
+import { doubtWorker, giveUpChunk, restsOnRecord } from './strikes.ts'
 import {
   areMostUnable,
   failedChecks,
@@ -34,7 +34,7 @@ import {
   noteUnable,
   withMissed
 } from './unable-hosts.ts'
-import { wasBreak } from './votes.ts'
+import { othersMayCome, wasBreak } from './votes.ts'
 
 interface Failure {
   readonly failureClass: string
@@ -69,7 +69,7 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   const detail = failure.reason.text.includes(tail) ? failure.reason.text : `${failure.reason.text}: ${tail}`
   const isAppsFault = failsInApp(chunk)
   const endsNodes = failsNodes(chunk)
-  const isWornOut = failures >= maxAttempts(job)
+  const isWornOut = failures >= maxAttempts(job, chunk)
   const isHopeless = isAppsFault || endsNodes || isWornOut
   const isBelieved = attempt.trusted && failure.failureClass === 'app'
   const crashesHere = attempt.trusted && isHopeless && failure.reason.code === 'SANDBOX_CRASHED'
@@ -82,7 +82,7 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   if (isHopeless && (!attempt.trusted || wasNotRun) && !isInDoubt) {
     if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
     if (runHereInstead(turn, job, chunk)) return
-    if (othersMayTell(turn.state, job, chunk)) return
+    if (othersMayTell(turn, job, chunk)) return
     if (!isWornOut && mayBeSabotage(turn.state, job, chunk)) {
       // the next host has no reason to wait, and the owner of a broken app wants to know
       if (failure.failureClass !== 'transport') chunk.retryAtMs = turn.now
@@ -96,13 +96,13 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   if (areMadeUp && chunk.state === 'ACTIVE')
     for (const shown of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt: shown })
   if (isAppsFault || isBelieved || isInDoubt) {
-    failChunk(turn, job, chunk, failure.reason.code, detail)
+    giveUpChunk(turn, job, chunk, failure.reason.code, detail)
   } else if (endsNodes) {
     const text = `it ended the sandbox on workers of three different operators: ${detail}`
-    failChunk(turn, job, chunk, failure.reason.code, text)
+    giveUpChunk(turn, job, chunk, failure.reason.code, text)
   } else if (isWornOut) {
     const text = `${failures} attempts ended without a result; the last: ${detail}`
-    failChunk(turn, job, chunk, failure.reason.code, text)
+    giveUpChunk(turn, job, chunk, failure.reason.code, text)
   }
 }
 
@@ -154,7 +154,7 @@ export function failEndlessChunk(turn: Turn, job: Job, chunk: Chunk, code: Reaso
   if (chunk.attempts.length - votes < MOST_ATTEMPTS || runHereInstead(turn, job, chunk)) return
   if (chunk.state === 'ACTIVE' && isRefuted(turn.state, job, withMissed(chunk)))
     for (const attempt of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt })
-  failChunk(turn, job, chunk, code, `${chunk.epoch} attempts ended without a result`)
+  giveUpChunk(turn, job, chunk, code, `${chunk.epoch} attempts ended without a result`)
 }
 
 /** False where a trusted machine alone has failed, and may be too slow, too small or unfit for the app. */
@@ -179,7 +179,7 @@ function askOthers(turn: Turn, { job, chunk, attempt }: Found): boolean {
   if (here > (chunk.disputed ? 0 : 1)) return false
   // a run here begins before any worker is back; should no others come, a second one decides
   const areAway = attempt.worker === state.self && wasBreak(state, chunk, turn.now)
-  if (isRefuted(state, job, chunk) || !(areAway || othersMayTell(state, job, chunk))) return false
+  if (isRefuted(state, job, chunk) || !(areAway || othersMayTell(turn, job, chunk))) return false
   if (attempt.worker === state.self) chunk.audit = 'any'
   chunk.quorum = Math.max(chunk.quorum, attemptsIn(chunk, 'REVEALED').length + 1)
   requeue(turn, job, chunk)
@@ -187,11 +187,13 @@ function askOthers(turn: Turn, { job, chunk, attempt }: Found): boolean {
 }
 
 /** One has a result: a few that say it fails must not end the chunk while others can tell who is right. */
-function othersMayTell(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+function othersMayTell({ state, now }: Turn, job: Job, chunk: Chunk): boolean {
   // accomplices could wear the chunk out beforehand, so that too few checks fail to catch a liar
   const failed = attemptsIn(chunk, 'FAILED').filter(({ isCheck }) => isCheck === true || !isAdaptive(job))
-  if (failed.length >= maxAttempts(job) || attemptsIn(chunk, 'REVEALED').length === 0) return false
-  return canBeTaken(state, job, chunk) && !areMostUnable(state, job, chunk)
+  if (failed.length >= maxAttempts(job, chunk) || attemptsIn(chunk, 'REVEALED').length === 0) return false
+  // awards end together, and the accomplice of a contradicted liar could fail just while they are renewed
+  const isAnyLeft = resultsDiffer(chunk) ? othersMayCome(state, job, chunk, now) : canBeTaken(state, job, chunk)
+  return isAnyLeft && !areMostUnable(state, job, chunk)
 }
 
 /**
@@ -233,9 +235,12 @@ function jitter(job: Job, chunk: Chunk): number {
   return createHash('sha256').update(text).digest().readUInt32BE() / 2 ** 32
 }
 
-/** Attempts a chunk may cost before it is given up. */
-function maxAttempts(job: Job): number {
+/**
+ * Failures a chunk may cost before it is given up. Each further result makes up for one: among many hosts a dispute has
+ * so many lots that those of a coalition would wear the chunk out, and its liar would never be caught.
+ */
+function maxAttempts(job: Job, chunk: Chunk): number {
   const { retries } = job.record.spec.config
   const replicas = plannedReplicas(job)
-  return replicas + 2 + retries * replicas
+  return replicas + 2 + retries * replicas + Math.max(0, revealedAttempts(chunk).length - 1)
 }

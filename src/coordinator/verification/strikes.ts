@@ -1,7 +1,8 @@
 import { peerAccount } from '../../ledger/accounts.ts'
 import { withoutWorker } from '../../market/auction.ts'
-import { type Reason, reason } from '../../model/reasons.ts'
+import { type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive, jobFinal } from '../../model/states.ts'
+import { countsOf } from '../../util/counts.ts'
 import { type Evidence, evidenceOf } from '../../verification/evidence.ts'
 import {
   hostName,
@@ -13,8 +14,16 @@ import {
   withoutPasses,
   withStrike
 } from '../../verification/worker-reputation.ts'
-import { type Attempt, attemptsIn, hostOf, openAttempts, type RevealedAttempt } from '../attempt.ts'
-import { endAttempt, endUnneeded, exclude, requeue } from '../scheduling/attempts.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  countedValue,
+  hostOf,
+  openAttempts,
+  type RevealedAttempt,
+  revealedAttempts
+} from '../attempt.ts'
+import { endAttempt, endUnneeded, exclude, failChunk, requeue } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
 import { attestationOf } from '../scheduling/task.ts'
 import { accuserIn, canRunReference, isAdaptive, isProven, isTrusted, reputationOf } from '../scheduling/trust.ts'
@@ -113,6 +122,19 @@ export function doubtWorker(turn: Turn, { job, chunk: audited, attempt }: Found)
       reviewOnce(turn, each, chunk, supportOf(chunk, worker))
     doubtPaidResults(turn, each, worker)
   }
+}
+
+/**
+ * Fails a chunk, and doubts those who are outvoted there. Else accomplices that make it fail would rid a liar of its
+ * audit, and a retry of the job would keep its other lies.
+ */
+export function giveUpChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, message: string): void {
+  const results = chunk.state === 'ACTIVE' && comparesBytes(job) ? revealedAttempts(chunk) : []
+  const votes = countsOf(results.map(countedValue))
+  const most = Math.max(...votes.values())
+  for (const attempt of results)
+    if (votes.get(countedValue(attempt)) !== most) doubtWorker(turn, { job, chunk, attempt })
+  failChunk(turn, job, chunk, code, message)
 }
 
 /** The jobs of the same user and app, also those that have failed and may be retried. */

@@ -1,0 +1,62 @@
+import { expect, it } from 'vitest'
+import { revealedAttempts } from '../../src/coordinator/attempt.ts'
+import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
+import { onFailed } from '../../src/coordinator/verification/failures.ts'
+import { giveUpChunk } from '../../src/coordinator/verification/strikes.ts'
+import { openRound } from '../../src/market/auction.ts'
+import { reason } from '../../src/model/reasons.ts'
+import { hostName, isHostName } from '../../src/verification/worker-reputation.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
+import { SimulatedNetwork } from './network.ts'
+
+// The coordinator cannot run the app. An audit finds the lie of a proven host, whose accomplices say that the app fails
+// on the chunk. It goes by the number of a run whether they have it, which stands for the lots.
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+
+function disputeWith(fails: (epoch: number) => boolean) {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (let i = 0; i < 20; i++)
+    net.addWorker(`w${i}`, {
+      taskMs: 20,
+      slots: 1,
+      network: `w${i}`,
+      lies: ({ epoch }) => epoch === 1,
+      breaks: ({ epoch }) => fails(epoch)
+    })
+  proveAll(net)
+  net.quiet(300)
+  net.submit(simulatedJob(ID, { replicas: undefined, estimate: 1, retries: 0 }, 200_000_000_000n), 1)
+  net.run(10_000, ({ record }) => record.disputes > 0)
+  const job = net.coordinator.jobs.get(ID) as Job
+  const [chunk] = job.chunks as [Chunk]
+  return { net, job, chunk, liar: revealedAttempts(chunk)[0]?.worker ?? '' }
+}
+
+it('those that fail on their share of the lots do not wear a dispute out', () => {
+  const { net, job } = disputeWith(epoch => [3, 5, 7, 9].includes(epoch))
+  net.run(60_000)
+  expect(job.record).toMatchObject({ state: 'COMPLETED', strikes: 1 })
+  expect(net.wrong(ID)).toEqual([])
+})
+
+it('nor do they end it in a job that is lost, while the others are asked for new bids', () => {
+  const { net, job, chunk } = disputeWith(() => false)
+  net.run(10_000, () => chunk.attempts.length > 2)
+  job.record.failed = 1
+  chunk.appFailures = ['earlier']
+  job.round = openRound(9, net.now, [...job.awards.keys()])
+  job.awards.clear()
+  const failure = { failureClass: 'app', reason: reason('EXIT_NONZERO', ''), exitCode: 1, stderrTail: '' }
+  for (const attempt of chunk.attempts.slice(2))
+    onFailed(new Turn(net.coordinator, net.now), { job, chunk, attempt }, failure)
+  expect(chunk).toMatchObject({ state: 'ACTIVE', appFailures: { length: 2 } })
+})
+
+it('a liar that is outvoted is caught also when its chunk fails', () => {
+  const { net, job, chunk, liar } = disputeWith(() => false)
+  net.run(10_000, () => revealedAttempts(chunk).length > 2)
+  giveUpChunk(new Turn(net.coordinator, net.now), job, chunk, 'LEASE_EXPIRED', '')
+  expect([...net.coordinator.reputations.keys()].filter(isHostName)).toEqual([hostName(liar)])
+})
