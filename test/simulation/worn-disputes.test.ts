@@ -9,6 +9,7 @@ import { reason } from '../../src/model/reasons.ts'
 import { hostName, isHostName } from '../../src/verification/worker-reputation.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import type { SimulatedTask } from './simulated-worker.ts'
 
 // The coordinator cannot run the app. An audit finds the lie of a proven host, whose accomplices say that the app fails
 // on the chunk. It goes by the number of a run whether they have it, which stands for the lots.
@@ -59,4 +60,25 @@ it('a liar that is outvoted is caught also when its chunk fails', () => {
   net.run(10_000, () => revealedAttempts(chunk).length > 2)
   giveUpChunk(new Turn(net.coordinator, net.now), job, chunk, 'LEASE_EXPIRED', '')
   expect([...net.coordinator.reputations.keys()].filter(isHostName)).toEqual([hostName(liar)])
+})
+
+it('a retry decides the results of a host again whose audit was in dispute when the job failed', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  let isOver = false
+  for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 2000, slots: 1, network: `w${i}` })
+  const lies = ({ epoch, ran }: SimulatedTask): boolean => !isOver && epoch === 1 && (ran === 3 || ran > 14)
+  net.addWorker('x', { taskMs: 2000, slots: 1, network: 'x', lies })
+  proveAll(net)
+  net.quiet(300)
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 2 }, 200_000_000_000n)
+  net.submit(record, 160)
+  net.run(200_000, () => record.disputes > 0)
+  // as by its time limit
+  net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: '' } })
+  expect(net.wrong(ID)).toHaveLength(1)
+  isOver = true
+  net.onCoordinator({ kind: 'retry', jobId: ID })
+  net.run(200_000)
+  expect(record.state).toBe('COMPLETED')
+  expect(net.wrong(ID)).toEqual([])
 })

@@ -5,7 +5,7 @@ import { attemptIsLive } from '../../model/states.ts'
 import type { Usage } from '../../model/task.ts'
 import type { Failed } from '../../protocol/control.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
-import { attemptsIn, hostOf, resultsDiffer, revealedAttempts } from '../attempt.ts'
+import { type Attempt, attemptsIn, hostOf, resultsDiffer, revealedAttempts } from '../attempt.ts'
 import {
   endAttempt,
   exclude,
@@ -137,10 +137,19 @@ function awaitsAudit(turn: Turn, found: Found): boolean {
   return hasProvenResult(turn, found) && !isRefuted(state, job, chunk) && !areMostUnable(state, job, chunk)
 }
 
-/** A job that fails while such audits are open catches no host, but its retry decides their results again. */
+/**
+ * A job that fails while such audits are open catches no host, but its retry decides their results again. So it is with
+ * audits in dispute, which accomplices can draw out until the job's time is over.
+ */
 export function doubtUnaudited(turn: Turn, job: Job): void {
-  const open = chunksAt(job, job.active).filter(chunk => isRefuted(turn.state, job, withMissed(chunk)))
-  const results = open.flatMap(chunk => attemptsIn(chunk, 'REVEALED')).filter(shown => restsOnRecord(turn, job, shown))
+  const inDoubt = (chunk: Chunk): readonly Attempt[] => {
+    const shown = attemptsIn(chunk, 'REVEALED')
+    if (isRefuted(turn.state, job, withMissed(chunk))) return shown
+    return resultsDiffer(chunk) ? shown.filter(({ commitment }) => commitment?.batch !== undefined) : []
+  }
+  const results = chunksAt(job, job.active)
+    .flatMap(inDoubt)
+    .filter(shown => restsOnRecord(turn, job, shown))
   for (const host of new Set(results.map(hostOf))) doubtPaidResults(turn, job, host)
 }
 
