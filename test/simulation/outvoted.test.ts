@@ -86,6 +86,23 @@ it('liars that are most of the hosts which no other job keeps busy do not win a 
   expectLiarsToLose(net)
 })
 
+it('nor do they by 35 results, where they are nine tenths of those', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  const add = (name: string, taskMs: number, lies = false): void =>
+    net.addWorker(name, { taskMs, slots: 1, network: name, coalition: 'x', lies })
+  for (let i = 0; i < 82; i++) add(`busy${i}`, 40_000)
+  net.quiet(300)
+  net.submit(simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: 1, estimate: 40 }, 900_000_000_000n), 82)
+  net.quiet(300)
+  for (let i = 0; i < 38; i++) add(`free${i}`, 20, i < 35)
+  net.quiet(300)
+  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 200_000_000_000n)
+  net.submit(record, 1)
+  net.quiet(2000)
+  expect(record.executions).toBeGreaterThanOrEqual(35)
+  expect(record).toMatchObject({ verified: 0, strikes: 0 })
+})
+
 it('nor do those that are most of the hosts which do not wait for their pay', () => {
   const net = networkOf(14, () => false)
   // they count as waiting for ten seconds after their last undecided run

@@ -263,9 +263,15 @@ const MOST_CONTESTED = 5 * MOST_REPLICAS
 /** A mere majority would be that of a coalition wherever many hosts are in no lot, as they are too dear or busy. */
 const CLEAR_MAJORITY = 0.9
 
-/** True where so many runs end the wait for the hosts that had no part in them. */
+/**
+ * True where so many runs end the wait for the hosts that had no part in them. Not in a dispute that has passed over
+ * most of those that it drew: a coalition may be nearly all of the rest.
+ */
 function hasHadItsRuns(chunk: Chunk, runs = chunk.quorum): boolean {
-  return runs >= MOST_CONTESTED && mostAgreeing(chunk) >= CLEAR_MAJORITY * revealedAttempts(chunk).length
+  if (runs < MOST_CONTESTED) return false
+  const results = revealedAttempts(chunk).length
+  if (resultsDiffer(chunk) && (chunk.drawn?.length ?? 0) > 2 * results) return false
+  return mostAgreeing(chunk) >= CLEAR_MAJORITY * results
 }
 
 function mostAgreeing(chunk: Chunk): number {
