@@ -65,8 +65,10 @@ export function canonicalKeys(value: JsonObject, known: ReadonlyMap<string, stri
     const other = spelledAs.get(canonical)
     if (other !== undefined) throw new Error(`"${other}" and "${key}" are the same key, written twice`)
     spelledAs.set(canonical, key)
+    // V8 makes room for all numbers below a name like "1000", 12 KiB in each object of a list, unless it is read-only
+    const writable = !/^\d+$/.test(key)
     // A plain assignment to __proto__ would not create a key.
-    Object.defineProperty(result, canonical, { value: content, enumerable: true, writable: true, configurable: true })
+    Object.defineProperty(result, canonical, { value: content, enumerable: true, writable, configurable: true })
   }
   return result
 }

@@ -31,6 +31,14 @@ it('folds the case of no letters but those that fields have, as others are slow 
   expect(tolerantInput(schema, { JOB_ID: 'a', JOB_İD: 'b' })).toEqual({ jobId: 'a', JOB_İD: 'b' })
 })
 
+it('the objects of a list take no room for all numbers below one that is a name in them', () => {
+  const list: unknown = JSON.parse(`[${'{"1000":0,"Path":"a"},'.repeat(5000)}{}]`)
+  const before = heapBytes()
+  const respelled = tolerantInput(Type.Array(Type.Object({ path: Type.String() })), list) as readonly object[]
+  expect((heapBytes() - before) / respelled.length).toBeLessThan(2000)
+  expect(respelled[0]).toEqual({ 1000: 0, path: 'a' })
+})
+
 it('null stands for a field that is left out, but not where it means something, as "no limit" does', () => {
   const schema = Type.Object({ name: Type.String(), limit: Type.Union([Type.String(), Type.Null()]) })
   expect(tolerantInput(schema, { name: null, limit: null })).toEqual({ limit: null })
