@@ -148,8 +148,15 @@ async function* shortAnswer(
   if (text.split(/[<=&\r]/, ANSWER_PARTS + 1).length > ANSWER_PARTS) throw strange('an answer of very many parts')
   if (text.split('<').some(({ length }) => length > ANSWER_TEXT)) throw strange('a very long name')
   // S3 refuses with the status 200 too
-  yield isRefusal || text.endsWith('</error>') ? plainRefusal(answer.toString('utf8')) : answer
+  if (isRefusal || text.endsWith('</error>')) yield plainRefusal(answer.toString('utf8'))
+  else if (ODD_TAG.test(answer.toString('latin1'))) throw strange('an answer that is no XML')
+  else yield answer
 }
+
+const [NAME, BLANK] = ['[A-Za-z_][\\w:.-]*', '[ \\t\\r\\n]']
+const ATTRIBUTE = `${BLANK}+${NAME}${BLANK}*=${BLANK}*(?:"[^"<]*"|'[^'<]*')`
+/** The library takes numbers as names, too. V8 makes room for all below each: one list could take 2 GiB of memory. */
+const ODD_TAG = new RegExp(`<(?![/?]|!--|!\\[CDATA\\[|!DOCTYPE|${NAME}(?:${ATTRIBUTE})*${BLANK}*/?>)`)
 
 /**
  * A refusal with a usual code and message, and nothing else. The library keeps each code with a "#" for good, with all

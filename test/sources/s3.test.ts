@@ -144,13 +144,27 @@ it('ends a connection on which a service goes on after its answer, as each byte 
 
 it.each([
   ['of more than a few megabytes', `<!--${LONG}-->`.repeat(80), /without end/],
-  ['with very many attributes', `<a${' b=""'.repeat(1000)}/>`.repeat(300), /very many parts/]
+  ['with very many attributes', `<a${' b=""'.repeat(1000)}/>`.repeat(300), /very many parts/],
+  ['with a number as a tag', '<a><1000/></a>', /no XML/],
+  ['with a number as an attribute', '<a b="" 1000=""/>', /no XML/],
+  ['with one behind what only the library takes for a value', '<a b=x>x1000=""/>', /no XML/],
+  ['with one in what only looks like text', '<![cdata[ 1000=""/>', /no XML/]
 ])('reads no page of a list %s, as one user can ask for twenty at a time', async (_, filling, why) => {
   const { connections, endpoint } = await startService((_, response) => {
     response.end(`<ListBucketResult>${filling}</ListBucketResult>`)
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
   await expect(store.list(deadline(20_000))).rejects.toThrow(why)
+})
+
+it('reads a list with the attributes of real services, and with names of files that look like such', async () => {
+  const { connections, endpoint } = await startService((_, response) => {
+    response.end(`<?xml version='1.0'?>\n<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/" xmlns:a = 'b' >
+      <Prefix /><Contents><Key>a 1000="b"</Key></Contents><Contents><Key><![CDATA[c]]></Key></Contents>
+      </ListBucketResult>`)
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  expect(await store.list(deadline(20_000))).toMatchObject([{ path: 'a 1000="b"' }, { path: 'c' }])
 })
 
 it.each(['NaN', 'Infinity', '-1'])('believes no size of %s, with which a file would have no end', async size => {
