@@ -154,8 +154,14 @@ function withoutKeys({ dataSource, dataDestination, ...rest }: StoredTemplate): 
   }
 }
 
-function harmless({ dataSource: _, dataDestination: __, config, ...rest }: StoredTemplate): StoredTemplate {
-  return { ...rest, config: withoutMoney(config) }
+/** Without fields that its user made up: each copy would take room for all numbers below a name like "3000". */
+function harmless(template: StoredTemplate): StoredTemplate {
+  const { id, description, app, partitioner, assembler, params, config } = template
+  const { owner, isPublic, publicSince, createdAt, updatedAt } = template
+  return {
+    ...{ id, description, app, partitioner, assembler, params, config: withoutMoney(config) },
+    ...{ owner, isPublic, publicSince, createdAt, updatedAt }
+  }
 }
 
 /** As the database gives it back, which has no halves of characters. */

@@ -127,6 +127,13 @@ it('a public template does not decide what the job of another member costs', asy
   expect((await templates.get('eve', 'words')).config).toEqual(config)
 })
 
+it('others get no copy of made-up fields of a public template, as a number among them takes 38 KiB', async () => {
+  const templates = new Templates(await openStore(), clock, { sealedIn: (_, template) => template })
+  const own = await templates.set('eve', { id: 'a', app: 'a', isPublic: true, 3200: 0 })
+  expect(await templates.get('zoe', 'a')).toEqual({ ...own, 3200: undefined })
+  expect(await templates.get('eve', 'a')).toEqual(own)
+})
+
 it('jobs that have ended count, too, until they are deleted', () => {
   const jobs = new JobList({
     get: () => undefined,
