@@ -10,6 +10,7 @@ import type { JobOptions } from '../../src/cli/job/job-options.ts'
 import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
 import { startService } from '../sources/service.ts'
 import { folder } from '../support/folder.ts'
+import { heapBytes } from '../support/memory.ts'
 
 const TEMPLATE = {
   id: 'hello',
@@ -38,6 +39,16 @@ describe('a job whose app has a template', () => {
     const { partitioner, params } = await prepareJob({ app: await app(), param: ['partitioner.count=7'] })
     expect(partitioner).toBe('lines')
     expect(params).toEqual({ partitioner: { count: 7 }, app: { width: 3 }, assembler: {} })
+  })
+
+  it('takes no room for all numbers below one that is a name in its parameters', async () => {
+    const dir = await app()
+    const list = Array.from({ length: 5000 }, () => ({ 1000: 0 }))
+    await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, params: { app: { list } } }))
+    const before = heapBytes()
+    const { params } = await prepareJob({ app: dir })
+    expect(heapBytes() - before).toBeLessThan(20_000_000)
+    expect(params.app).toEqual({ list })
   })
 
   it('does not have its results or secrets sent to a place that its template names', async () => {

@@ -11,6 +11,7 @@ import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
 import { MONEY_SETTINGS } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
+import { compacted } from '../../util/json-memory.ts'
 import { blockToSend, uploadInput } from '../connection.ts'
 import { uploadBlock } from '../../api/client/uploads.ts'
 import { bringImage, pullImage, recipeOf } from '../image.ts'
@@ -174,7 +175,8 @@ function templateLine(template: Template, params: Params, options: JobOptions, f
 
 /** Adds the parameters of the command line: `app.key=value`, with dots for nested keys. */
 function mergeParams(defaults: Params, given: readonly string[]): Params {
-  const params = structuredClone(defaults)
+  // a copy: by `structuredClone` a stranger's template could take gigabytes
+  const params = compacted(defaults)
   for (const text of given) {
     const match = /^(partitioner|app|assembler)\.([^=]+)=(.*)$/s.exec(text)
     if (match === null) {
