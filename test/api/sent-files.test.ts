@@ -1,4 +1,4 @@
-import { link, realpath, rename, rm, symlink } from 'node:fs/promises'
+import { chmod, link, mkdir, realpath, rename, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
@@ -170,9 +170,17 @@ it('nor a hidden folder that the shell has entered by such a link, which gets no
   const uses = [() => send('.'), () => send('id'), () => checkResultFolder('./'), () => checkForOthers([], keys)]
   vi.stubEnv('PWD', photos)
   for (const use of uses) await expect(use()).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  // nor where it leads elsewhere by now: by /proc, or as another user has removed it or put a folder in its place
+  await symlink('/proc/self/cwd/..', join(home, 'set/by-proc'))
+  await mkdir(join(home, 'team/swapped'), { recursive: true })
+  await chmod(join(home, 'team'), 0o777)
+  for (const shown of ['set/by-proc', 'team/removed', 'team/swapped']) {
+    vi.stubEnv('PWD', join(home, shown))
+    for (const use of uses) await expect(use()).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  }
   await send(keys)
-  // the second is that of a shell whose program has gone elsewhere
-  for (const shown of [keys, home]) {
+  // the others are those of a shell whose program has gone elsewhere
+  for (const shown of [keys, home, join(home, 'set')]) {
     vi.stubEnv('PWD', shown)
     for (const use of uses) await use()
   }

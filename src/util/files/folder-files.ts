@@ -4,7 +4,7 @@ import { homedir } from 'node:os'
 import { dirname, isAbsolute, join, normalize, relative, resolve, sep } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { anySpelling, checkRelativePath, comparePaths, isHidden } from '../../model/paths.ts'
-import { checkWay, folderContains, type Rights } from './other-users.ts'
+import { checkWay, folderContains, mayHaveLedElsewhere, type Rights } from './other-users.ts'
 
 export interface FolderFile {
   /** below the folder, in NFC */
@@ -109,7 +109,9 @@ export async function hidesByLink(named: string, place: string): Promise<boolean
 /** Whether the shell has come to this real folder by such a link, whose name it then shows to its user. */
 export async function isEnteredByHidingLink(place: string): Promise<boolean> {
   const shown = resolve(process.env['PWD'] ?? place)
-  return (await realpath(shown).catch(() => undefined)) === place && (await hidesByLink(shown, place))
+  if (folderContains(shown, place) || !(await hidesByLink(shown, place))) return false
+  // any other name is that of a shell whose program has gone elsewhere
+  return (await realpath(shown).catch(() => undefined)) === place || (await mayHaveLedElsewhere(shown))
 }
 
 /** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */

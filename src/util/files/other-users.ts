@@ -55,6 +55,12 @@ export async function openToOthers(place: string): Promise<string | undefined> {
   return passed[0]?.theirs ?? (isShared(await stat(end)) ? end : await openByAccessList(end))
 }
 
+/** Whether nothing tells where a path has led before: it cannot be followed, or passes /proc or something of others. */
+export async function mayHaveLedElsewhere(path: string): Promise<boolean> {
+  const way = await wayAlong(path).catch(() => undefined)
+  return way === undefined || way.passed.length > 0 || (await openByAccessList(way.end)) !== undefined
+}
+
 /**
  * The nearest folder on a real path that `setfacl` has opened for writing. Linux shows that as a right of the group,
  * also of one that has no other user. Node cannot read such lists, and `ls` marks them with a plus.
