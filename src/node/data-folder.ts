@@ -83,7 +83,14 @@ async function checkPlace(dir: string): Promise<void> {
 
 /** A stranger's database would become the mirror of that node, and its database at the next repair. */
 async function checkNoOtherNode(link: string, dataDir: string): Promise<void> {
-  const parent = dirname(await realpath(link).catch(() => '/'))
+  const place = await realpath(link).catch((error: NodeJS.ErrnoException) => {
+    if (error.code !== 'ENAMETOOLONG') return '/'
+    // the system follows it all the same
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${link} is a link whose way is too long to be checked`, {
+      remedy: 'put what it leads to in its place, if you mean it'
+    })
+  })
+  const parent = dirname(place)
   const keyIn = async (dir: string) => await ownText(join(dir, 'identity.key')).catch(() => undefined)
   // the second disk may have a backup of this node's key
   const harmless = [undefined, await keyIn(dataDir)]

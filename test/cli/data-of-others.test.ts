@@ -1,10 +1,11 @@
 import { execFileSync } from 'node:child_process'
 import { chmod, chown, copyFile, link, mkdir, readdir, readFile, rename, rm, stat, symlink } from 'node:fs/promises'
-import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { join, relative } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { checkDataFolder, claimDataFolder, storeFolders } from '../../src/node/data-folder.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
+import { removeTree } from '../../src/util/files/remove-tree.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 
@@ -78,6 +79,23 @@ it.each(['state', 'mirror', 'mirror/archive'])("nor does a stranger's link lead 
   await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   await copyFile(join(mine, 'identity.key'), join(theirs, 'identity.key'))
   await checkDataFolder(theirs)
+})
+
+it.runIf(process.platform === 'linux')('nor by a way that is too long to be looked at', async () => {
+  const [mine, theirs] = [await dataFolder(), await dataFolder()]
+  await loadIdentity(mine)
+  const [name, depth] = ['d'.repeat(250), 18]
+  let deep = join(theirs, 'deep')
+  await mkdir(deep)
+  // Node cannot remove it
+  onTestFinished(async () => await removeTree(join(theirs, 'deep')))
+  for (let i = 0; i < depth; i++) {
+    await mkdir(join(deep, name))
+    await symlink(name, (deep = join(deep, 'short')))
+  }
+  await rm(join(theirs, 'mirror'), { recursive: true })
+  await symlink(`${deep}/${'../'.repeat(depth + 1)}${relative(theirs, mine)}/mirror`, join(theirs, 'mirror'))
+  await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
 })
 
 async function linkedData(name: string, mode: number): Promise<{ data: string; disk: string }> {
