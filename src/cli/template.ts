@@ -74,7 +74,7 @@ async function push(file: string, command: CommandOptions & { readonly public?: 
   const template = await readTemplate(file)
   await requireTrustInTemplate(file, template)
   const client = await findCoordinator(command.data)
-  await checkNoLinkToTemplate(client, file, template)
+  await checkNoLinkToTemplate(client, file)
   const { id } = template
   if (!showsName(file, `${id}.json`)) await requireTrustToReplaceTemplate(client, file, template)
   // the file may be a stranger's, and has no say in who sees it

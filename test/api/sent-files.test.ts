@@ -1,4 +1,4 @@
-import { chmod, link, mkdir, realpath, rename, rm, symlink } from 'node:fs/promises'
+import { chmod, link, mkdir, realpath, rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
@@ -229,7 +229,7 @@ it('nor one that "image build" makes of it', async () => {
   expect(said).toHaveBeenCalledWith(expect.stringContaining('by a link'))
 })
 
-it('nor a template behind such a link, as its places for data may have keys', async () => {
+it('nor a template behind such a link, as its parameters and places for data may have keys', async () => {
   const dataSource = locationOf('https://example.org/data?signature=1')
   const home = await realpath(await folder({ 'jobs/own.json': { id: 'own', app: 'a', dataSource }, 'kit/README': '' }))
   const [own, theirs] = [join(home, 'jobs/own.json'), join(home, 'kit/own.json')]
@@ -251,6 +251,8 @@ it('nor a template behind such a link, as its places for data may have keys', as
   await expect(request(theirs, true)).rejects.toThrow('by a link')
   expect(await request(own, true)).toMatchObject({ dataSource })
   expect(await request(theirs, false)).toMatchObject({ dataSource })
+  await writeFile(own, JSON.stringify({ id: 'own', app: 'a', params: { app: { token: 'key' } } }))
+  await expect(request(theirs, true)).rejects.toThrow('by a link')
 })
 
 it("a home that is a link is no stranger's", async () => {

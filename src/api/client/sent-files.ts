@@ -1,9 +1,8 @@
 import { readdir, realpath } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
 import type { BlockFolder } from '../../blocks/block-folder.ts'
-import { isRemote } from '../../model/address.ts'
 import { isHiddenInApp } from '../../model/app-files.ts'
-import type { SourceFile, Template } from '../../model/block.ts'
+import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { isHidden } from '../../model/paths.ts'
@@ -74,10 +73,9 @@ export async function checkNoLink(
   })
 }
 
-/** The same for the file of a template, which only a coordinator gets. Its places for data may have keys. */
-export async function checkNoLinkToTemplate(client: ApiClient, file: string, template: Template): Promise<void> {
-  const hasPlace = [template.dataSource, template.dataDestination].some(place => place !== undefined && isRemote(place))
-  if (hasPlace && client.isElsewhere && !OF_SHELL.test(file)) await checkNoLink(client, file, 'local')
+/** The same for the file of a template, which only a coordinator gets. Its parameters and places may have keys. */
+export async function checkNoLinkToTemplate(client: ApiClient, file: string): Promise<void> {
+  if (client.isElsewhere && !OF_SHELL.test(file)) await checkNoLink(client, file, 'local')
 }
 
 /** Also by a link: that may have come with the folder, before its user put keys there. */

@@ -207,8 +207,8 @@ function assign(target: Record<string, unknown>, path: readonly string[], value:
 /** Uploads what the coordinator lacks and returns the request to submit. */
 export async function uploadJob(client: Nightshift, job: PreparedJob, signal: AbortSignal): Promise<JobRequest> {
   const { options, template } = job
-  if (template !== undefined && options.template !== undefined && isTemplateFile(options.template))
-    await checkNoLinkToTemplate(client, options.template, template)
+  if (options.template !== undefined && isTemplateFile(options.template))
+    await checkNoLinkToTemplate(client, options.template)
   const sending = { hidden: options.hidden, trust: options.trust ?? template?.config.trust }
   const toSend = async (block: string | BlockFolder): Promise<string | BlockFolder> =>
     typeof block === 'string' ? block : await blockToSend(client, block, sending, signal)
