@@ -1,15 +1,15 @@
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { FILE_HEADER, FRAME, FRAME_MAX } from '../../src/execution/runner/messages.ts'
 import { ResultStream } from '../../src/execution/sandbox/result-stream.ts'
-import { FrameDecoder } from '../../src/execution/sandbox/runner-frames.ts'
+import { FrameDecoder, taskMessage } from '../../src/execution/sandbox/runner-frames.ts'
 import { RunnerProcess } from '../../src/execution/sandbox/runner-process.ts'
 import { TaskSession } from '../../src/execution/sandbox/task-session.ts'
 import type { TaskIo } from '../../src/model/task.ts'
 import { heapBytes } from '../support/memory.ts'
-import { pythonTask, scratch } from './support/tasks.ts'
+import { MIB, pythonTask, scratch } from './support/tasks.ts'
 
 function startShell(script: string): RunnerProcess {
   const command = { file: '/bin/sh', args: ['-c', script], env: {}, inNamespaces: false, diesWithParent: true }
@@ -166,4 +166,21 @@ it.runIf(process.platform === 'linux')('a runner with too much memory is stopped
   while (!isStopped() && performance.now() < endMs);
   expect(isStopped()).toBe(true)
   expect(await session.outcome).toMatchObject({ code: 'MEMORY_EXCEEDED' })
+})
+
+it.runIf(process.platform === 'linux')('no more of its input is read for a runner that was killed', async () => {
+  const runner = startShell('exec sleep 60')
+  // to read it all would end in an error, as it is shorter than announced
+  const hostPath = join(scratch(), 'large')
+  writeFileSync(hostPath, Buffer.alloc(4 * MIB))
+  const [large, later] = [vi.fn(() => Promise.resolve({ hostPath })), vi.fn(() => Promise.resolve(Buffer.alloc(1)))]
+  const files = [
+    { path: 'large', size: 8 * MIB, content: large },
+    { path: 'later', size: 1, content: later }
+  ]
+  const sent = runner.send(taskMessage(pythonTask('', { input: { directory: 'TASK_DIR', files } })))
+  await vi.waitUntil(() => large.mock.calls.length > 0, 5000)
+  runner.kill()
+  await sent
+  expect(later).not.toHaveBeenCalled()
 })

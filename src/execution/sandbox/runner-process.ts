@@ -127,6 +127,7 @@ export class RunnerProcess {
       await this.#write(length)
       await this.#write(head)
       for (const file of contents) {
+        if (this.#readsNoMore) return
         if (file.size === 0) continue
         const content = await readContent(file)
         if (content instanceof Uint8Array && content.byteLength !== file.size)
@@ -265,10 +266,15 @@ export class RunnerProcess {
       })
   }
 
+  /** No task waits for the rest of its input then, so no slot would bound how many are read for nothing at once. */
+  get #readsNoMore(): boolean {
+    return this.#killed || this.#stdin.destroyed
+  }
+
   async #stream(path: string, size: number): Promise<void> {
     const file = await open(path, 'r')
     try {
-      for (let left = size; left > 0;) {
+      for (let left = size; left > 0 && !this.#readsNoMore;) {
         const { bytesRead, buffer } = await file.read(Buffer.allocUnsafe(Math.min(READ_BYTES, left)))
         if (bytesRead === 0) throw new Error(`has only ${size - left} of ${size} bytes`)
         await this.#write(buffer.subarray(0, bytesRead))
@@ -281,7 +287,7 @@ export class RunnerProcess {
   }
 
   async #write(bytes: Uint8Array): Promise<void> {
-    if (this.#killed || this.#stdin.destroyed || bytes.byteLength === 0) return
+    if (this.#readsNoMore || bytes.byteLength === 0) return
     if (this.#stdin.write(bytes)) return
     await new Promise<void>(resolve => {
       const done = (): void => {
