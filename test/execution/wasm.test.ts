@@ -268,6 +268,15 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect([...files.keys()]).toEqual([])
   })
 
+  it('is told that a folder is there already', async () => {
+    const make = '(call $make (i32.const 6) (i32.const 1024) (i32.const 1))'
+    const module = compile(`(module ${WASI} "path_create_directory" (func $make (param i32 i32 i32) (result i32)))
+      ${WASI} "proc_exit" (func $exit (param i32))) (memory (export "memory") 1) ${name('a')}
+      (func (export "_start") (if ${make} (then unreachable)) (call $exit ${make})))`)
+    const EEXIST = 20
+    expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ exitCode: EEXIST })
+  })
+
   it('has what it needs of an app whose last task was refused', async () => {
     const task = wasmTask(copy)
     const files = [{ path: '../x', size: 0, content: new Uint8Array() }]

@@ -256,6 +256,11 @@ export class TaskDirectory extends OpenDirectory {
     return { ret: wasi.ERRNO_SUCCESS, dirent: null }
   }
 
+  /** The library says yes to one that is there: an app that looks for a free name would write over its results. */
+  override path_create_directory(path: string): number {
+    return this.path_open(0, path, wasi.OFLAGS_CREAT | wasi.OFLAGS_DIRECTORY | wasi.OFLAGS_EXCL, 0n, 0n, 0).ret
+  }
+
   override path_unlink(path: string): { ret: number; inode_obj: Inode | null } {
     return this.#refused ? { ret: wasi.ERRNO_ROFS, inode_obj: null } : super.path_unlink(path)
   }
