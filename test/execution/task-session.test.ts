@@ -11,8 +11,8 @@ import type { TaskIo } from '../../src/model/task.ts'
 import { heapBytes } from '../support/memory.ts'
 import { MIB, pythonTask, scratch } from './support/tasks.ts'
 
-function startShell(script: string): RunnerProcess {
-  const command = { file: '/bin/sh', args: ['-c', script], env: {}, inNamespaces: false, diesWithParent: true }
+function startShell(script: string, inNamespaces = false): RunnerProcess {
+  const command = { file: '/bin/sh', args: ['-c', script], env: {}, inNamespaces, diesWithParent: true }
   const runner = new RunnerProcess(command, { onFrame: () => undefined, onExit: () => undefined })
   onTestFinished(() => runner.kill())
   return runner
@@ -166,6 +166,16 @@ it.runIf(process.platform === 'linux')('a runner with too much memory is stopped
   while (!isStopped() && performance.now() < endMs);
   expect(isStopped()).toBe(true)
   expect(await session.outcome).toMatchObject({ code: 'MEMORY_EXCEEDED' })
+})
+
+it.runIf(process.platform === 'linux')('a runner is held to a limit that came before its process id', async () => {
+  const told = join(scratch(), 'pid')
+  const runner = startShell(`printf $$ > ${told}; echo '"child-pid":' $$ >&3; exec sleep 60`, true)
+  runner.holdTo(1)
+  await vi.waitFor(
+    () => expect(readFileSync(`/proc/${readFileSync(told, 'utf8')}/stat`, 'utf8')).toMatch(/\) T /),
+    15_000
+  )
 })
 
 it.runIf(process.platform === 'linux')('no more of its input is read for a runner that was killed', async () => {

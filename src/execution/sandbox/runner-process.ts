@@ -41,6 +41,7 @@ export class RunnerProcess {
   readonly #diesWithParent: boolean
   readonly #niceness: number
   #pid: number | undefined
+  #mostBytes: number | undefined
   #toldCpuMs = 0
   #stderr = ''
   #killed = false
@@ -200,6 +201,7 @@ export class RunnerProcess {
 
   /** Has it stopped beyond this much memory, also while this process is busy; but not where `freeze` would not. */
   holdTo(bytes: number): void {
+    this.#mostBytes = bytes
     if (this.#pid !== undefined && this.#diesWithParent && !this.#hasEnded) guardMemory(this.#pid, bytes)
   }
 
@@ -263,6 +265,8 @@ export class RunnerProcess {
         if (match === null || this.#pid !== undefined) return
         this.#pid = Number(match[1])
         stepBack(this.#pid, this.#niceness)
+        // a node that was busy may read first that the runner is ready
+        if (this.#mostBytes !== undefined) this.holdTo(this.#mostBytes)
       })
   }
 
