@@ -1,6 +1,6 @@
 import { readFile } from 'node:fs/promises'
 
-export interface Mount {
+export interface MountPoint {
   /** the folder of the file system that is mounted */
   readonly root: string
   /** the mount point */
@@ -11,7 +11,7 @@ export interface Mount {
 }
 
 /** What is mounted where; nothing elsewhere than on Linux. */
-export async function readMounts(file = '/proc/self/mountinfo'): Promise<readonly Mount[]> {
+export async function readMounts(file = '/proc/self/mountinfo'): Promise<readonly MountPoint[]> {
   const lines = (await readFile(file, 'utf8').catch(() => '')).split('\n').filter(line => line !== '')
   // each line has: id, parent, device, root, mount point, …, "-", type, source, options
   return lines.map(line => {
