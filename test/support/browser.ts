@@ -52,13 +52,16 @@ export const pageLink = async (dataDir: string): Promise<string> =>
   (await askNode<{ url: string }>(dataDir, 'POST', '/v1/auth/page_link')).url
 
 /** Opens the page of the node with this data folder, as its owner. */
-export async function signIn(page: Page, dataDir: string): Promise<void> {
-  const signOut = page.getByRole('button', { name: 'Sign out' })
-  await page.goto(await pageLink(dataDir))
-  await signOut.waitFor({ timeout: 30_000 }).catch(async () => {
+export async function signIn(page: Page, dataDir: string, triesLeft = 3): Promise<void> {
+  try {
     await page.goto(await pageLink(dataDir))
-    await signOut.waitFor()
-  })
+    await page.getByRole('button', { name: 'Sign out' }).waitFor({ timeout: 30_000 })
+  } catch (error) {
+    if (triesLeft === 1) throw error
+    // see `NETWORK_CHANGED`; a new link alone loads nothing again, as it differs only behind its "#"
+    await page.goto('about:blank')
+    await signIn(page, dataDir, triesLeft - 1)
+  }
 }
 
 /**
