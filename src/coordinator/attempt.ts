@@ -2,6 +2,7 @@ import type { FileRef } from '../model/files.ts'
 import type { Reason } from '../model/reasons.ts'
 import { attemptIsOpen, type AttemptState, moveAttempt } from '../model/states.ts'
 import { type AttemptId, attemptKey, type Usage } from '../model/task.ts'
+import { countsOf } from '../util/counts.ts'
 
 /** One lease of a chunk. Its state says what else is known of it. Times are the coordinator's milliseconds. */
 export type Attempt = RunningAttempt | CommittedAttempt | RevealedAttempt | EndedAttempt
@@ -181,6 +182,10 @@ export function undelivered(chunk: Attempted): EndedAttempt[] {
 /** The value a result counts as: its own, or that of the result it is held equal to. */
 export function countedValue({ result }: Attempt): string {
   return result?.sameAs ?? result?.value ?? ''
+}
+
+export function mostAgreeing(chunk: Attempted): number {
+  return Math.max(0, ...countsOf(revealedAttempts(chunk).map(countedValue)).values())
 }
 
 export function resultsDiffer(chunk: Attempted): boolean {

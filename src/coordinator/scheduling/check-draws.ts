@@ -122,6 +122,10 @@ export function passedOver(
   return drawn.slice(0, last).filter(worker => !voters.has(hostOf(worker)) && couldAnswer(worker))
 }
 
+export function thereOrPaused(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return [...workersThere(state, job), ...pausedWorkers(state, job)]
+}
+
 /** Workers that have lost their award with their leases, and will bid again. */
 export function pausedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return workersOf(state, job.expiries.keys()).filter(worker => !job.awards.has(worker.peer) && mayDeliver(job, worker))

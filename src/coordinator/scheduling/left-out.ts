@@ -1,7 +1,6 @@
 import { mismatches } from '../../market/pricing.ts'
 import { type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
-import { countsOf } from '../../util/counts.ts'
-import { countedValue, hostOf, revealedAttempts } from '../attempt.ts'
+import { countedValue, hostOf, mostAgreeing, revealedAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { hasPayToCome, workersThere } from './credit.ts'
@@ -77,11 +76,9 @@ export function noteLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): vo
 
 /** Share of the hosts that are or were left out; 0 once more agree on a result of the chunk than may cheat together. */
 function shareLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): number {
-  const voters = revealedAttempts(chunk)
-  if (!isAdaptive(job) || voters.length === 0) return 0
+  if (!isAdaptive(job) || revealedAttempts(chunk).length === 0) return 0
   const { hosts, share } = hostsOf(state, job, chunk, hostsExpected(job))
-  const votes = [...countsOf(voters.map(countedValue)).values()]
-  return Math.max(...votes) > COALITION * hosts ? 0 : Math.max(share, chunk.leftOutShare ?? 0)
+  return mostAgreeing(chunk) > COALITION * hosts ? 0 : Math.max(share, chunk.leftOutShare ?? 0)
 }
 
 /** All hosts, and the share of them that is left out now. They are not counted where nobody is or was. */

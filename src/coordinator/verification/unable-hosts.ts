@@ -1,6 +1,6 @@
 import type { Reason } from '../../model/reasons.ts'
 import { attemptsIn, countedValue, hostOf, revealedAttempts } from '../attempt.ts'
-import { pausedWorkers } from '../scheduling/check-draws.ts'
+import { thereOrPaused } from '../scheduling/check-draws.ts'
 import { isComparable, withoutOpen, workerClass } from '../scheduling/comparability.ts'
 import { workersThere } from '../scheduling/credit.ts'
 import { mayRun } from '../scheduling/eligibility.ts'
@@ -88,7 +88,7 @@ export function mayBeSabotage(state: CoordinatorState, job: Job, chunk: Chunk): 
   const attempts = attemptsIn(chunk, 'FAILED')
   // one that may try again has said nothing of the chunk
   const failed = new Set(attempts.filter(({ retryAtMs }) => retryAtMs === undefined).map(hostOf))
-  const others = [...workersThere(state, job), ...pausedWorkers(state, job)]
+  const others = thereOrPaused(state, job)
   // those that failed may have left, to make the hosts look few
   const hosts = new Set([...others, ...revealedAttempts(chunk), ...attempts].map(hostOf))
   if (failed.size > Math.max(COALITION * hosts.size, mostLiars(state, job, chunk))) return false

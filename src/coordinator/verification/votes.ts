@@ -1,10 +1,17 @@
 import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
-import { countsOf } from '../../util/counts.ts'
 import type { WeighedVote } from '../../verification/credibility.ts'
 import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../../verification/worker-reputation.ts'
-import { type Attempt, countedValue, hostOf, openAttempts, resultsDiffer, revealedAttempts } from '../attempt.ts'
-import { passedOver, pausedWorkers } from '../scheduling/check-draws.ts'
+import {
+  type Attempt,
+  countedValue,
+  hostOf,
+  mostAgreeing,
+  openAttempts,
+  resultsDiffer,
+  revealedAttempts
+} from '../attempt.ts'
+import { passedOver, pausedWorkers, thereOrPaused } from '../scheduling/check-draws.ts'
 import { heldBack, workersThere } from '../scheduling/credit.ts'
 import { ableClasses, hasOtherClass, needsCheckHere } from '../scheduling/decisive-classes.ts'
 import { mayRun, participants } from '../scheduling/eligibility.ts'
@@ -72,10 +79,6 @@ function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: stri
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
   const left = there.filter(worker => !agreeing.has(hostOf(worker)) && mayStillAnswer(job, chunk, worker))
   return agreeing.size > liars && new Set(left.map(hostOf)).size <= liars
-}
-
-function thereOrPaused(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  return [...workersThere(state, job), ...pausedWorkers(state, job)]
 }
 
 /** Hosts that a coalition may have, among those that take part and those that the job leaves out. */
@@ -272,10 +275,6 @@ function hasHadItsRuns(chunk: Chunk, runs = chunk.quorum): boolean {
   const results = revealedAttempts(chunk).length
   if (resultsDiffer(chunk) && (chunk.drawn?.length ?? 0) > 2 * results) return false
   return mostAgreeing(chunk) >= CLEAR_MAJORITY * results
-}
-
-function mostAgreeing(chunk: Chunk): number {
-  return Math.max(0, ...countsOf(revealedAttempts(chunk).map(countedValue)).values())
 }
 
 /** Without a clear majority: room for a whole coalition among 300 hosts, and for more honest ones than that. */
