@@ -142,14 +142,15 @@ async function* shortAnswer(
 ): AsyncGenerator<Uint8Array> {
   const answer = await gather(body, most, () => strange('an answer without end'))
   await turnToParse(answer.length, signal)
-  const text = answer.toString('latin1').toLowerCase()
+  const asWritten = answer.toString('latin1')
+  const text = asWritten.toLowerCase()
   // at each of them the library copies the whole answer: many would keep it busy for hours
   if (text.indexOf('<!doctype') !== text.lastIndexOf('<!doctype')) throw strange('an answer of several documents')
   if (text.split(/[<=&\r]/, ANSWER_PARTS + 1).length > ANSWER_PARTS) throw strange('an answer of very many parts')
   if (text.split('<').some(({ length }) => length > ANSWER_TEXT)) throw strange('a very long name')
   // S3 refuses with the status 200 too
   if (isRefusal || text.endsWith('</error>')) yield plainRefusal(answer.toString('utf8'))
-  else if (ODD_TAG.test(answer.toString('latin1'))) throw strange('an answer that is no XML')
+  else if (ODD_TAG.test(asWritten)) throw strange('an answer that is no XML')
   else yield answer
 }
 
