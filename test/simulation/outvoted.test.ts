@@ -53,6 +53,14 @@ it('a chunk does not fail as neither side is ahead after 35 results', () => {
   expect(net.wrong(ID)).toEqual([])
 })
 
+it('it fails after 210 results where no side ever leads', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (let i = 0; i < 260; i++)
+    net.addWorker(`w${i}`, { taskMs: 20, slots: 1, network: `w${i}`, coalition: `x${i % 5}`, lies: i % 5 > 0 })
+  net.quiet(300)
+  expect(runJob(net)).toMatchObject({ state: 'FAILED', executions: 210, strikes: 0 })
+})
+
 it('liars that are most of the hosts which are not too dear do not win by 35 results', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch === 1 || epoch > 15
