@@ -215,7 +215,7 @@ export class CoordinatorAudit {
     holds.delete(attempt.holdId)
     if (attempt.state === 'LEASED' || attempt.state === 'RUNNING') inFlight.add(`${attempt.worker} ${key}`)
     if (attempt.state === 'VERIFIED' && chunk.storedAt !== undefined && chunk.state === 'VERIFIED') {
-      unpaid.set(attempt.worker, (unpaid.get(attempt.worker) ?? 0n) + attempt.price)
+      if (attempt.price > 0n) unpaid.set(attempt.worker, (unpaid.get(attempt.worker) ?? 0n) + attempt.price)
       this.#entitle(attempt.holdId, attempt.worker, attempt.price)
     }
     // its pay was set and told, and in the same turn another late result put the chunk in dispute again
