@@ -66,6 +66,12 @@ print([open(name).read() for name in sorted(os.listdir())])`
   it.each([
     ['import sys\nsys.exit(3)', 3, 'exited with code 3', ''],
     ['import sys\nsys.exit("no good")', 1, 'exited with code 1: no good', 'no good\n'],
+    [
+      'import enum, sys\nclass E(enum.IntFlag):\n  NO = 10\n  def __str__(self): return self.name\nsys.exit(E.NO)',
+      10,
+      'exited with code 10',
+      ''
+    ],
     ['import os\nos._exit(5)', 5, 'exited with code 5', ''],
     [
       'raise ValueError("bad chunk")',

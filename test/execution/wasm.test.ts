@@ -65,6 +65,12 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ failureClass: 'app', exitCode: 3 })
   })
 
+  it('fails by an exit code whose lower half is zero', async () => {
+    const module = compile(`(module ${WASI} "proc_exit" (func $exit (param i64)))
+      (memory (export "memory") 1) (func (export "_start") (call $exit (i64.const 0x100000000))))`)
+    expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ code: 'EXIT_NONZERO' })
+  })
+
   it('tells a name that begins with a byte order mark from the same without it', async () => {
     const module = command(`(drop ${create('four')})`, '1', name('\\ef\\bb\\bfa'))
     const { files } = await run(executor, wasmTask(module))

@@ -129,7 +129,8 @@ def __nightshift():
         if value is None:
             return 0
         if isinstance(value, int):
-            return value & 0xff
+            # a flag of an enum would stay one, and may be written as its name
+            return int.__and__(value, 0xff)
         print(value, file=sys.stderr)
         return 1
 

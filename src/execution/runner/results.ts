@@ -57,7 +57,8 @@ export function startReport(): (end: Pick<DoneReport, 'exit' | 'stop' | 'message
     // the node takes a code below zero or a long frame for a broken sandbox, and its worker gets the blame
     return {
       ...end,
-      exit: end.exit >>> 0,
+      // no failure may become a success by that: it is the yes of a checker
+      exit: end.exit === 0 ? 0 : end.exit >>> 0 || 1,
       message: end.message?.slice(0, 1000),
       cpuMs: (user + system) / 1000,
       peakBytes: process.resourceUsage().maxRSS * 1024
