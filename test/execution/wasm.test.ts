@@ -283,6 +283,19 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ exitCode: EEXIST })
   })
 
+  it('appends to a file once it has asked for that, as "fdopen" does', async () => {
+    const write = '(drop (call $write (i32.load (i32.const 16)) (i32.const 0) (i32.const 1) (i32.const 8)))'
+    const module = compile(`(module ${WASI} "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+      ${WASI} "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+      ${WASI} "fd_fdstat_set_flags" (func $set (param i32 i32) (result i32)))
+      ${WASI} "fd_fdstat_get" (func $get (param i32 i32) (result i32))) (memory (export "memory") 1) ${name('a')}
+      (func (export "_start") (i32.store (i32.const 0) (i32.const 1024)) (i32.store (i32.const 4) (i32.const 1))
+        (drop ${create('a')}) ${write} (drop ${create('a')}) (drop (call $set (i32.load (i32.const 16)) (i32.const 1)))
+        (drop (call $get (i32.load (i32.const 16)) (i32.const 32)))
+        (drop (call $set (i32.load (i32.const 16)) (i32.load16_u (i32.const 34)))) ${write}))`)
+    expect((await run(executor, wasmTask(module))).files.get('a')?.toString()).toBe('aa')
+  })
+
   it('has what it needs of an app whose last task was refused', async () => {
     const task = wasmTask(copy)
     const files = [{ path: '../x', size: 0, content: new Uint8Array() }]

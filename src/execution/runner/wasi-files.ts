@@ -101,7 +101,7 @@ export class TaskFile extends Inode {
 
 class TaskFileHandle extends Fd {
   readonly #file: TaskFile
-  readonly #append: boolean
+  #append: boolean
   #position = 0n
 
   constructor(file: TaskFile, append: boolean) {
@@ -116,10 +116,13 @@ class TaskFileHandle extends Fd {
   }
 
   override fd_fdstat_get(): { ret: number; fdstat: wasi.Fdstat } {
-    return { ret: wasi.ERRNO_SUCCESS, fdstat: everyRight(wasi.FILETYPE_REGULAR_FILE) }
+    const fdstat = everyRight(wasi.FILETYPE_REGULAR_FILE)
+    if (this.#append) fdstat.fs_flags = wasi.FDFLAGS_APPEND
+    return { ret: wasi.ERRNO_SUCCESS, fdstat }
   }
 
-  override fd_fdstat_set_flags(): number {
+  override fd_fdstat_set_flags(flags: number): number {
+    this.#append = (flags & wasi.FDFLAGS_APPEND) !== 0
     return wasi.ERRNO_SUCCESS
   }
   override fd_filestat_set_size(size: bigint): number {
