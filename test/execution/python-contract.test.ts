@@ -1,8 +1,9 @@
 import { truncateSync, writeFileSync } from 'node:fs'
 import { readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createPythonWasmExecutor } from '../../src/execution/python/python-executor.ts'
+import { RunnerProcess } from '../../src/execution/sandbox/runner-process.ts'
 import type { Executor } from '../../src/model/task.ts'
 import { FULL, SLOW } from '../support/full.ts'
 import { cacheDir, inMemory, MIB, pythonTask, run, scratch } from './support/tasks.ts'
@@ -153,6 +154,13 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
     const source = "import os; print(open(os.environ['TASK_DIR'] + '/data.bin').read())"
     const { outcome } = await run(executor, pythonTask(source, { input: { directory: 'TASK_DIR', files } }))
     expect(outcome.logs.stdout).toBe('late\n')
+  })
+
+  it('sends an interpreter no task before its memory is watched', async () => {
+    const [holdTo, send] = [vi.spyOn(RunnerProcess.prototype, 'holdTo'), vi.spyOn(RunnerProcess.prototype, 'send')]
+    onTestFinished(() => void vi.restoreAllMocks())
+    expect((await run(executor, pythonTask(''))).outcome).toMatchObject({ ok: true })
+    expect(holdTo).toHaveBeenCalledBefore(send)
   })
 
   it('passes large files both ways, from a file of the host', async () => {

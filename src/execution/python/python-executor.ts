@@ -135,6 +135,8 @@ class PythonExecutor implements Executor {
         }
       }
       void session.outcome.then(resolve)
+      // a busy node may learn only seconds later that the last byte has gone, with which the app begins
+      session.watch()
       session.send(message, () => session.start())
     })
   }
