@@ -81,6 +81,8 @@ export interface BorrowingStore extends DurableBlobStore {
   readonly copy: (sha256: string) => Promise<void>
   /** Copies all borrowed parts while others work, the oldest first: then their owner may change the file. */
   readonly copyParts: () => void
+  /** Parts that are still borrowed from this content go with it, but those that are needed are copied first. */
+  readonly delete: (sha256: string, isNeeded?: (part: string) => boolean) => Promise<void>
 }
 
 /** Keeps the lines of the journal that have left the database. */

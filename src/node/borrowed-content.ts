@@ -29,6 +29,8 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   readonly #blobs: OpenBlobStore
   readonly #options: Options
   readonly #borrowed = new Map<string, Borrowed>()
+  /** the borrowed parts of each content */
+  readonly #partsOf = new Map<string, Set<string>>()
   readonly #copies = new Map<string, Promise<void>>()
   readonly #closing = new AbortController()
   #copying: Promise<void> | undefined
@@ -44,7 +46,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   static async open(blobs: OpenBlobStore, options: Options): Promise<BorrowedContent> {
     const { store, dir } = options
     const content = new BorrowedContent(blobs, options)
-    for await (const [sha256, borrowed] of BORROWED.entries(store)) content.#borrowed.set(sha256, borrowed)
+    for await (const [sha256, borrowed] of BORROWED.entries(store)) content.#remember(sha256, borrowed)
     await privateFolder(dir)
     const names = new Set([...content.#borrowed.values()].map(it => ('name' in it ? it.name : undefined)))
     for (const name of await readdir(dir)) if (!names.has(name)) await rm(join(dir, name), { force: true })
@@ -117,11 +119,11 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     await copy
   }
 
-  async delete(sha256: string): Promise<void> {
-    const borrowed = this.#borrowed.get(sha256)
-    if (borrowed !== undefined) {
+  async delete(sha256: string, isNeeded: (part: string) => boolean = () => false): Promise<void> {
+    await this.#endParts(sha256, isNeeded)
+    if (this.#borrowed.has(sha256)) {
       await this.#copies.get(sha256)?.catch(() => undefined)
-      await this.#forget(sha256, borrowed)
+      await this.#forget(sha256)
     }
     await this.#blobs.delete(sha256)
   }
@@ -131,6 +133,19 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     this.#closing.abort(new NightshiftError('NS_E_ABORTED', 'the coordinator is shutting down'))
     await this.#copying
     await Promise.allSettled(this.#copies.values())
+  }
+
+  /** A part that outlasted its whole would count as here for good, and fail each job of any user that has its bytes. */
+  async #endParts(of: string, isNeeded: (part: string) => boolean): Promise<void> {
+    const left = (): readonly string[] => [...(this.#partsOf.get(of) ?? [])]
+    // more may come into use meanwhile
+    for (let needed = left().filter(isNeeded); needed.length > 0; needed = left().filter(isNeeded))
+      for (const part of needed)
+        await this.copy(part).catch(async () => {
+          this.#closing.signal.throwIfAborted()
+          await this.#forget(part)
+        })
+    await Promise.all(left().map(async part => await this.#forget(part)))
   }
 
   async #copyAll(): Promise<void> {
@@ -160,7 +175,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
       this.#options.onLost(sha256, lost)
       throw lost
     }
-    await this.#forget(sha256, borrowed)
+    await this.#forget(sha256)
   }
 
   async *#parts({ of, parts }: Exclude<Borrowed, LentFile>): AsyncGenerator<Uint8Array> {
@@ -212,14 +227,25 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   }
 
   async #note(sha256: string, borrowed: Borrowed): Promise<void> {
-    const before = this.#borrowed.get(sha256)
-    if (before !== undefined) await this.#forget(sha256, before)
-    this.#borrowed.set(sha256, borrowed)
+    while (this.#borrowed.has(sha256)) await this.#forget(sha256)
+    this.#remember(sha256, borrowed)
     await this.#options.store.batch([BORROWED.put(sha256, borrowed)])
   }
 
-  async #forget(sha256: string, borrowed: Borrowed): Promise<void> {
+  #remember(sha256: string, borrowed: Borrowed): void {
+    this.#borrowed.set(sha256, borrowed)
+    if ('of' in borrowed) this.#partsOf.set(borrowed.of, (this.#partsOf.get(borrowed.of) ?? new Set()).add(sha256))
+  }
+
+  async #forget(sha256: string): Promise<void> {
+    const borrowed = this.#borrowed.get(sha256)
+    if (borrowed === undefined) return
     this.#borrowed.delete(sha256)
+    if ('of' in borrowed) {
+      const parts = this.#partsOf.get(borrowed.of)
+      parts?.delete(sha256)
+      if (parts?.size === 0) this.#partsOf.delete(borrowed.of)
+    }
     await this.#options.store.batch([BORROWED.delete(sha256)])
     if ('name' in borrowed) await rm(join(this.#options.dir, borrowed.name), { force: true })
   }

@@ -21,6 +21,7 @@ import type { Turn } from '../../src/coordinator/turn.ts'
 import type { Block } from '../../src/model/block.ts'
 import type { BlobRef } from '../../src/model/services.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
+import { bytesOf } from '../support/bytes.ts'
 import { Bench } from './support.ts'
 
 const never = new AbortController().signal
@@ -63,6 +64,25 @@ describe('cleaning up after a job', () => {
     })
     await removeJobContent(bench.io, [job], never)
     expect([await bench.has(output), await bench.has(receipt)]).toEqual([true, true])
+  })
+
+  it('leaves no part of its input that counts as here and cannot be read, and keeps those that others need', async () => {
+    const { blobs, locks } = bench.io
+    const input = await bench.put('abc')
+    const borrow = async (start: number): Promise<BlobRef> => {
+      const ref = { sha256: createHash('sha256').update('abc'.charAt(start)).digest('hex'), size: 1 }
+      await blobs.borrow(ref, input.sha256, [{ start, end: start + 1 }])
+      return ref
+    }
+    // it was stopped while it was cut, so no chunk of it names them
+    const [unneeded, named, asked] = [await borrow(0), await borrow(1), await borrow(2)]
+    const job = await bench.job('j-old', 'CANCELLED', input)
+    await bench.job('j-new', 'RUNNING', named)
+    await locks.lock(asked.sha256)
+    await removeJobContent(bench.io, [job], never)
+    expect([await bench.has(input), await bench.has(unneeded)]).toEqual([false, false])
+    expect(String(await bytesOf(blobs.open(named.sha256)))).toBe('b')
+    expect(String(await bytesOf(blobs.open(asked.sha256)))).toBe('c')
   })
 
   it('looks up once what is in use for jobs that end together, and removes what each has', async () => {

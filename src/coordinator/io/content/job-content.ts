@@ -167,7 +167,7 @@ async function deleteLooseContent(io: CoordinatorIo): Promise<void> {
   }
   if (due.length === 0) return
   await withContentInUse(io, async used => {
-    for (const sha256 of due) if (!used.has(sha256)) await io.locks.delete(sha256, io.blobs)
+    for (const sha256 of due) if (!used.has(sha256)) await io.locks.delete(sha256, io.blobs, used)
   })
   // what was sent again meanwhile is loose again
   await io.store.batch(due.filter(sha256 => !io.locks.isLocked(sha256)).map(sha256 => LOOSE.delete(sha256)))
@@ -227,7 +227,7 @@ async function deleteContent(
     const notes = held.map(sha256 => LOOSE.put(sha256, 0))
     if (notes.length > 0) await io.store.batch(notes)
     const unused = [...batch].filter(sha256 => !used.has(sha256) && !awaited.has(sha256))
-    await Promise.all(unused.map(async sha256 => await io.locks.delete(sha256, io.blobs)))
+    await Promise.all(unused.map(async sha256 => await io.locks.delete(sha256, io.blobs, used)))
     batch.clear()
   }
   for await (const { sha256 } of content) {

@@ -1,5 +1,5 @@
 import type { ByteRange } from '../../../model/block.ts'
-import type { BlobRef, BlobStore, BorrowingStore, Clock, PutOptions } from '../../../model/services.ts'
+import type { BlobRef, BorrowingStore, Clock, PutOptions } from '../../../model/services.ts'
 import { ContentLocks } from '../../../storage/content-locks.ts'
 import { GivenContent } from '../../../storage/given-content.ts'
 import type { HashSet } from '../../../util/hash-set.ts'
@@ -94,11 +94,14 @@ export class JobContentLocks {
     return false
   }
 
-  /** Deletes content unless it is locked. */
-  async delete(sha256: string, blobs: BlobStore): Promise<void> {
+  /**
+   * Deletes content unless it is locked.
+   * @param used what stays, also where it is only borrowed from this content so far
+   */
+  async delete(sha256: string, blobs: Pick<BorrowingStore, 'delete'>, used?: HashSet): Promise<void> {
     if (this.isLocked(sha256)) return
     await this.#locks.delete(sha256, async it => {
-      await blobs.delete(it)
+      await blobs.delete(it, part => used?.has(part) === true || this.isLocked(part))
       this.unaccepted.forget(it)
     })
   }
