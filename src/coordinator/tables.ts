@@ -47,6 +47,8 @@ export const REMOVED = new Collection<number>('removed')
 export const UNCLEANED = new Collection<true>('uncleaned')
 /** by hash: content that nothing may need, as an upload that no job names, and when that was last seen */
 export const LOOSE = new Collection<number>('loose')
+/** by job, and the hash of the list: content that its steps have stored. No other record has that of one that failed */
+export const MADE = new Collection<readonly string[]>('made')
 /** by hash, user, and `sent` or `used`: when they last sent it, and until when what they sent has served its job */
 export const UPLOADS = new Collection<number>('upload')
 /** by hash, user, job, and how long that has it: content that the job of a member made */

@@ -1,5 +1,6 @@
+import { createHash } from 'node:crypto'
 import type { Collection } from '../../../kernel/collection.ts'
-import type { BlobRef, DurableBlobStore, Write } from '../../../model/services.ts'
+import type { BlobRef, DurableBlobStore, Store, Write } from '../../../model/services.ts'
 import { jobFinal } from '../../../model/states.ts'
 import { HashSet } from '../../../util/hash-set.ts'
 import type { Job, JobRecord } from '../../job-state.ts'
@@ -13,6 +14,7 @@ import {
   JOBS,
   LONG_LISTS,
   LOOSE,
+  MADE,
   OUTPUTS,
   REJECTED,
   RESULTS,
@@ -79,6 +81,7 @@ export async function tidyContent(io: CoordinatorIo, signal: AbortSignal): Promi
   }
   await removeJobContent(io, uncleaned, signal)
   await deleteRefusedFiles(io, signal)
+  await deleteLeftovers(io, signal)
   await forgetLooseBlocks(io)
   await deleteLooseContent(io)
   await forgetOldUploads(io, signal)
@@ -101,6 +104,39 @@ async function deleteRefusedFiles(io: CoordinatorIo, signal: AbortSignal): Promi
   await passOver(io, jobs, async ({ id, createdAt }, used) => {
     await deleteContent(io, listedApart(io, id), used, signal, createdAt)
     await shortenLists(io, id, signal)
+  })
+}
+
+/** Notes what a step of a job has stored. The step does not wait for that. */
+export function noteMade(store: Pick<Store, 'batch'>, jobId: string, hashes: readonly string[]): void {
+  const list = createHash('sha256').update(hashes.join()).digest('hex')
+  // a database that fails ends the node by its next turn
+  store.batch([MADE.put([jobId, list], hashes)]).catch(() => undefined)
+}
+
+/**
+ * Deletes what steps have stored in vain, once their job is over: they failed, were stopped, or were done again. A
+ * member could fill the disk with that, and no removal of a job would free it.
+ */
+async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
+  const { store, state, blobs } = io
+  const due: string[] = []
+  for await (const [key] of MADE.entries(store)) {
+    const record = state.jobs.get(key.split('/')[0] ?? '')?.record
+    if (record === undefined || jobFinal(record.state)) due.push(key)
+  }
+  if (due.length === 0) return
+  // a job whose end is not on the disk yet would go on after a crash
+  await io.flushed()
+  await withContentInUse(io, async used => {
+    for (const key of due) {
+      const hashes = ((await MADE.get(store, key)) ?? []).filter(sha256 => !used.has(sha256))
+      // most have gone with their job
+      const isHere = await Promise.all(hashes.map(async sha256 => await blobs.has(sha256)))
+      const left = hashes.flatMap((sha256, i) => (isHere[i] === true ? { sha256 } : []))
+      await deleteContent(io, left, used, signal, 0)
+      await store.batch([MADE.delete(key)])
+    }
   })
 }
 
@@ -204,7 +240,7 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
 /** @param since what was sent or asked for later stays for a day: the job that it is for may not be there yet */
 async function deleteContent(
   io: CoordinatorIo,
-  content: AsyncIterable<BlobRef>,
+  content: AsyncIterable<BlobRef> | readonly Pick<BlobRef, 'sha256'>[],
   used: HashSet,
   signal: AbortSignal,
   since = Infinity

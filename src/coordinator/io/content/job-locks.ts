@@ -17,6 +17,10 @@ const LOCKS_PER_LOOK = 1000
 /** Those of all jobs are looked at this often: one that waits would keep megabytes of them for good. */
 const SWEEP_MS = LOCK_MS / 2
 const UPLOADS = ''
+/** A step tells of so many stored hashes at a time, and of the rest at its end. */
+const MADE_AT_ONCE = 1000
+
+type OnMade = (jobId: string, hashes: readonly string[]) => void
 
 /** Keeps content that no stored record names yet from being removed. */
 export class JobContentLocks {
@@ -25,6 +29,7 @@ export class JobContentLocks {
   /** by job: files of results whose bytes a worker has sent */
   readonly given = new GivenContent()
   readonly #clock: Clock
+  readonly #onMade: OnMade
   /** when the lock of each hash ends, by job */
   readonly #until = new Map<string, Map<string, number>>()
   readonly #steps = new Map<string, Set<StepContent>>()
@@ -34,8 +39,10 @@ export class JobContentLocks {
   readonly #notes = new Set<HashSet>()
   #sweptAt = 0
 
-  constructor(clock: Clock) {
+  /** @param onMade is told what steps have stored */
+  constructor(clock: Clock, onMade: OnMade = () => undefined) {
     this.#clock = clock
+    this.#onMade = onMade
   }
 
   /**
@@ -51,7 +58,8 @@ export class JobContentLocks {
   openStep(jobId: string, blobs: BorrowingStore): StepContent {
     const steps = this.#steps.get(jobId) ?? new Set()
     this.#steps.set(jobId, steps)
-    const step: StepContent = new StepContent(blobs, this.#locks, isOver => {
+    const onMade = (hashes: readonly string[]): void => this.#onMade(jobId, hashes)
+    const step: StepContent = new StepContent(blobs, this.#locks, onMade, isOver => {
       // a job that has ended needs nothing any more
       if (steps.has(step)) for (const sha256 of this.#locks.lockedBy(step)) this.#lockForAWhile(sha256, jobId)
       this.#locks.unlock(step)
@@ -131,9 +139,19 @@ function dropOld(ends: Map<string, number>, now: number): void {
 export class StepContent {
   readonly #blobs: BorrowingStore
   readonly #locks: ContentLocks
+  readonly #onMade: (hashes: readonly string[]) => void
   readonly #release: (isOver: boolean) => void
+  /** what `onMade` was not told yet */
+  readonly #made = new Set<string>()
+  #isClosed = false
 
-  constructor(blobs: BorrowingStore, locks: ContentLocks, release: (isOver: boolean) => void) {
+  constructor(
+    blobs: BorrowingStore,
+    locks: ContentLocks,
+    onMade: (hashes: readonly string[]) => void,
+    release: (isOver: boolean) => void
+  ) {
+    this.#onMade = onMade
     this.#blobs = blobs
     this.#locks = locks
     this.#release = release
@@ -153,12 +171,12 @@ export class StepContent {
 
   /** Stores content and locks it. */
   async put(data: AsyncIterable<Uint8Array> | Uint8Array, options: Omit<PutOptions, 'lock'> = {}): Promise<BlobRef> {
-    return await this.#blobs.put(data, { ...options, lock: async sha256 => await this.#lock(sha256) })
+    return await this.#blobs.put(data, { ...options, lock: async sha256 => await this.#lockMade(sha256) })
   }
 
   /** Takes parts of a file of the input as content and locks it. They are copied later. */
   async borrow(ref: BlobRef, of: string, parts: readonly Required<ByteRange>[]): Promise<void> {
-    await this.#lock(ref.sha256)
+    await this.#lockMade(ref.sha256)
     await this.#blobs.borrow(ref, of, parts)
   }
 
@@ -167,12 +185,28 @@ export class StepContent {
     await this.#locks.lock(this, sha256)
   }
 
+  async #lockMade(sha256: string): Promise<void> {
+    this.#made.add(sha256)
+    const locking = this.#lock(sha256)
+    // a step that fails does not wait for all that it was storing
+    if (this.#isClosed) this.close()
+    else if (this.#made.size >= MADE_AT_ONCE) this.#tellMade()
+    await locking
+  }
+
+  #tellMade(): void {
+    if (this.#made.size > 0) this.#onMade([...this.#made])
+    this.#made.clear()
+  }
+
   /** The step has handed over what it made so far; a timed lock is enough for that. */
   handOn(): void {
     this.#release(false)
   }
 
   close(): void {
+    this.#isClosed = true
+    this.#tellMade()
     this.#release(true)
   }
 }
