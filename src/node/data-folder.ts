@@ -91,15 +91,25 @@ async function checkNoOtherNode(link: string, dataDir: string): Promise<void> {
     })
   })
   const parent = dirname(place)
-  const keyIn = async (dir: string) => await ownText(join(dir, 'identity.key')).catch(() => undefined)
-  // the second disk may have a backup of this node's key
-  const harmless = [undefined, await keyIn(dataDir)]
   // its small blobs, and a copy of its archive, lie one folder deeper
   for (const above of [parent, dirname(parent)])
-    if (!harmless.includes(await keyIn(above)))
+    if (await hasOtherKey(above, place, dataDir))
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${link} is a link into ${above}, the folder of another node`, {
         remedy: 'put what it leads to in its place, if you mean it'
       })
+}
+
+/** Whether a folder above a place has the key of another node than that of `dataDir`. */
+async function hasOtherKey(above: string, place: string, dataDir: string): Promise<boolean> {
+  const files = [above, dataDir].map(dir => join(dir, 'identity.key'))
+  const [key, own] = await Promise.all(files.map(async file => await lstat(file).catch(() => undefined)))
+  if (key === undefined || above === (await realpath(dataDir))) return false
+  // root can write to the node of any user, and any user can put a key into /tmp
+  if (key.uid !== (process.getuid?.() ?? key.uid)) return key.uid === (await stat(place)).uid
+  // the second disk may have a backup of this node's key; tar gives the key itself a second name
+  if (key.ino === own?.ino && key.dev === own.dev) return true
+  const [text, ownKey] = await Promise.all(files.map(async file => await ownText(file).catch(() => undefined)))
+  return text !== ownKey
 }
 
 /**

@@ -81,6 +81,32 @@ it.each(['state', 'mirror', 'mirror/archive'])("nor does a stranger's link lead 
   await checkDataFolder(theirs)
 })
 
+async function linkedToNode(): Promise<{ mine: string; theirs: string }> {
+  const [mine, theirs] = [await dataFolder(), await dataFolder()]
+  await loadIdentity(mine)
+  await rm(join(theirs, 'mirror'), { recursive: true })
+  await symlink(join(mine, 'mirror'), join(theirs, 'mirror'))
+  return { mine, theirs }
+}
+
+it('nor with a hard link to its key, which is no backup', async () => {
+  const { mine, theirs } = await linkedToNode()
+  await link(join(mine, 'identity.key'), join(theirs, 'identity.key'))
+  await expect(checkDataFolder(theirs)).rejects.toThrow('the folder of another node')
+  await rename(join(mine, 'mirror'), join(mine, 'moved'))
+  await symlink('moved', join(mine, 'mirror'))
+  await checkDataFolder(mine)
+})
+
+it.runIf(process.getuid?.() === 0)('nor where that node has a user of its own', async () => {
+  const { mine, theirs } = await linkedToNode()
+  await chown(join(mine, 'identity.key'), 65534, 65534)
+  // as one that anybody has put into /tmp
+  await checkDataFolder(theirs)
+  await chown(join(mine, 'mirror'), 65534, 65534)
+  await expect(checkDataFolder(theirs)).rejects.toThrow('the folder of another node')
+})
+
 it.runIf(process.platform === 'linux')('nor by a way that is too long to be looked at', async () => {
   const [mine, theirs] = [await dataFolder(), await dataFolder()]
   await loadIdentity(mine)
