@@ -212,6 +212,14 @@ it('nor a hidden file as the schema of an app', async () => {
   await expect(sent).rejects.toThrow('by a link')
 })
 
+it('nor as its template', async () => {
+  const own = { id: 'own', app: 'a', params: { app: { token: 'key' } } }
+  const dir = await folder({ 'manifest.json': KIT, 'app/main.py': '', '.jobs/own.json': own })
+  await symlink('.jobs/own.json', join(dir, 'template.json'))
+  const sent = sentBlock({ isElsewhere: true } as ApiClient, await readBlock(dir), { trust: 'open', withHidden: false })
+  await expect(sent).rejects.toThrow('by a link')
+})
+
 it('nor an image that map makes of such a folder', async () => {
   const image = join(await folder(), 'tools')
   await symlink(await folder(), image)

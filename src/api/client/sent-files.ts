@@ -97,6 +97,7 @@ export async function sentBlock(
   // workers get no engine, but a coordinator of others does
   for (const named of [folder.dir, ...parts.map(part => join(folder.dir, part))])
     await checkNoLink(client, named, folder.block.manifest.type === 'app' ? trust : 'local')
+  if (folder.template !== undefined) await checkNoLinkToTemplate(client, join(folder.dir, 'template.json'))
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
   for (const file of folder.block.files)
