@@ -13,6 +13,8 @@ import type { Incarnation } from './incarnation.ts'
 export const MAX_COVERS = 2048
 /** Longest text of a receipt, characters. */
 const MAX_RECEIPT_CHARS = 96 * 1024
+/** Names, objects and lists in that text: a receipt has 13. Thousands take many times as long to read as it counts. */
+const MOST_MARKS = 32
 export const NO_RECEIPT_HASH = '0'.repeat(64)
 
 const ReceiptSchema = Type.Object(
@@ -73,6 +75,7 @@ export function openReceipt(body: string, signature: string, signer: Pick<Signer
 function parseReceipt(body: string): Receipt {
   if (body.length > MAX_RECEIPT_CHARS)
     throw invalid(`it has ${body.length} characters, ${MAX_RECEIPT_CHARS} are allowed`)
+  if (body.split(/[:[{]/, MOST_MARKS + 1).length > MOST_MARKS) throw invalid('it has too many parts')
   let value: unknown
   try {
     value = JSON.parse(body)

@@ -148,6 +148,12 @@ describe('a channel of receipts', () => {
     expect(() => openReceipt('x'.repeat(200_000), signed.signature, payee)).toThrow('are allowed')
   })
 
+  it('does not read a text with many names, objects or lists', () => {
+    const names = Object.fromEntries(Array.from({ length: 1000 }, (_, i) => [`name${i}`, 0]))
+    for (const many of [names, Array(1000).fill({}), Array(1000).fill([])])
+      expect(() => openReceipt(JSON.stringify(many), '', payee)).toThrow('too many parts')
+  })
+
   it('is bounded: many holds need several receipts, and nothing is issued to a payee that never acknowledges', () => {
     const line = new Line()
     for (let i = 0; i < MAX_COVERS + 1; i++) line.post(1n)
