@@ -86,3 +86,32 @@ it('undecided files are counted again only when so many have come that a host ma
   await vi.waitFor(() => expect(taken()).toHaveLength(20), { timeout: 30_000 })
   expect(counts).toHaveBeenCalledTimes(2)
 })
+
+it('named workers have room for a long list when strangers have taken all, and not without end', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const job = await bench.job(JOB, 'RUNNING')
+  const result = { value: '', attestation: '', files: Array<FileRef>(100_000).fill(FILE) }
+  const files = Array.from({ length: 1000 }, (_, i) => ({ path: `f${i}`, content: refToWire(FILE) }))
+  const bytes = new Uint8Array(32)
+  /** Resolves with the number of long lists that are taken of a worker while nothing is decided. */
+  const listsOf = async (worker: string, trusted = false): Promise<number> => {
+    for (let taken = 0; ; taken++) {
+      const chunk = job.chunks.length
+      job.chunks[chunk] = { ...newChunk(chunk, FILE, 2), attempts: [{ ...asked(worker, 0), trusted }] }
+      job.active.add(chunk)
+      const attempt = { jobId: JOB, chunk, epoch: 0 }
+      const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files, attestation: bytes }
+      new RevealInbox(bench.io).receive({ peer: worker, messages: [{ reveal }] })
+      await vi.waitFor(() => expect(bench.posted.at(-1)?.kind).not.toBe('reveal-coming'), { timeout: 30_000 })
+      if (bench.posted.at(-1)?.kind === 'reveal-lost') return taken
+      const shown: Attempt = { ...LEASE, worker, trusted, epoch: 0, state: 'REVEALED', result }
+      job.chunks[chunk] = { ...newChunk(chunk, FILE, 2), attempts: [shown] }
+    }
+  }
+  const taken: number[] = []
+  for (const stranger of ['a', 'b', 'c', 'd', 'e', 'f']) taken.push(await listsOf(stranger))
+  expect(taken).toEqual([10, 5, 3, 1, 1, 0])
+  bench.io.state.ownMachines.add('own')
+  expect(await listsOf('own', true)).toBe(2)
+})

@@ -34,7 +34,10 @@ const LISTS_OF_ALL = 4
 
 /** Files of results that nothing is decided on yet: their lists are in memory, and strangers may disagree for long. */
 const MOST_UNDECIDED_FILES = 2_000_000
-/** A host may have so many in short lists even then. Not more: it can have thousands of results of each job. */
+/**
+ * A host may have so many in short lists even then, and named workers together in any. Not more: each can have
+ * thousands of results of each job.
+ */
 const SURE_OF_HOST = MOST_UNDECIDED_FILES / 16
 /** A list of this size takes little more than its attempt does. */
 const TINY_LIST = 16
@@ -175,18 +178,21 @@ function unlessFull(error: unknown): void {
 function requireRoomForList(state: CoordinatorState, peer: string, reveal: Reveal): number {
   const found = findAttempt(state, peer, reveal.attempt)
   const host = hostOf(found?.attempt ?? { peer })
-  let [all, ofHost, forOthers] = [0, 0, 0]
+  let [all, ofNamed, ofHost, forOthers] = [0, 0, 0, 0]
   for (const job of state.openJobs)
     for (const { attempts } of chunksAt(job, job.active))
       for (const attempt of attempts) {
         const size = attempt.result?.files === undefined ? 0 : listSize(attempt.result.files)
         all += size
+        if (size > 0 && isNamed(state, attempt.worker)) ofNamed += size
         if (attempt.trusted || hostOf(attempt) !== host) continue
         ofHost += size
         if (found !== undefined && job.record.user !== found.job.record.user) forOthers += size
       }
-  if (ofHost - forOthers <= MOST_UNDECIDED_FILES - all || (ofHost <= SURE_OF_HOST && !isListAbove(SHORT_LIST, reveal)))
-    return MOST_UNDECIDED_FILES / 2 - all
+  // five hosts can take all the room, and the owner's machines could then show no long list, in whatever job
+  const isSure =
+    (ofHost <= SURE_OF_HOST && !isListAbove(SHORT_LIST, reveal)) || (ofNamed <= SURE_OF_HOST && isNamed(state, peer))
+  if (isSure || ofHost - forOthers <= MOST_UNDECIDED_FILES - all) return MOST_UNDECIDED_FILES / 2 - all
   throw new NightshiftError('NS_E_UNREACHABLE', 'its list has to wait: too many files wait for a decision', {
     remedy: 'it is asked for again; if that does not help, let tasks write fewer files'
   })
