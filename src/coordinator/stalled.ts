@@ -343,7 +343,7 @@ function letNeighboursTry(turn: Turn, job: Job): boolean {
   let found = false
   for (const chunk of chunksAt(job, job.wanting)) {
     const failed = attemptsIn(chunk, 'FAILED').filter(({ network }) => network !== undefined)
-    if (failed.length === 0 || mayBeSabotage(turn.state, job, chunk)) continue
+    if (failed.length === 0 || mayBeSabotage(turn, job, chunk)) continue
     for (const attempt of failed) {
       delete attempt.network
       turn.saveChunk(job, chunk)

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { reason } from '../../src/model/reasons.ts'
-import { proveAll, simulatedJob } from './jobs.ts'
+import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { failure } from './simulated-worker.ts'
 
@@ -66,6 +66,27 @@ it('two hosts of ten fail no chunk while the others pause for leases that they g
   net.submit(record, 20)
   net.run(120_000)
   expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+})
+
+it.each([
+  [3, 2, 'COMPLETED'],
+  [3, undefined, 'COMPLETED'],
+  [9, 2, 'FAILED']
+])('%i of ten fail no chunk while three alone are back after a break (replicas %s)', (failing, replicas, end) => {
+  const net = sabotaged(failing, [])
+  const names = [...net.workers.keys()]
+  const record = simulatedJob(ID, { replicas, estimate: 1 }, 90_000_000_000n)
+  net.quiet(500)
+  const bringBack = cut(net, names)
+  net.submit(record, 20)
+  net.quiet(1000)
+  net.onCoordinator({ kind: 'start' })
+  bringBack(names.slice(0, 3))
+  net.quiet(20_000)
+  expect(record.failed).toBe(0)
+  bringBack(names.slice(3))
+  net.run(120_000)
+  expect(record.state).toBe(end)
 })
 
 it.each([1, undefined])('nor does one host with many keys (replicas %s)', replicas => {

@@ -29,6 +29,7 @@ import {
   areMostUnable,
   failedChecks,
   failuresHere,
+  hostsBackAt,
   isRefuted,
   mayBeSabotage,
   noteUnable,
@@ -83,9 +84,9 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
     if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
     if (runHereInstead(turn, job, chunk)) return
     if (othersMayTell(turn, job, chunk)) return
-    if (!isWornOut && mayBeSabotage(turn.state, job, chunk)) {
-      // the next host has no reason to wait, and the owner of a broken app wants to know
-      if (failure.failureClass !== 'transport') chunk.retryAtMs = turn.now
+    if (!isWornOut && mayBeSabotage(turn, job, chunk)) {
+      // the next host waits only while its failure could not count: the owner of a broken app wants to know
+      if (failure.failureClass !== 'transport') chunk.retryAtMs = Math.max(turn.now, hostsBackAt(turn.state, job))
       return
     }
   }
@@ -114,7 +115,7 @@ export function failDesertedChunks(turn: Turn, job: Job): boolean {
   const before = job.record.failed
   for (const chunk of chunksAt(job, job.wanting)) {
     if (chunk.state !== 'PENDING' || !(failsInApp(chunk) || failsNodes(chunk))) continue
-    if (canBeTaken(turn.state, job, chunk) || mayBeSabotage(turn.state, job, chunk)) continue
+    if (canBeTaken(turn.state, job, chunk) || mayBeSabotage(turn, job, chunk)) continue
     const last = attemptsIn(chunk, 'FAILED').findLast(({ retryAtMs }) => retryAtMs === undefined)
     if (last !== undefined) failChunk(turn, job, chunk, last.reason.code, last.reason.text)
   }

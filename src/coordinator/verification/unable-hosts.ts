@@ -7,7 +7,8 @@ import { mayRun } from '../scheduling/eligibility.ts'
 import { hostsAreMissing } from '../scheduling/missing-hosts.ts'
 import { COALITION, isAdaptive } from '../scheduling/trust.ts'
 import type { Chunk, Found, Job } from '../job-state.ts'
-import type { CoordinatorState, WorkerView } from '../state.ts'
+import { type CoordinatorState, RETURN_MS, type WorkerView } from '../state.ts'
+import type { Turn } from '../turn.ts'
 
 // On a chunk that honest hosts fail on, or have no room for, no result can contradict a lie. So these hosts count
 // against the results that it has. Else the lot would be drawn again until it falls on an accomplice.
@@ -83,8 +84,9 @@ export function areMostUnable(state: CoordinatorState, job: Job, chunk: Chunk): 
  * True while all hosts that failed on a chunk may cheat together, and another one could run it. Not in a job that is
  * lost already: else each chunk of a broken app would run on a third of the hosts.
  */
-export function mayBeSabotage(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+export function mayBeSabotage({ state, now }: Turn, job: Job, chunk: Chunk): boolean {
   if (job.record.failed > 0 && !job.record.spec.config.allowPartial) return false
+  if (now < hostsBackAt(state, job)) return true
   const attempts = attemptsIn(chunk, 'FAILED')
   // one that may try again has said nothing of the chunk
   const failed = new Set(attempts.filter(({ retryAtMs }) => retryAtMs === undefined).map(hostOf))
@@ -97,6 +99,11 @@ export function mayBeSabotage(state: CoordinatorState, job: Job, chunk: Chunk): 
   const mayTake = (worker: WorkerView): boolean =>
     mayRun(job, isComparable(chunk, workerClass(job, worker)) ? chunk : anew, worker, Infinity)
   return hostsAreMissing(job) || others.some(mayTake)
+}
+
+/** After a break the liars are back first, and not every job knows how many hosts it had. */
+export function hostsBackAt({ heardSince }: CoordinatorState, { record }: Job): number {
+  return record.createdAt < heardSince ? heardSince + RETURN_MS : -Infinity
 }
 
 /** The lot falls on a coalition so many times in a row in less than 1 % of its tries. */
