@@ -27,7 +27,8 @@ export function define(image: Command, run: Run): void {
   command('list', 'all images the coordinator has').action(run(list))
   command('pull <name>', 'get one from its registry, so that jobs need not wait for it').action(run(pull))
   command('import <file|->', 'take one from an archive made by "docker save", or an OCI layout as tar')
-    .option('--name <name>', 'what jobs call it; default the name in the archive')
+    // the name in a stranger's archive could be that of any image which jobs run
+    .requiredOption('--name <name>', 'what jobs call it')
     .action(run(importImage))
   command('build <dir>', 'make one from the image.json or requirements.txt in a folder, without a container engine')
     .option('--name <name>', 'what jobs call it; default what the manifest.json there says')
@@ -99,7 +100,7 @@ export async function isOwnImage(client: ApiClient, name: string, signal?: Abort
   }
 }
 
-async function importImage(file: string, command: CommandOptions & { readonly name?: string }): Promise<void> {
+async function importImage(file: string, command: CommandOptions & { readonly name: string }): Promise<void> {
   const client = await findCoordinator(command.data)
   const bytes = file === '-' ? undefined : await sizeOf(file)
   if (client.isElsewhere && file !== '-' && !OF_SHELL.test(file)) {
@@ -107,7 +108,7 @@ async function importImage(file: string, command: CommandOptions & { readonly na
     if (place !== undefined) throw ledByLink(file, place)
     await checkHardLinks([file])
   }
-  const query = command.name === undefined ? '' : `?name=${encodeURIComponent(command.name)}`
+  const query = `?name=${encodeURIComponent(command.name)}`
   // all users of the coordinator get it, and one of them may have made a link of this name
   const data = file === '-' ? process.stdin : (await openChecked(file)).createReadStream()
   const image = await withByteProgress(

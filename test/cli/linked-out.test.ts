@@ -121,6 +121,6 @@ it('a coordinator elsewhere gets no file as an image that a link leads away to',
   await symlink(join(await folder({ key: 'mine' }), 'key'), 'image.tar')
   let told = ''
   hear('stderr', text => (told += text))
-  await runCommand(['node', 'nightshift', 'image', 'import', 'image.tar'])
+  await runCommand(['node', 'nightshift', 'image', 'import', 'image.tar', '--name', 'team/app:1'])
   expect(told).toContain('NS_E_PATH_UNSAFE')
 })

@@ -34,7 +34,7 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
     const link = await theirLinkTo(join(mine, 'key'))
     for (const words of [
       ['app', 'new', join(mine, 'app'), '--requirements', link],
-      ['image', 'import', link, '--data', mine]
+      ['image', 'import', link, '--name', 'team/app:1', '--data', mine]
     ])
       expect.soft((await nightshift(...words)).stderr).toContain("by way of another user's folder or link")
   })

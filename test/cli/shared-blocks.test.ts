@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -136,4 +137,15 @@ it('but a coordinator elsewhere is not believed in that', async () => {
   vi.spyOn(client, 'get').mockResolvedValue({ isPrivate: true })
   vi.spyOn(client, 'isElsewhere', 'get').mockReturnValue(true)
   await expect(send({ app: await folder(CUT_ON_HOST) }, 'n\n')).rejects.toMatchObject(REFUSED)
+})
+
+it('an archive does not choose the name of its image', async () => {
+  const file = join(await folder(), 'tools.tar')
+  await writeFile(file, await archiveOf(IMAGE, 'python:3.13'))
+  const imported = async (...options: readonly string[]): Promise<number> =>
+    await runCommand(['', '', 'image', 'import', file, '--data', join(network.dir, 'coordinator'), ...options])
+  expect(await imported()).toBe(2)
+  expect(said).toContain('--name')
+  expect(await imported('--name', 'team/tools:1')).toBe(0)
+  expect(JSON.stringify(await client.get('/v1/dev/images'))).not.toContain('python:3.13')
 })
