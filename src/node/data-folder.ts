@@ -109,7 +109,8 @@ async function hasOtherKey(above: string, place: string, dataDir: string): Promi
   // the second disk may have a backup of this node's key; tar gives the key itself a second name
   if (key.ino === own?.ino && key.dev === own.dev) return true
   const [text, ownKey] = await Promise.all(files.map(async file => await ownText(file).catch(() => undefined)))
-  return text !== ownKey
+  // a link has no text here, and two that cannot be read are not the same key
+  return text === undefined || text !== ownKey
 }
 
 /**

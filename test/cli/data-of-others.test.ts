@@ -98,6 +98,13 @@ it('nor with a hard link to its key, which is no backup', async () => {
   await checkDataFolder(mine)
 })
 
+it('nor where its key is a link, as those of a store of secrets are', async () => {
+  const { mine, theirs } = await linkedToNode()
+  await rename(join(mine, 'identity.key'), join(mine, 'stored'))
+  await symlink('stored', join(mine, 'identity.key'))
+  await expect(checkDataFolder(theirs)).rejects.toThrow('the folder of another node')
+})
+
 it.runIf(process.getuid?.() === 0)('nor where that node has a user of its own', async () => {
   const { mine, theirs } = await linkedToNode()
   await chown(join(mine, 'identity.key'), 65534, 65534)
