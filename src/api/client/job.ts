@@ -6,7 +6,7 @@ import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
 import { keptName } from '../../model/paths.ts'
-import { existingPart, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
+import { checkStartOf, existingPart, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
 import { checkHardLinks } from '../../util/files/hard-links.ts'
 import { checkOwner, makeFolders, openNoPipe, withHeldFolder } from '../../util/files/other-users.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
@@ -98,6 +98,7 @@ export class ResultFile {
    * user was first in a shared folder or leads the way elsewhere
    */
   async save(named: string, signal?: AbortSignal): Promise<void> {
+    await checkStartOf(named)
     const path = resolve(named)
     const place = await placeBehindLink(existingPart(dirname(path)))
     if (place !== undefined) throw ledByLink(named, place)

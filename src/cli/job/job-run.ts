@@ -82,7 +82,8 @@ export async function runToEnd(command: RunCommand): Promise<JobEnd> {
 async function runWhereAsked(command: RunCommand, leaving: Leaving, submitted: Submitted): Promise<number> {
   const job = await prepareJob({ ...command, runsHere: (command.cluster ?? command.localCluster) !== undefined })
   // not only at the end, when a cluster of its own takes the result with it
-  if (command.out !== undefined && locationOf(command.out) === undefined) await checkResultFolder(command.out)
+  const out = command.out ?? (command.localCluster === undefined ? undefined : '.')
+  if (out !== undefined && locationOf(out) === undefined) await checkResultFolder(out)
   if (job.fromTemplate !== undefined) say(job.fromTemplate)
   const { partitioner, params } = job
   if (

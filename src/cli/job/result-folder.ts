@@ -10,7 +10,7 @@ import { anySpelling, checkRelativePath, isObeyed, keptName } from '../../model/
 import { counted } from '../../model/words.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { existingPart, folderAround, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
+import { checkStartOf, existingPart, folderAround, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
 import {
   checkOwner,
   fileBytes,
@@ -123,7 +123,7 @@ async function replaceResult(
     .filter(({ path }) => !anySpelling(`/${path}`).includes(anySpelling(`/${RESULT_RECORD}`)))
     // checks go by the spelling that is written
     .map(file => ({ ...file, path: keptName(checkRelativePath(file.path)) }))
-  await checkResultFolder(dir)
+  await checkResultFolder(named)
   await folderBelow(dir, '.')
   const times = await earlierFiles(dir)
   const earlier = new Set(times.keys())
@@ -152,6 +152,7 @@ async function replaceResult(
  * @throws NS_E_USAGE where it leads to a hidden or obeyed folder, or away to one that is not for results
  */
 export async function checkResultFolder(dir: string): Promise<void> {
+  await checkStartOf(dir)
   const place = await realPlace(resolve(dir))
   const refusal = (what: string): NightshiftError =>
     new NightshiftError('NS_E_USAGE', `${dir} leads to ${what}`, { remedy: 'name that folder itself, if you mean it' })

@@ -6,6 +6,7 @@ import { throwAwayCluster } from '../../cluster/throw-away.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
 import { counted } from '../../model/words.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
+import { checkStartOf } from '../../util/files/folder-files.ts'
 import { ifItRuns, sayAway, sayElsewhere } from '../connection.ts'
 import { warnOfApps, warnOfCluster } from '../consent.ts'
 import { claimResultFolder } from '../job/result-folder.ts'
@@ -35,6 +36,7 @@ export async function runMap(words: MapWords, options: MapCommand): Promise<numb
     for (const { command } of prepared.commands) print(commandText(command.words))
     return EXIT.done
   }
+  await checkStartOf('.')
   const sent = [...prepared.commands.flatMap(({ command }) => command.files), ...prepared.base, ...prepared.lists]
   if (mayGoToOthers(options)) await checkForOthers(sent, cwd)
   if (prepared.isOnline && options.network !== true) await checkForNetwork(sent)

@@ -114,6 +114,17 @@ export async function isEnteredByHidingLink(place: string): Promise<boolean> {
   return (await realpath(shown).catch(() => undefined)) === place || (await mayHaveLedElsewhere(shown))
 }
 
+/**
+ * To be called before results are written by a name. Programs obey all below some hidden folders, as vim its plugins.
+ * @throws NS_E_USAGE where the name begins in one that the shell has entered by such a link
+ */
+export async function checkStartOf(named: string): Promise<void> {
+  if (isAbsolute(named) || !(await isEnteredByHidingLink(process.cwd()))) return
+  throw new NightshiftError('NS_E_USAGE', `a link has led your shell to the hidden folder ${process.cwd()}`, {
+    remedy: 'if results may go there, say "cd -P ." first'
+  })
+}
+
 /** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */
 export async function placeBehindLink(named: string): Promise<string | undefined> {
   const place = await realpath(named)
