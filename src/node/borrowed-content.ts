@@ -121,10 +121,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
 
   async delete(sha256: string, isNeeded: (part: string) => boolean = () => false): Promise<void> {
     await this.#endParts(sha256, isNeeded)
-    if (this.#borrowed.has(sha256)) {
-      await this.#copies.get(sha256)?.catch(() => undefined)
-      await this.#forget(sha256)
-    }
+    await this.#giveUp(sha256)
     await this.#blobs.delete(sha256)
   }
 
@@ -145,7 +142,15 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
           this.#closing.signal.throwIfAborted()
           await this.#forget(part)
         })
-    await Promise.all(left().map(async part => await this.#forget(part)))
+    await Promise.all(left().map(async part => await this.#giveUp(part)))
+  }
+
+  /** A copy that has begun ends first: else it would come after the deletion, and stay for good. */
+  async #giveUp(sha256: string): Promise<void> {
+    const copy = this.#copies.get(sha256)
+    // without one no time may pass, in which it could come into use
+    if (copy !== undefined) await copy.catch(() => undefined)
+    await this.#forget(sha256)
   }
 
   async #copyAll(): Promise<void> {

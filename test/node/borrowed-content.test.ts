@@ -93,6 +93,21 @@ it('reads a lent file where it is, and copies its parts later, also after a rest
   expect(lost).toEqual([])
 })
 
+it('leaves nothing of a part that is being copied while it is deleted with its whole', async () => {
+  const [whole, part] = [await content.put(BYTES), refOf(PART)]
+  await content.borrow(part, whole.sha256, PARTS)
+  let deleting: Promise<unknown> | undefined
+  const put = stored.put.bind(stored)
+  vi.spyOn(stored, 'put').mockImplementationOnce(async (data, options) => {
+    const bytes = await bytesOf(data as AsyncIterable<Uint8Array>)
+    deleting = Promise.all([whole, part].map(async ({ sha256 }) => await content.delete(sha256)))
+    return await put(bytes, options)
+  })
+  await content.copy(part.sha256)
+  await deleting
+  expect([await content.has(whole.sha256), await content.has(part.sha256)]).toEqual([false, false])
+})
+
 it('copies what somebody needs as a file at once, and once', async () => {
   const whole = await lend()
   const part = refOf(PART)
