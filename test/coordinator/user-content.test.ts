@@ -129,6 +129,14 @@ describe('the content of a member', () => {
     expect([await hasEve(output), await recordCount()]).toEqual([true, 2])
   })
 
+  it('does not stay where the disk is too full to note it', async () => {
+    const file = await bench.put('in vain')
+    await bench.io.blobs.delete(file.sha256)
+    vi.spyOn(bench.io.reserve, 'admit').mockRejectedValueOnce(noSpace('the coordinator'))
+    await expect(upload('eve', 'in vain')).rejects.toMatchObject({ code: 'NS_E_DISK' })
+    expect(await bench.has(file)).toBe(false)
+  })
+
   it('is told to the reader of its results once the disk has room again', async () => {
     const piece = await bench.put('piece')
     const job = await bench.job('j-eve', 'FAILED', piece)

@@ -20,8 +20,12 @@ export class ContentAccess {
     options: { readonly maxBytes: number; readonly signal: AbortSignal; readonly expect?: string }
   ): Promise<BlobRef> {
     const { blobs, locks } = this.#io
-    const ref = await blobs.put(data, { ...options, lock: async sha256 => await locks.lock(sha256) })
-    await noteUpload(this.#io, user, ref.sha256)
+    const lock = async (sha256: string): Promise<void> => {
+      await locks.lock(sha256)
+      // before it stays: a full disk refuses the note, and nothing deletes content without one
+      await noteUpload(this.#io, user, sha256)
+    }
+    const ref = await blobs.put(data, { ...options, lock })
     await blobs.sync()
     return ref
   }
