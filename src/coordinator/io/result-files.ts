@@ -95,12 +95,19 @@ export async function fetchFiles(
     if ((await content.size(file.sha256)) !== file.size || !isGiven(file.sha256)) missing.push(file)
   if (missing.length === 0) return !signal.aborted
   const into = onlyGivenFor === undefined ? io.blobs : givenFor(io, onlyGivenFor)
-  const fetch = async (): Promise<boolean> => await fetchFromAny(io, from, missing, into, unavailableAt, signal)
+  const fetch = async (): Promise<boolean> =>
+    await fetchFromAny(io, from, missing, { into, content }, unavailableAt, signal)
   if (unacceptedOf === undefined) return await fetch()
   return await inShareOf(io, { host: unacceptedOf, files: missing, onHeld }, fetch, signal)
 }
 
 type Into = Pick<BlobStore, 'has' | 'put'>
+
+/** Where files go, and the step that they are for. */
+interface Target {
+  readonly into: Into
+  readonly content: StepContent
+}
 
 /** The store as if it had nothing but what workers have sent for this job. */
 function givenFor({ blobs, locks: { given } }: CoordinatorIo, jobId: string): Into {
@@ -150,7 +157,7 @@ async function fetchFromAny(
   io: CoordinatorIo,
   from: readonly string[],
   missing: readonly FileRef[],
-  into: Into,
+  target: Target,
   unavailableAt: Set<string>,
   signal: AbortSignal
 ): Promise<boolean> {
@@ -160,7 +167,7 @@ async function fetchFromAny(
   for (const peer of from) {
     if (over.aborted) break
     if (unavailableAt.has(peer)) continue
-    const coming = fetchFrom(io, peer, [...missing], into, over).then(came => {
+    const coming = fetchFrom(io, peer, [...missing], target, over).then(came => {
       if (came) allCame.abort()
       else unavailableAt.add(peer)
       return came
@@ -205,7 +212,7 @@ async function fetchFrom(
   io: CoordinatorIo,
   peer: string,
   missing: FileRef[],
-  into: Into,
+  { into, content }: Target,
   signal: AbortSignal
 ): Promise<boolean> {
   const inTime = new Watchdog(mostMsFor(missing), () => new Error('it sends too slowly'), signal)
@@ -219,6 +226,8 @@ async function fetchFrom(
           if ((await io.blobs.size(sha256)) !== size) throw new Error(`it has not the ${size} bytes that were said`)
         })
       )
+      // a file that has come whole is stored all the same, which may take longer than the clean-up after its job
+      if (signal.aborted) content.noteMade(next.map(({ sha256 }) => sha256))
       for (const result of fetched) if (result.status === 'rejected') throw result.reason
       missing.length -= next.length
     }
@@ -228,7 +237,7 @@ async function fetchFrom(
       io.log.warn({ why: errorMessage(error) }, 'results wait until the disk has room')
       // its worker has done its part, and is to be paid
       await io.reserve.room(signal)
-      return await fetchFrom(io, peer, missing, into, signal)
+      return await fetchFrom(io, peer, missing, { into, content }, signal)
     }
     if (!signal.aborted) {
       const why = errorMessage(inTime.signal.aborted ? inTime.signal.reason : error)

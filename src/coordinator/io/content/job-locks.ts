@@ -171,13 +171,18 @@ export class StepContent {
 
   /** Stores content and locks it. */
   async put(data: AsyncIterable<Uint8Array> | Uint8Array, options: Omit<PutOptions, 'lock'> = {}): Promise<BlobRef> {
-    return await this.#blobs.put(data, { ...options, lock: async sha256 => await this.#lockMade(sha256) })
+    const made: string[] = []
+    const lock = async (sha256: string): Promise<void> => {
+      made.push(sha256)
+      await this.#lock(sha256)
+    }
+    return await this.#blobs.put(data, { ...options, lock }).finally(() => this.noteMade(made))
   }
 
   /** Takes parts of a file of the input as content and locks it. They are copied later. */
   async borrow(ref: BlobRef, of: string, parts: readonly Required<ByteRange>[]): Promise<void> {
-    await this.#lockMade(ref.sha256)
-    await this.#blobs.borrow(ref, of, parts)
+    await this.#lock(ref.sha256)
+    await this.#blobs.borrow(ref, of, parts).finally(() => this.noteMade([ref.sha256]))
   }
 
   /** Resolves when no deletion of it is in progress: what is stored from then on stays. */
@@ -185,13 +190,12 @@ export class StepContent {
     await this.#locks.lock(this, sha256)
   }
 
-  async #lockMade(sha256: string): Promise<void> {
-    this.#made.add(sha256)
-    const locking = this.#lock(sha256)
+  /** Has content deleted after the job, unless it is needed. Only once it is here: else a clean-up could miss it. */
+  noteMade(hashes: readonly string[]): void {
+    for (const sha256 of hashes) this.#made.add(sha256)
     // a step that fails does not wait for all that it was storing
     if (this.#isClosed) this.close()
     else if (this.#made.size >= MADE_AT_ONCE) this.#tellMade()
-    await locking
   }
 
   #tellMade(): void {
