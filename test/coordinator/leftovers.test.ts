@@ -1,6 +1,8 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
+import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
+import type { Turn } from '../../src/coordinator/turn.ts'
 import { Bench } from './support.ts'
 
 const never = new AbortController().signal
@@ -45,4 +47,15 @@ it.each(['fetched', 'made'])('deletes a file that was %s, and came after the rem
     await tidyContent(io, never)
     expect(await bench.has(file)).toBe(false)
   })
+})
+
+it('deletes an old receipt, unless it is the input of a job', async () => {
+  const [needed, unneeded] = [await bench.put('needed'), await bench.put('unneeded')]
+  await bench.job('j-new', 'RUNNING', needed)
+  const runner = new EffectRunner(bench.io)
+  const effects = [needed, unneeded].map(({ sha256 }) => ({ kind: 'drop-receipt', sha256 }))
+  await runner.run({ sends: [], effects } as unknown as Turn)
+  await vi.waitFor(async () => expect(await bench.has(unneeded)).toBe(false), { timeout: 10_000 })
+  await runner.close()
+  expect(await bench.has(needed)).toBe(true)
 })

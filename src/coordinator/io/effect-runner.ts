@@ -10,6 +10,7 @@ import { hex } from '../../util/hex.ts'
 import { NoteLog } from '../../util/logger.ts'
 import type { CoordinatorEffect } from '../events.ts'
 import type { Job } from '../job-state.ts'
+import { LOOSE } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { assembleJob } from './assemble.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
@@ -110,7 +111,7 @@ export class EffectRunner {
         this.#cleanUp(this.#tidying, async () => await shortenList(io, effect.attempt))
         break
       case 'drop-receipt':
-        this.#track(io.locks.delete(effect.sha256, io.blobs), error =>
+        this.#track(this.#dropReceipt(effect.sha256), error =>
           io.log.error({ err: error }, 'an old receipt could not be removed')
         )
         break
@@ -271,6 +272,12 @@ export class EffectRunner {
       if (!this.#closing.signal.aborted)
         this.#io.log.error({ err: error, job: jobId }, 'the receipt of a job could not be made')
     })
+  }
+
+  /** Not at once: it may be a file of a block, or the input of a job, also of another user. */
+  async #dropReceipt(sha256: string): Promise<void> {
+    await this.#io.store.batch([LOOSE.put(sha256, 0)])
+    this.#tidy()
   }
 
   /** A pass that waits does for all that is left until it begins. */
