@@ -2,6 +2,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
+import { MADE } from '../../src/coordinator/tables.ts'
 import type { Turn } from '../../src/coordinator/turn.ts'
 import { Bench } from './support.ts'
 
@@ -58,4 +59,19 @@ it('deletes an old receipt, unless it is the input of a job', async () => {
   await vi.waitFor(async () => expect(await bench.has(unneeded)).toBe(false), { timeout: 10_000 })
   await runner.close()
   expect(await bench.has(needed)).toBe(true)
+})
+
+it('deletes what a job has stored in vain, also where its steps are stopped during the pass', async () => {
+  const { io } = bench
+  await bench.job('j-old', 'CANCELLED')
+  const step = io.locks.openStep('j-old', io.blobs)
+  const file = await step.put(Buffer.from('in vain'))
+  step.close()
+  await vi.waitFor(async () => expect((await MADE.values(io.store).next()).done).toBe(false))
+  vi.spyOn(io.images, 'list').mockImplementationOnce(async () => {
+    io.locks.releaseJob('j-old')
+    return []
+  })
+  await tidyContent(io, never)
+  expect(await bench.has(file)).toBe(false)
 })

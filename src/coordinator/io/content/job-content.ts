@@ -122,8 +122,12 @@ async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<
   const { store, state, blobs } = io
   const due: string[] = []
   for await (const [key] of MADE.entries(store)) {
-    const record = state.jobs.get(key.split('/')[0] ?? '')?.record
-    if (record === undefined || jobFinal(record.state)) due.push(key)
+    const [id = ''] = key.split('/')
+    const record = state.jobs.get(id)?.record
+    if (record !== undefined && !jobFinal(record.state)) continue
+    due.push(key)
+    // before the pass, in which its own locks would count as a use
+    io.locks.releaseJob(id)
   }
   if (due.length === 0) return
   // a job whose end is not on the disk yet would go on after a crash
