@@ -30,7 +30,7 @@ interface RunBounds {
   /** awaited when its output is attached: under Podman its first process is there then, and waits */
   readonly beforeStart?: ((container: Docker.Container) => Promise<void>) | undefined
   /** gets its first process once it runs; it must not go on where this fails */
-  readonly fence?: ((pid: number) => Promise<void>) | undefined
+  readonly fence?: ((pid: number, containerId: string) => Promise<void>) | undefined
   readonly logs: LogCapture
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
@@ -218,7 +218,7 @@ class RunningContainer implements Watched {
   /** Kills it where it cannot be fenced, and says why. */
   async fence(): Promise<Failure | undefined> {
     try {
-      await this.#bounds.fence?.(await this.#findProcess())
+      await this.#bounds.fence?.(await this.#findProcess(), this.#container.id)
       return undefined
     } catch (error) {
       if (await this.#hasEnded()) return undefined

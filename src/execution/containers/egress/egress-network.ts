@@ -64,6 +64,13 @@ const NAME_PACKETS = 100
 /** One packet can hold a hundred questions, also by UDP. So many bytes are those of `NAME_PACKETS` usual ones. */
 const NAME_BYTES = '--hashlimit-above 10kb/s --hashlimit-burst 100kb'
 
+/**
+ * Becomes the rest of its words, if the process is still of that container now that its network is entered. An app can
+ * end at once, and have another use up ids until a program of this machine gets its own: the machine would be fenced
+ * in, and take no connection any more.
+ */
+const IF_OF_TASK = 'grep -qF "$0" "/proc/$1/cgroup" && shift && exec "$@"'
+
 /** Names the servers that systemd's own, which is on loopback, asks. */
 const SYSTEMD_RESOLVER = '/run/systemd/resolve/resolv.conf'
 
@@ -81,7 +88,7 @@ export interface Egress {
    */
   readonly raise: () => Promise<void>
   /** to be called with the first process of each task, once that runs */
-  readonly fence: (pid: number) => Promise<void>
+  readonly fence: (pid: number, containerId: string) => Promise<void>
   readonly close: () => Promise<void>
 }
 
@@ -134,7 +141,7 @@ export async function openEgress(
       resolver,
       prepare,
       raise,
-      fence: async pid => await fenceFromInside(pid, routers),
+      fence: async (pid, containerId) => await fenceFromInside(pid, containerId, routers),
       close: async () => {
         watch.close()
         await inTurn(closeEgress, engine, routers, log)
@@ -185,7 +192,7 @@ async function raiseFence(engine: ContainerEngine, routers: RouterAddresses): Pr
  * that away, and an app can wait a day for such a moment.
  * @param pid of its first process
  */
-async function fenceFromInside(pid: number, routers: RouterAddresses): Promise<void> {
+async function fenceFromInside(pid: number, containerId: string, routers: RouterAddresses): Promise<void> {
   const script = [
     '*filter',
     `-I INPUT -d ${NAME_SERVER} ${dropAbove(NAME_PACKETS, 'dstip')}`,
@@ -196,7 +203,7 @@ async function fenceFromInside(pid: number, routers: RouterAddresses): Promise<v
     ...['-o lo -j RETURN', ...closingRules(closedRanges(routers))].map(rule => `-A OUTPUT ${rule}`),
     'COMMIT'
   ]
-  await restore(script, ['nsenter', `--net=/proc/${pid}/ns/net`])
+  await restore(script, ['nsenter', `--net=/proc/${pid}/ns/net`, 'sh', '-c', IF_OF_TASK, containerId, `${pid}`])
 }
 
 /**
