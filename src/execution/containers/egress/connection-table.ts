@@ -77,7 +77,7 @@ const MORE_NEIGHBOURS = 1_000_000_000
 /**
  * The kernel has one table of neighbours for the machine and all containers, usually for 1,024. An app fills it by
  * calling addresses of its own network, which no firewall sees, and the machine then finds not even its router. Without
- * that limit the size of the network bounds them, and the `KernelWatch` their memory.
+ * that limit only the `KernelWatch` bounds them, by their memory: an app can call any address as one of its network.
  */
 export async function liftNeighbourLimit(isLifted: boolean): Promise<void> {
   if (!existsSync(NEIGHBOUR_LIMIT)) return
