@@ -136,6 +136,9 @@ export function openBalancesLine(
     credit,
     amount: BigInt(amount)
   }))
+  // the hash leaves out empty accounts, so anybody could add one that takes the place of a signed one
+  if ([accounts, holds].some(list => new Set(list.map(({ id }) => id)).size < list.length))
+    throw malformed('an account or a hold is listed twice beside a checkpoint')
   if (balancesHash(accounts, holds) !== checkpoint.balancesHash)
     throw malformed(`the balances beside it are not those of the checkpoint at entry ${checkpoint.seq}`)
   return {

@@ -288,6 +288,15 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     ).rejects.toThrow('was signed by node, this node is other')
   })
 
+  it('vouches for no balances to which empty accounts of the same names were added', () => {
+    const kept = filled(30)
+    const [write] = kept.ledger.takeCheckpoint(1, kept.signer)
+    const checkpoint = openCheckpoint(JSON.parse(write?.value ?? ''), kept.signer)
+    const line = JSON.parse(balancesLine(checkpoint, kept.ledger.snapshot())) as { accounts: string[][] }
+    line.accounts.push(...line.accounts.map(([id = '']) => [id, '0', '0', '0', '0']))
+    expect(() => openBalancesLine(line, kept.signer)).toThrow('listed twice')
+  })
+
   it('is not passed by a journal that begins with another one of the same entry', async () => {
     const signer = namedSigner('node')
     const lineAfter = (amount: bigint): string => {
