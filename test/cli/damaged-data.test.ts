@@ -31,3 +31,8 @@ it('a check of a backup whose key is kept apart makes no new key', async () => {
   expect((await nightshift('ledger', 'verify', '--data', data)).stderr).toContain('no identity.key')
   expect(await readdir(data)).not.toContain('identity.key')
 })
+
+it('a check of a folder refuses a checkpoint, which it would not look at', async () => {
+  const { stderr } = await nightshift('ledger', 'verify', '--data', await dataFolder(), '--checkpoint', 'known.json')
+  expect(stderr).toContain('--checkpoint is for an exported journal')
+})

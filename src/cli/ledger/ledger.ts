@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import type { Command } from 'commander'
 import type { Checkpoint } from '../../ledger/checkpoint.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import { counted, shortPeer } from '../../model/words.ts'
 import { checkDataFolder, storeFolders } from '../../node/data-folder.ts'
 import { archiveFolders, repairArchive } from '../../storage/journal-archive.ts'
@@ -43,6 +44,11 @@ async function verify(
   file: string | undefined,
   command: CommandOptions & { readonly checkpoint?: string }
 ): Promise<number> {
+  // else a folder that was put back to before the checkpoint would be called whole
+  if (file === undefined && command.checkpoint !== undefined)
+    throw new NightshiftError('NS_E_USAGE', '--checkpoint is for an exported journal, and none is named', {
+      remedy: 'nightshift ledger export --out FILE, then: nightshift ledger verify FILE --checkpoint CHECKPOINT'
+    })
   return file === undefined
     ? await verifyFolder(folderOf(command.data), command.output)
     : await verifyFile(file, command.checkpoint, command.output)
