@@ -89,6 +89,27 @@ it.each([
   expect(record.state).toBe(end)
 })
 
+it('nor do they wear one out meanwhile, by saying that its input did not come', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (let i = 0; i < 10; i++) {
+    const how = i < 3 ? ({ taskMs: 1, slots: 8, failsWith: 'transport' } as const) : { taskMs: 1000, slots: 1 }
+    net.addWorker(`w${i}`, { network: `w${i}`, ...how })
+  }
+  proveAll(net)
+  const names = [...net.workers.keys()]
+  const record = simulatedJob(ID, { replicas: undefined, retries: 1, estimate: 1 }, 90_000_000_000n)
+  net.quiet(500)
+  const bringBack = cut(net, names)
+  net.submit(record, 20)
+  net.quiet(1000)
+  net.onCoordinator({ kind: 'start' })
+  bringBack(names.slice(0, 3))
+  net.quiet(30_000)
+  bringBack(names.slice(3))
+  net.run(400_000)
+  expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+})
+
 it.each([1, undefined])('nor does one host with many keys (replicas %s)', replicas => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (let i = 0; i < 8; i++) net.addWorker(`x${i}`, { network: 'x', taskMs: 1, slots: 8, failsWith: 'app' })

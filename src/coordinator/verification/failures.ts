@@ -65,6 +65,9 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   else endAttempt(turn, found, 'FAILED', failure.reason)
   const failures = attemptsIn(chunk, 'FAILED').length
   chunk.retryAtMs = turn.now + backoff(RETRY, failures, jitter(job, chunk))
+  // else those that are back first after a break would wear the chunk out with input that they say did not come
+  if (!attempt.trusted && 2 * failures >= maxAttempts(job, chunk))
+    chunk.retryAtMs = Math.max(chunk.retryAtMs, hostsBackAt(turn.state, job))
   const tail = failure.stderrTail.trim().split('\n').slice(-5).join('\n').slice(-LIMITS.reasonChars)
   // the reason often ends with the last line already
   const detail = failure.reason.text.includes(tail) ? failure.reason.text : `${failure.reason.text}: ${tail}`
