@@ -15,6 +15,8 @@ export const MAX_COVERS = 2048
 const MAX_RECEIPT_CHARS = 96 * 1024
 /** Names, objects and lists in that text: a receipt has 13. Thousands take many times as long to read as it counts. */
 const MOST_MARKS = 32
+/** Its one list has holds. One of other things can take ten times as long as it counts, by numbers like 689e280. */
+const OTHER_LIST = /\[(?!(?:"[0-9a-f]{32}",?)*\])/
 export const NO_RECEIPT_HASH = '0'.repeat(64)
 
 const ReceiptSchema = Type.Object(
@@ -76,6 +78,7 @@ function parseReceipt(body: string): Receipt {
   if (body.length > MAX_RECEIPT_CHARS)
     throw invalid(`it has ${body.length} characters, ${MAX_RECEIPT_CHARS} are allowed`)
   if (body.split(/[:[{]/, MOST_MARKS + 1).length > MOST_MARKS) throw invalid('it has too many parts')
+  if (OTHER_LIST.test(body)) throw invalid('it lists something else than holds')
   let value: unknown
   try {
     value = JSON.parse(body)

@@ -154,6 +154,12 @@ describe('a channel of receipts', () => {
       expect(() => openReceipt(JSON.stringify(many), '', payee)).toThrow('too many parts')
   })
 
+  it('does not read a list of anything but holds', () => {
+    const hold = `"${'a'.repeat(32)}"`
+    for (const list of ['[689e280,689e280]', `[${hold},689e280]`, `{"covers":[${hold}],"more":["a","b"]}`])
+      expect(() => openReceipt(list, '', payee)).toThrow('something else than holds')
+  })
+
   it('is bounded: many holds need several receipts, and nothing is issued to a payee that never acknowledges', () => {
     const line = new Line()
     for (let i = 0; i < MAX_COVERS + 1; i++) line.post(1n)
