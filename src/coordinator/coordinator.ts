@@ -1,3 +1,4 @@
+import { reason } from '../model/reasons.ts'
 import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
 import type { Attempt, Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
@@ -27,7 +28,8 @@ import {
   onDecline,
   onHeartbeat,
   onLeaseAck,
-  onResume
+  onResume,
+  recallLeases
 } from './scheduling/live-leases.ts'
 import { reviewStalled } from './stalled.ts'
 import type { Job } from './job-state.ts'
@@ -139,6 +141,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       state.isFull = event.isFull
       break
     case 'own-machine':
+      // with the leases that it got as one of the owner's, any result of it would still be believed
+      if (!event.isOwn && state.ownMachines.has(event.peer))
+        recallLeases(turn, event.peer, reason('NOT_TRUSTED', "it was taken out of the owner's machines"))
       setOwnMachine(turn, event.peer, event.isOwn, event.name)
       break
     case 'dismiss':

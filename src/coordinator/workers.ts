@@ -65,9 +65,7 @@ export function onWorkerDown(turn: Turn, peer: string): void {
   }
 }
 
-/**
- * Adds a machine to those of the owner, or takes it out. What it was leased until then is finished as it was agreed.
- */
+/** Adds a machine to those of the owner, or takes it out. */
 export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: string): void {
   const { state, now } = turn
   if (name !== undefined) noteMachine(turn, peer, name)

@@ -112,6 +112,24 @@ describe('machines of the owner', () => {
     expect(net.coordinator.jobs.get('j-bbbbbbbbbbbbbbbb')?.record.state).toBe('STALLED')
   })
 
+  it('are not believed once they are taken out, also for the chunks that they have by then', () => {
+    const net = new SimulatedNetwork(1, { ownOnly: true })
+    net.addWorker('thief', { taskMs: 5000, lies: true })
+    net.quiet(100)
+    net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: true })
+    net.submit(simulatedJob(ID, ADAPTIVE), 5)
+    net.quiet(3000)
+    expect(net.coordinator.workers.get('thief')?.inFlight.size).toBeGreaterThan(0)
+    net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: false })
+    net.quiet(20_000)
+    expect(net.coordinator.jobs.get(ID)?.record.verified).toBe(0)
+    net.addWorker('laptop', FAST)
+    net.onCoordinator({ kind: 'own-machine', peer: 'laptop', isOwn: true })
+    net.run(60_000)
+    expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
+    expect(net.wrong(ID)).toEqual([])
+  })
+
   it('count as keys of their host once they are taken out, though they stay connected', () => {
     const keys = ['first', 'second']
     const net = network([])

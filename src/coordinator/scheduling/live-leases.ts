@@ -125,10 +125,14 @@ export function dismiss(turn: Turn, { peer, isDismissed, atOnce = false }: Dismi
   else state.dismissed.delete(peer)
   turn.write(isDismissed ? DISMISSED.put(peer, { since: now }) : DISMISSED.delete(peer))
   endAwards(state, peer)
-  if (!isDismissed || !atOnce) return
-  for (const key of [...(state.workers.get(peer)?.inFlight ?? [])]) {
-    const found = findAttempt(state, peer, parseAttempt(key))
-    if (found !== undefined && attemptIsLive(found.attempt.state)) endAttempt(turn, found, 'RECALLED', DISMISSAL)
+  if (isDismissed && atOnce) recallLeases(turn, peer, DISMISSAL)
+}
+
+/** Has others run what a worker runs, or has waiting. */
+export function recallLeases(turn: Turn, peer: string, why: Reason): void {
+  for (const key of [...(turn.state.workers.get(peer)?.inFlight ?? [])]) {
+    const found = findAttempt(turn.state, peer, parseAttempt(key))
+    if (found !== undefined && attemptIsLive(found.attempt.state)) endAttempt(turn, found, 'RECALLED', why)
   }
 }
 
