@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import { reason } from '../../src/model/reasons.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -68,23 +69,28 @@ it('two hosts of ten fail no chunk while the others pause for leases that they g
   expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
 })
 
-it.each([
-  [3, 2, 'COMPLETED'],
-  [3, undefined, 'COMPLETED'],
-  [9, 2, 'FAILED']
-])('%i of ten fail no chunk while three alone are back after a break (replicas %s)', (failing, replicas, end) => {
-  const net = sabotaged(failing, [])
+/** Has a break come into a job. Three workers are back at once, and must fail no chunk until the others are. */
+function interrupt(net: SimulatedNetwork, record: JobRecord, othersAfterMs: number): void {
   const names = [...net.workers.keys()]
-  const record = simulatedJob(ID, { replicas, estimate: 1 }, 90_000_000_000n)
   net.quiet(500)
   const bringBack = cut(net, names)
   net.submit(record, 20)
   net.quiet(1000)
   net.onCoordinator({ kind: 'start' })
   bringBack(names.slice(0, 3))
-  net.quiet(20_000)
+  net.quiet(othersAfterMs)
   expect(record.failed).toBe(0)
   bringBack(names.slice(3))
+}
+
+it.each([
+  [3, 2, 'COMPLETED'],
+  [3, undefined, 'COMPLETED'],
+  [9, 2, 'FAILED']
+])('%i of ten fail no chunk while three alone are back after a break (replicas %s)', (failing, replicas, end) => {
+  const net = sabotaged(failing, [])
+  const record = simulatedJob(ID, { replicas, estimate: 1 }, 90_000_000_000n)
+  interrupt(net, record, 20_000)
   net.run(120_000)
   expect(record.state).toBe(end)
 })
@@ -96,16 +102,8 @@ it('nor do they wear one out meanwhile, by saying that its input did not come', 
     net.addWorker(`w${i}`, { network: `w${i}`, ...how })
   }
   proveAll(net)
-  const names = [...net.workers.keys()]
   const record = simulatedJob(ID, { replicas: undefined, retries: 1, estimate: 1 }, 90_000_000_000n)
-  net.quiet(500)
-  const bringBack = cut(net, names)
-  net.submit(record, 20)
-  net.quiet(1000)
-  net.onCoordinator({ kind: 'start' })
-  bringBack(names.slice(0, 3))
-  net.quiet(30_000)
-  bringBack(names.slice(3))
+  interrupt(net, record, 30_000)
   net.run(400_000)
   expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
 })
