@@ -43,7 +43,13 @@ export type CoordinatorEvent =
       readonly first: number
       readonly inputs: readonly BlobRef[]
     }
-  | { readonly kind: 'partitioned'; readonly jobId: string; readonly run: number; readonly task: BlobRef }
+  | {
+      readonly kind: 'partitioned'
+      readonly jobId: string
+      readonly run: number
+      readonly task: BlobRef
+      readonly usualBytes?: number
+    }
   | { readonly kind: 'step-failed'; readonly jobId: string; readonly error: JobError }
   | { readonly kind: 'reference-done'; readonly attempt: AttemptId; readonly outcome: ReferenceOutcome }
   | ResultsHeld

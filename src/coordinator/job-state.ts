@@ -185,6 +185,8 @@ export interface JobRecord {
 
   // chunks
   chunkCount: number
+  /** the size that the partitioner was offered for them: it goes by the slots that were there */
+  usualBytes?: number
   failed: number
   /** their result is stored here, paid or not */
   verified: number

@@ -94,10 +94,11 @@ export function addChunks(
 export function startRunning(
   turn: Turn,
   job: Job,
-  { run, task }: { readonly run: number; readonly task: BlobRef }
+  { run, task, usualBytes }: { readonly run: number; readonly task: BlobRef; readonly usualBytes?: number }
 ): void {
   if (job.record.state !== 'PARTITIONING' || run !== job.partitions) return
   job.task = { ref: task }
+  if (usualBytes !== undefined) job.record.usualBytes = usualBytes
   turn.write(TASK_SPECS.put(job.record.id, task))
   expectHosts(turn, job)
   setState(turn, job, 'RUNNING')

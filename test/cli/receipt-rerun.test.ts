@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { ChunkSample, rerunChunks } from '../../src/cli/receipt/receipt-rerun.ts'
 import type { Block } from '../../src/model/block.ts'
@@ -10,6 +10,9 @@ import { resultHash } from '../../src/model/files.ts'
 import type { JobStatement } from '../../src/verification/job-receipt.ts'
 import { Problems } from '../../src/verification/sealed-file.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
+import { nightshift } from '../support/command.ts'
+import { folder } from '../support/folder.ts'
+import { localNetwork } from '../support/network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 /** A chunk that is a program too. */
@@ -66,4 +69,29 @@ describe.runIf(process.platform === 'linux')('chunks that run again with the app
   ])('do not run where the receipt names %s', async (_, app, result) => {
     await expect(rerun(app(), result)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   })
+})
+
+it('a table is cut again into chunks of the size that its coordinator chose', async () => {
+  const network = await localNetwork(1)
+  onTestFinished(async () => await network.close())
+  const dir = await folder({
+    'done/manifest.json': { name: 'done', version: '1.0', platform: 'python-wasm', determinism: 'bitwise' },
+    'done/app/main.py': 'import os\nopen(os.environ["TASK_RESULTS_DIR"] + "/done", "w").close()\n',
+    'table.csv': `text\n${`${'x'.repeat(999)}\n`.repeat(12_000)}`
+  })
+  const [data, out] = [join(network.dir, 'coordinator'), join(dir, 'out')]
+  const named = ['--app', join(dir, 'done'), '--input', join(dir, 'table.csv'), '--data', data]
+  const ran = await nightshift('job', 'run', ...named, '--partitioner', 'rows', '--replicas', '1')
+  const [id = ''] = /j-[a-z0-9]+/.exec(ran.stdout + ran.stderr) ?? []
+  await nightshift('job', 'get', id, '--data', data, '--out', out)
+  const again = await nightshift(
+    'receipt',
+    'verify',
+    join(out, 'receipt.json'),
+    '--rerun',
+    '2',
+    '--allow-process-isolation',
+    ...named
+  )
+  expect(again.code, again.stdout + again.stderr).toBe(0)
 })

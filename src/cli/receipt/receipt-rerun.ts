@@ -246,7 +246,8 @@ async function inputFiles(
   try {
     let index = 0
     for await (const data of engine.partition(source?.files ?? bypassSource(), params, {
-      signal: new AbortController().signal
+      signal: new AbortController().signal,
+      ...(recipe.usualBytes === undefined ? {} : { usualBytes: recipe.usualBytes })
     })) {
       if (wanted.has(index)) found.set(index, await save(data, join(dir, String(index))))
       else for await (const _ of data) continue

@@ -24,11 +24,14 @@ import type { Chunk, JobRecord } from '../job-state.ts'
 import { BATCHES, CHUNKS, TASK_SPECS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { readOutputs } from './content/output-list.ts'
+import { LEAST_USUAL } from './partition.ts'
 import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
 
 /** The job as it was accepted, with its input by number and hash only. Receipts are shown to others. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
   readonly source: { readonly files: number; readonly bytes: number; readonly sha256: string }
+  /** of a chunk, where the parameters name no size */
+  readonly usualBytes?: number | undefined
 }
 
 /** What a receipt is made of: an ended job, and where its chunks are kept. */
@@ -44,7 +47,7 @@ interface EndedJob {
  * then for the lines. The same job gives the same bytes.
  */
 export async function* jobReceipt(job: EndedJob): AsyncGenerator<string> {
-  const recipe = JSON.stringify(recipeOf(job.record.spec))
+  const recipe = JSON.stringify({ ...recipeOf(job.record.spec), usualBytes: job.record.usualBytes })
   const numbers: Numbers = { workers: new Map(), batches: new Map() }
   const sums = new LineSums()
   const tree = new MerkleTree()
@@ -218,6 +221,7 @@ const checkRecipe = schemaCheck(
     app: RecipeBlock,
     earlier: Type.Optional(Type.Array(Type.Object({ app: RecipeBlock, params: ParamsSchema }))),
     params: JobParams,
+    usualBytes: Type.Optional(Type.Integer({ minimum: LEAST_USUAL })),
     config: Type.Object({ taskTimeout: Type.Number() })
   })
 )

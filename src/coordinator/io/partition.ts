@@ -32,6 +32,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
   const { record } = job
   const content = io.locks.openStep(record.id, io.blobs)
   try {
+    const usualBytes = usualBytesOf(io, record.spec)
     let count = 0
     let pending: BlobRef[] = []
     const postPending = (): void => {
@@ -41,7 +42,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
       pending = []
       content.handOn()
     }
-    for await (const chunk of storedChunks(io, job, content, signal)) {
+    for await (const chunk of storedChunks(io, job, content, { signal, usualBytes })) {
       signal.throwIfAborted()
       pending.push(chunk)
       checkCount(++count)
@@ -55,7 +56,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
     })
     await io.blobs.sync()
     signal.throwIfAborted()
-    io.post({ kind: 'partitioned', jobId: record.id, run, task })
+    io.post({ kind: 'partitioned', jobId: record.id, run, task, usualBytes })
     io.blobs.copyParts()
   } finally {
     content.close()
@@ -113,7 +114,8 @@ export async function countChunks(
   }
   const leave = await takeTurn(io, `plan ${user}`, PLANS_OF_USER, signal)
   try {
-    for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, signal)) {
+    const options = { signal, usualBytes: usualBytesOf(io, spec) }
+    for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, options)) {
       for await (const part of chunk) size += part.length
       checkCount(++count)
     }
@@ -131,12 +133,18 @@ function checkCount(count: number): void {
     })
 }
 
+interface CutOptions {
+  readonly signal: AbortSignal
+  readonly usualBytes: number
+}
+
 async function* storedChunks(
   io: CoordinatorIo,
   job: Job,
   content: StepContent,
-  signal: AbortSignal
+  options: CutOptions
 ): AsyncGenerator<BlobRef> {
+  const { signal } = options
   const { spec } = job.record
   if ('block' in spec.partitioner) {
     yield* await partitionInSandbox(io, job, spec.partitioner.block, content, signal)
@@ -153,7 +161,13 @@ async function* storedChunks(
   }
   const step = io.steps.start(job.record.id, sizeOf(spec.source))
   try {
-    yield* store(io, spec, content, builtinChunks(io, job.record, spec.partitioner.builtin, signal, step.count), signal)
+    yield* store(
+      io,
+      spec,
+      content,
+      builtinChunks(io, job.record, spec.partitioner.builtin, options, step.count),
+      signal
+    )
   } finally {
     step.end()
   }
@@ -185,7 +199,7 @@ async function* builtinChunks(
   io: CoordinatorIo,
   { user, spec }: Pick<JobRecord, 'user' | 'spec'>,
   name: string,
-  signal: AbortSignal,
+  options: CutOptions,
   count: (data: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array> = data => data
 ): AsyncGenerator<ChunkData> {
   const engine = builtinEngines.partitioner(name, spec.source)
@@ -193,23 +207,23 @@ async function* builtinChunks(
     throw new NightshiftError('NS_E_BLOCK_UNKNOWN', `this version has no built-in partitioner ${name}`)
   const source = spec.source.length === 0 ? bypassSource() : blobSource(io.blobs, spec.source)
   const counted = source.map(file => ({ ...file, open: (range?: ByteRange) => count(file.open(range)) }))
-  const options = { signal, usualBytes: usualBytes(io, spec) }
   const breaks = new Breaks()
   const partition = partitionerApart(engine, processLimits(io, user))
   for await (const chunk of partition(counted, spec.params.partitioner, options)) {
     // a million small ones may wait for no disk
     await breaks.take()
-    signal.throwIfAborted()
+    options.signal.throwIfAborted()
     yield chunk
   }
 }
 
 /** Sizes of chunks where the submitter names none, bytes. */
-const [LEAST_USUAL, MOST_USUAL] = [1024 ** 2, 64 * 1024 ** 2]
+export const LEAST_USUAL = 1024 ** 2
+const MOST_USUAL = 64 * 1024 ** 2
 /** So many chunks for each that can run at the same time: they end at about the same time then. */
 const CHUNKS_PER_SLOT = 8
 
-function usualBytes({ state }: CoordinatorIo, { source }: JobSpec): number {
+function usualBytesOf({ state }: CoordinatorIo, { source }: JobSpec): number {
   let slots = 0
   for (const { connected, offer } of state.workers.values()) slots += connected ? (offer?.slotsTotal ?? 0) : 0
   const share = Math.ceil(sizeOf(source) / (CHUNKS_PER_SLOT * Math.max(1, slots)))
