@@ -47,7 +47,7 @@ interface EndedJob {
  * then for the lines. The same job gives the same bytes.
  */
 export async function* jobReceipt(job: EndedJob): AsyncGenerator<string> {
-  const recipe = JSON.stringify({ ...recipeOf(job.record.spec), usualBytes: job.record.usualBytes })
+  const recipe = JSON.stringify(recipeOf(job.record))
   const numbers: Numbers = { workers: new Map(), batches: new Map() }
   const sums = new LineSums()
   const tree = new MerkleTree()
@@ -64,14 +64,16 @@ export async function* jobReceipt(job: EndedJob): AsyncGenerator<string> {
   yield before === '' ? SEAL_END : `\n${SEAL_END}`
 }
 
-function recipeOf({ source, dataSource: _, dataDestination: __, ...rest }: JobSpec): JobRecipe {
+function recipeOf({ spec, usualBytes }: JobRecord): JobRecipe {
+  const { source, dataSource: _, dataDestination: __, ...rest } = spec
   return {
     ...rest,
     source: {
       files: source.length,
       bytes: source.reduce((sum, { size }) => sum + size, 0),
       sha256: resultHash({ exitCode: 0, files: source })
-    }
+    },
+    usualBytes
   }
 }
 

@@ -1,8 +1,8 @@
-import { createHash } from 'node:crypto'
 import type { Collection } from '../../../kernel/collection.ts'
 import type { BlobRef, DurableBlobStore, Store, Write } from '../../../model/services.ts'
 import { jobFinal } from '../../../model/states.ts'
 import { HashSet } from '../../../util/hash-set.ts'
+import { textHash } from '../../../verification/sealed-file.ts'
 import type { Job, JobRecord } from '../../job-state.ts'
 import type { CoordinatorState } from '../../state.ts'
 import {
@@ -109,7 +109,7 @@ async function deleteRefusedFiles(io: CoordinatorIo, signal: AbortSignal): Promi
 
 /** Notes what a step of a job has stored. The step does not wait for that. */
 export function noteMade(store: Pick<Store, 'batch'>, jobId: string, hashes: readonly string[]): void {
-  const list = createHash('sha256').update(hashes.join()).digest('hex')
+  const list = textHash(hashes.join())
   // a database that fails ends the node by its next turn
   store.batch([MADE.put([jobId, list], hashes)]).catch(() => undefined)
 }
