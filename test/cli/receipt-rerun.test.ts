@@ -81,7 +81,17 @@ it('a table is cut again into chunks of the size that its coordinator chose', as
   })
   const [data, out] = [join(network.dir, 'coordinator'), join(dir, 'out')]
   const named = ['--app', join(dir, 'done'), '--input', join(dir, 'table.csv'), '--data', data]
-  const ran = await nightshift('job', 'run', ...named, '--partitioner', 'rows', '--replicas', '1')
+  const ran = await nightshift(
+    'job',
+    'run',
+    ...named,
+    '--partitioner',
+    'rows',
+    '--replicas',
+    '1',
+    '--out',
+    join(dir, 'ran')
+  )
   const [id = ''] = /j-[a-z0-9]+/.exec(ran.stdout + ran.stderr) ?? []
   await nightshift('job', 'get', id, '--data', data, '--out', out)
   const again = await nightshift(
