@@ -1,6 +1,6 @@
 import { reason } from '../model/reasons.ts'
 import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
-import type { Attempt, Message } from '../protocol/control.ts'
+import type { Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { abortJob, completeJob, failJob, onReceiptMade, takeOutputs } from './job-end.ts'
 import { addChunks, advanceJob, findJob, retryJob, startRunning, submitJob, takeInput } from './jobs.ts'
@@ -34,7 +34,6 @@ import {
 import { reviewStalled } from './stalled.ts'
 import type { Job } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
-import { LOOSE } from './tables.ts'
 import { keepTaskLog } from './task-logs.ts'
 import type { Turn } from './turn.ts'
 import { auditBatches, dropOverdueResults, onResultsStored, reviewWaitingChunks } from './verification/apply.ts'
@@ -71,7 +70,6 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'message':
       handleMessage(turn, event.peer, event.message)
-      dropUnused(turn, event.message.reveal?.attempt, event.stored)
       break
 
     // a job's life
@@ -115,7 +113,6 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'reveal-lost':
       onRevealLost(turn, event.peer, event.attempt)
-      dropUnused(turn, event.attempt, event.stored)
       break
     case 'results-checked':
       onResultsChecked(turn, findJob(state, event.jobId), event)
@@ -175,19 +172,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
 /** A step of a job may report when the job is removed already. */
 function isOfRemovedJob(turn: Turn, event: CoordinatorEvent): boolean {
   const isRequest = event.kind === 'abort' || event.kind === 'retry' || event.kind === 'remove'
-  if (isRequest || !('jobId' in event) || turn.state.jobs.has(event.jobId)) return false
-  if (event.kind === 'receipt-made') turn.effect({ kind: 'drop-receipt', sha256: event.receipt.sha256 })
-  return true
-}
-
-/** Files of a result that was not taken: no record names them, so that they would stay for good. */
-function dropUnused(turn: Turn, id: Attempt | undefined, stored: readonly string[] = []): void {
-  if (id === undefined || stored.length === 0) return
-  const attempts = turn.state.jobs.get(id.jobId)?.chunks[id.chunk]?.attempts ?? []
-  // its result may be that of another reveal, which came just before
-  const files = attempts.find(({ epoch }) => epoch === id.epoch)?.result?.files ?? []
-  const used = new Set(files.map(({ sha256 }) => sha256))
-  for (const sha256 of stored) if (!used.has(sha256)) turn.write(LOOSE.put(sha256, 0))
+  return !isRequest && 'jobId' in event && !turn.state.jobs.has(event.jobId)
 }
 
 function handleMessage(turn: Turn, peer: string, message: Message): void {

@@ -17,22 +17,11 @@ export type CoordinatorEvent =
   | { readonly kind: 'tick' }
   | { readonly kind: 'peer-up'; readonly peer: string; readonly role: string; readonly network?: string }
   | { readonly kind: 'peer-down'; readonly peer: string }
-  | {
-      readonly kind: 'message'
-      readonly peer: string
-      readonly message: Message
-      /** hashes of files that came inside a result and were not here before */
-      readonly stored?: readonly string[]
-    }
+  | { readonly kind: 'message'; readonly peer: string; readonly message: Message }
   /** a result was shown, and its content is on its way; then follows `message` or `reveal-lost` */
   | { readonly kind: 'reveal-coming'; readonly peer: string; readonly attempt: AttemptId }
   /** its content could not be had, which cannot be shown to be its worker's fault */
-  | {
-      readonly kind: 'reveal-lost'
-      readonly peer: string
-      readonly attempt: AttemptId
-      readonly stored?: readonly string[]
-    }
+  | { readonly kind: 'reveal-lost'; readonly peer: string; readonly attempt: AttemptId }
   | { readonly kind: 'submit'; readonly record: JobRecord }
   /** the files at the job's data source are here */
   | { readonly kind: 'input-fetched'; readonly jobId: string; readonly files: readonly FileRef[] }
@@ -55,7 +44,7 @@ export type CoordinatorEvent =
   | ResultsHeld
   | ResultsStored
   | ResultsChecked
-  | { readonly kind: 'paid-read'; readonly jobId: string; readonly read: readonly PaidChunk[] }
+  | { readonly kind: 'paid-read'; readonly jobId: string; readonly read: readonly Chunk[] }
   | { readonly kind: 'assembled'; readonly jobId: string; readonly outputs: number }
   /** the output is at the job's destination */
   | { readonly kind: 'delivered'; readonly jobId: string }
@@ -125,12 +114,6 @@ export interface ResultsChecked {
   readonly unavailableAt: readonly string[]
 }
 
-/** A chunk as the store has it, with the files of its result. */
-export interface PaidChunk {
-  readonly chunk: Chunk
-  readonly files: readonly FileRef[]
-}
-
 /** A result to be checked, and the workers that have it. */
 export interface ResultToCheck {
   readonly value: string
@@ -175,7 +158,7 @@ export type CoordinatorEffect =
       readonly chunk: number
       readonly results: readonly ResultToCheck[]
     }
-  /** reads these chunks from the store, or the first of them; `paid-read` follows */
+  /** reads these chunks from the store; `paid-read` follows */
   | { readonly kind: 'read-paid'; readonly jobId: string; readonly chunks: readonly number[] }
   | { readonly kind: 'assemble'; readonly jobId: string }
   /** copies the output to the job's destination */
@@ -184,10 +167,6 @@ export type CoordinatorEffect =
   | { readonly kind: 'stop'; readonly jobId: string }
   /** makes the receipt of an ended job; `receipt-made` follows */
   | { readonly kind: 'make-receipt'; readonly jobId: string }
-  /** its result came to nothing: the stored list of its files is cut down to what is to be deleted */
-  | { readonly kind: 'shorten-list'; readonly attempt: AttemptId }
-  /** deletes a receipt that does not count any more */
-  | { readonly kind: 'drop-receipt'; readonly sha256: string }
   /** deletes what nothing needs any more: what is left of removed and ended jobs, and of uploads */
   | { readonly kind: 'tidy' }
   | {

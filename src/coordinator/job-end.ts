@@ -110,11 +110,10 @@ export function dueReceipt(turn: Turn, { record }: Job): void {
 
 export function onReceiptMade(turn: Turn, job: Job, endedAt: number, receipt: BlobRef): void {
   const { record } = job
-  if (record.endedAt === endedAt && record.receiptDue === true) {
-    record.receipt = receipt
-    delete record.receiptDue
-    turn.saveJob(job)
-  } else if (record.receipt?.sha256 !== receipt.sha256) turn.effect({ kind: 'drop-receipt', sha256: receipt.sha256 })
+  if (record.endedAt !== endedAt || record.receiptDue !== true) return
+  record.receipt = receipt
+  delete record.receiptDue
+  turn.saveJob(job)
 }
 
 function returnEscrow(turn: Turn, job: Job): void {

@@ -145,7 +145,6 @@ export function retryJob(turn: Turn, job: Job, mended?: MendedApp): void {
   record.startedAt = turn.now
   delete record.error
   delete record.endedAt
-  if (record.receipt !== undefined) turn.effect({ kind: 'drop-receipt', sha256: record.receipt.sha256 })
   delete record.receipt
   delete record.receiptDue
   if (job.task === undefined) {

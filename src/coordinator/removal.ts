@@ -9,7 +9,7 @@ import type { Turn } from './turn.ts'
  * @throws NS_E_JOB_STATE for a job that goes on
  */
 export function removeJob(turn: Turn, job: Job): void {
-  const { id, state, receipt } = job.record
+  const { id, state } = job.record
   if (!jobEnded(state))
     throw new NightshiftError('NS_E_JOB_STATE', `job ${id} is ${state.toLowerCase()}: only a job that has ended goes`, {
       remedy: `end it first: nightshift job abort ${id}`
@@ -17,7 +17,6 @@ export function removeJob(turn: Turn, job: Job): void {
   turn.forgetJob(id)
   // those of a failed job count against no limit any more, and a request that waits may still have the job
   job.chunks = []
-  if (receipt !== undefined) turn.effect({ kind: 'drop-receipt', sha256: receipt.sha256 })
   turn.effect({ kind: 'tidy' })
 }
 

@@ -47,8 +47,6 @@ export const REMOVED = new Collection<number>('removed')
 export const UNCLEANED = new Collection<true>('uncleaned')
 /** by hash: content that nothing may need, as an upload that no job names, and when that was last seen */
 export const LOOSE = new Collection<number>('loose')
-/** by job, and the hash of the list: content that its steps have stored. No other record has that of one that failed */
-export const MADE = new Collection<readonly string[]>('made')
 /** by hash, user, and `sent` or `used`: when they last sent it, and until when what they sent has served its job */
 export const UPLOADS = new Collection<number>('upload')
 /** by hash, user, job, and how long that has it: content that the job of a member made */
@@ -117,9 +115,6 @@ export const CHUNKS = new Collection<Chunk>('chunk', {
 })
 /** the files of the final result of a chunk, by job and index */
 export const RESULTS = new Collection<readonly FileRef[]>('result')
-
-/** the files of results that came to nothing, by job, index and epoch: strangers can make such lists long, and many */
-export const REJECTED = new Collection<readonly FileRef[]>('rejected')
 
 /** A batch of results that are audited together. Its open results are found among the attempts. */
 export interface StoredBatch {

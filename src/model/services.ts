@@ -81,6 +81,8 @@ export interface BorrowingStore extends DurableBlobStore {
   readonly copy: (sha256: string) => Promise<void>
   /** Copies all borrowed parts while others work, the oldest first: then their owner may change the file. */
   readonly copyParts: () => void
+  /** All content that is here, borrowed or not. What comes or goes meanwhile may be missing. */
+  readonly hashes: () => AsyncIterable<string>
   /** Parts that are still borrowed from this content go with it, but those that are needed are copied first. */
   readonly delete: (sha256: string, isNeeded?: (part: string) => boolean) => Promise<void>
 }

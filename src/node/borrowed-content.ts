@@ -86,6 +86,11 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     }
   }
 
+  async *hashes(): AsyncGenerator<string> {
+    yield* [...this.#borrowed.keys()]
+    yield* this.#blobs.hashes()
+  }
+
   async content(sha256: string): Promise<FileContent> {
     if (this.#borrowed.has(sha256)) await this.copy(sha256)
     return await this.#blobs.content(sha256)

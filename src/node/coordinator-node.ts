@@ -5,7 +5,7 @@ import type { CoordinatorEvent } from '../coordinator/events.ts'
 import { BlockRegistry } from '../coordinator/io/block-registry.ts'
 import type { CoordinatorIo } from '../coordinator/io/coordinator-io.ts'
 import { EffectRunner } from '../coordinator/io/effect-runner.ts'
-import { contentOfImages, jobsWithInput, noteMade } from '../coordinator/io/content/job-content.ts'
+import { contentOfImages, jobsWithInput } from '../coordinator/io/content/job-content.ts'
 import { JobContentLocks } from '../coordinator/io/content/job-locks.ts'
 import { JobListeners, JobLogs } from '../coordinator/io/job-logs.ts'
 import { RevealInbox } from '../coordinator/io/reveal-inbox.ts'
@@ -266,7 +266,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
         log
       })
     )
-    const locks = new JobContentLocks(systemClock, (jobId, hashes) => noteMade(store, jobId, hashes))
+    const locks = new JobContentLocks(systemClock)
     const images = new ImageLibrary({
       blobs: contentOfImages(blobs, { store, clock: systemClock, locks }),
       store,
@@ -307,7 +307,8 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       log,
       post,
       request: async event => await loop.request(event),
-      flushed: async () => await loop.flushed()
+      flushed: async () => await loop.flushed(),
+      caughtUp: async () => await loop.caughtUp()
     }
     const receiver = new RevealInbox(io)
     const performer = opened.add('steps', new EffectRunner(io))

@@ -131,6 +131,14 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
     await this.#writing
   }
 
+  /** Resolves when the events that wait now are decided too, and all that is on disk. */
+  async caughtUp(): Promise<void> {
+    const last = this.#queue.at(-1)
+    if (last !== undefined) await new Promise<void>(resolve => last.waiting.push(resolve))
+    if (this.#closed !== undefined) throw this.#closed
+    await this.#writing
+  }
+
   /** Ends the loop for something found outside of a turn: the turn in progress is its last, and the node is told. */
   fail(error: Error): void {
     if (this.#closed === undefined) this.#fail(error)

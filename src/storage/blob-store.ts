@@ -1,7 +1,7 @@
 import { createHash, randomUUID } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { type FileHandle, link, lstat, mkdir, open, readdir, rm, stat } from 'node:fs/promises'
-import { basename, dirname, join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../model/services.ts'
 import { ByteQueue } from '../util/byte-queue.ts'
@@ -24,10 +24,12 @@ export interface OpenBlobStore extends DurableBlobStore {
    * caller must trust the other store, and so must this user own it.
    */
   adopt: (dir: string, ref: BlobRef) => Promise<boolean>
+  /** All that is here. What comes or goes meanwhile may be missing. */
+  hashes: () => AsyncIterable<string>
   close: () => Promise<void>
 }
 
-/** A store that knows all that it has. */
+/** A store that is all in one folder. */
 interface FolderStore extends OpenBlobStore {
   /** Deletes everything else. Nothing may be stored meanwhile. */
   keepOnly: (needed: ReadonlySet<string>) => Promise<void>
@@ -111,9 +113,14 @@ class FolderBlobStore implements FolderStore {
     await this.#large.delete(sha256)
   }
 
+  async *hashes(): AsyncGenerator<string> {
+    yield* this.#small.keys()
+    yield* this.#large.keys()
+  }
+
   async keepOnly(needed: ReadonlySet<string>): Promise<void> {
     for await (const sha256 of this.#small.keys()) if (!needed.has(sha256)) await this.#small.delete(sha256)
-    for (const sha256 of await this.#large.keys()) if (!needed.has(sha256)) await this.#large.delete(sha256)
+    for await (const sha256 of this.#large.keys()) if (!needed.has(sha256)) await this.#large.delete(sha256)
     // how much an earlier process has deleted is not known
     this.#small.freeRoom(Infinity)
   }
@@ -255,10 +262,11 @@ class LargeBlobs {
     }
   }
 
-  async keys(): Promise<readonly string[]> {
-    return (await readdir(this.#dir(), { recursive: true }))
-      .map(path => basename(path))
-      .filter(name => BLOB_KEY.test(name))
+  /** A folder at a time: there may be millions. */
+  async *keys(): AsyncGenerator<string> {
+    for (const folder of await readdir(this.#dir(), { withFileTypes: true }))
+      if (folder.isDirectory() && folder.name !== INCOMING)
+        yield* (await readdir(join(this.#dir(), folder.name))).filter(name => BLOB_KEY.test(name))
   }
 
   /** Bytes [start, end) of a blob that exists. */

@@ -16,7 +16,7 @@ import {
 import { partitionJob } from '../../src/coordinator/io/partition.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
 import type { Job } from '../../src/coordinator/job-state.ts'
-import { CHUNKS, JOB_SPECS, JOBS, MADE, OUTPUTS, UNCLEANED } from '../../src/coordinator/tables.ts'
+import { CHUNKS, JOB_SPECS, JOBS, OUTPUTS, UNCLEANED } from '../../src/coordinator/tables.ts'
 import type { Turn } from '../../src/coordinator/turn.ts'
 import type { Block } from '../../src/model/block.ts'
 import type { BlobRef } from '../../src/model/services.ts'
@@ -83,32 +83,6 @@ describe('cleaning up after a job', () => {
     expect([await bench.has(input), await bench.has(unneeded)]).toEqual([false, false])
     expect(String(await bytesOf(blobs.open(named.sha256)))).toBe('b')
     expect(String(await bytesOf(blobs.open(asked.sha256)))).toBe('c')
-  })
-
-  it.each(['stopped', 'removed'])('deletes what a step has stored in vain, once its job was %s', async how => {
-    const { io } = bench
-    const job = await bench.job('j-old', 'FAILED')
-    const step = io.locks.openStep('j-old', io.blobs)
-    const stored = [await step.put(Buffer.from('in vain')), await step.put(Buffer.from('shared'))]
-    step.close()
-    stored.push(await step.put(Buffer.from('late')))
-    io.locks.releaseJob('j-old')
-    await bench.job('j-new', 'RUNNING', stored[1])
-    const lists = async (): Promise<number> => {
-      let count = 0
-      for await (const _ of MADE.values(io.store)) count++
-      return count
-    }
-    const afterTidying = async (): Promise<readonly boolean[]> => {
-      await tidyContent(io, never)
-      return await Promise.all(stored.map(async ref => await bench.has(ref)))
-    }
-    await vi.waitFor(async () => expect(await lists()).toBe(2))
-    expect(await afterTidying()).toEqual([true, true, true])
-    if (how === 'removed') io.state.jobs.delete('j-old')
-    else job.record.state = 'CANCELLED'
-    expect(await afterTidying()).toEqual([false, true, false])
-    expect(await lists()).toBe(0)
   })
 
   it('looks up once what is in use for jobs that end together, and removes what each has', async () => {

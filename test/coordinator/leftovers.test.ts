@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
-import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
+import { storeReceipt } from '../../src/coordinator/io/job-receipt.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
-import { MADE } from '../../src/coordinator/tables.ts'
-import type { Turn } from '../../src/coordinator/turn.ts'
+import { OUTPUTS } from '../../src/coordinator/tables.ts'
+import { textHash } from '../../src/verification/sealed-file.ts'
 import { Bench } from './support.ts'
 
 const never = new AbortController().signal
@@ -50,28 +50,74 @@ it.each(['fetched', 'made'])('deletes a file that was %s, and came after the rem
   })
 })
 
-it('deletes an old receipt, unless it is the input of a job', async () => {
-  const [needed, unneeded] = [await bench.put('needed'), await bench.put('unneeded')]
-  await bench.job('j-new', 'RUNNING', needed)
-  const runner = new EffectRunner(bench.io)
-  const effects = [needed, unneeded].map(({ sha256 }) => ({ kind: 'drop-receipt', sha256 }))
-  await runner.run({ sends: [], effects } as unknown as Turn)
-  await vi.waitFor(async () => expect(await bench.has(unneeded)).toBe(false), { timeout: 10_000 })
-  await runner.close()
-  expect(await bench.has(needed)).toBe(true)
+const HOUR_MS = 3_600_000
+
+it('deletes what no record names, as a kill leaves it, and nothing else', async () => {
+  const { io } = bench
+  const large = 'x'.repeat(100_000)
+  const texts = ['input', 'result', 'output', 'input of a failed job', 'small', large]
+  const [input, result, output, ofFailed] = await Promise.all(texts.map(async text => await bench.put(text)))
+  if (input === undefined || result === undefined || output === undefined) throw new Error('nothing was stored')
+  await bench.job('j-open', 'RUNNING', input, [result])
+  await bench.job('j-failed', 'FAILED', ofFailed)
+  await bench.job('j-done', 'COMPLETED')
+  await io.store.batch([OUTPUTS.put('j-done', [output])])
+  await io.blobs.borrow({ sha256: textHash('in'), size: 2 }, input.sha256, [{ start: 0, end: 2 }])
+  await tidyContent(io, never)
+  const left: string[] = []
+  for await (const sha256 of io.blobs.hashes()) left.push(sha256)
+  expect(left.sort()).toEqual(texts.slice(0, 4).map(textHash).sort())
 })
 
-it('deletes what a job has stored in vain, also where its steps are stopped during the pass', async () => {
+it('keeps what a step has not handed on, however long it takes', async () => {
   const { io } = bench
-  await bench.job('j-old', 'CANCELLED')
-  const step = io.locks.openStep('j-old', io.blobs)
-  const file = await step.put(Buffer.from('in vain'))
+  await bench.job('j-1', 'PARTITIONING')
+  const step = io.locks.openStep('j-1', io.blobs)
+  const [first, second] = [await step.put(Buffer.from('first')), await step.put(Buffer.from('second'))]
+  const afterAnHour = async (): Promise<readonly boolean[]> => {
+    bench.now += HOUR_MS
+    await tidyContent(io, never)
+    return [await bench.has(first), await bench.has(second)]
+  }
+  step.handOn([first])
+  expect(await afterAnHour()).toEqual([false, true])
   step.close()
-  await vi.waitFor(async () => expect((await MADE.values(io.store).next()).done).toBe(false))
-  vi.spyOn(io.images, 'list').mockImplementationOnce(async () => {
-    io.locks.releaseJob('j-old')
-    return []
+  expect(await afterAnHour()).toEqual([false, false])
+})
+
+it('keeps what an event names that waits for its turn', async () => {
+  const input = await bench.put('input')
+  vi.spyOn(bench.io, 'caughtUp').mockImplementationOnce(async () => {
+    await bench.job('j-1', 'RUNNING', input)
   })
+  await tidyContent(bench.io, never)
+  expect(await bench.has(input)).toBe(true)
+})
+
+it('keeps a receipt that is being made while the locks of its job end', async () => {
+  const { io } = bench
+  const { record } = await bench.job('j-1', 'CANCELLED')
+  record.endedAt = bench.now
+  vi.spyOn(io.blobs, 'sync').mockImplementationOnce(async () => {
+    io.locks.releaseJob('j-1')
+    await tidyContent(io, never)
+  })
+  await storeReceipt(io, 'j-1', never)
+  const [made] = bench.posted
+  if (made?.kind !== 'receipt-made') throw new Error('no receipt was made')
+  expect(await bench.has(made.receipt)).toBe(true)
+  // its job did not take it
   await tidyContent(io, never)
-  expect(await bench.has(file)).toBe(false)
+  expect(await bench.has(made.receipt)).toBe(false)
+})
+
+it('looks through all content only while something happens', async () => {
+  const { io } = bench
+  const hashes = vi.spyOn(io.blobs, 'hashes')
+  bench.now += HOUR_MS
+  await tidyContent(io, never)
+  expect(hashes).not.toHaveBeenCalled()
+  io.locks.releaseJob('j-1')
+  await tidyContent(io, never)
+  expect(hashes).toHaveBeenCalled()
 })

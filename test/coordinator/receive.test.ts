@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
+import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
 import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
 import { newChunk } from '../../src/coordinator/job-state.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
@@ -330,15 +331,14 @@ describe('reveals that point to more', () => {
     expect(await bench.has((await put.mock.results[0]?.value) as BlobRef)).toBe(false)
     receive('w1', whole)
     await posted('message', 2)
-    expect(bench.posted.at(-1)).toMatchObject({ stored: [sha256.toString('hex')] })
     expect(await bench.io.blobs.has(sha256.toString('hex'))).toBe(true)
     await bench.io.blobs.delete(sha256.toString('hex'))
     if (ends === undefined) throw new Error('the job is gone')
     receive('w1', whole)
     ends.record.state = 'CANCELLED'
     await posted('message', 3)
-    expect(bench.posted.at(-1)).toMatchObject({ stored: [sha256.toString('hex')] })
-    expect(bench.io.locks.isLocked(sha256.toString('hex'))).toBe(false)
+    await tidyContent(bench.io, new AbortController().signal)
+    expect(await bench.io.blobs.has(sha256.toString('hex'))).toBe(false)
   })
 
   it('stay readable for a worker that shows the same list as one whose list was just read', async () => {
@@ -401,7 +401,7 @@ describe('reveals that point to more', () => {
     expect(bench.posted).toMatchObject([{ kind: 'results-stored', stored: false, unavailableAt: ['w1'] }])
   })
 
-  it('name all files that were stored for them, also where one is false', async () => {
+  it('leave none of their files where one is false', async () => {
     const known = await bench.io.blobs.put(Buffer.from('known'))
     const texts = Array.from({ length: 30 }, (_, i) => `file ${i}`)
     const hashes = texts.map(text => createHash('sha256').update(text).digest('hex'))
@@ -415,7 +415,9 @@ describe('reveals that point to more', () => {
     }))
     receive('w1', { reveal: { ...(reveal('w1', 3).reveal as Reveal), fileList: undefined, files } })
     await posted('message', 1)
-    expect(bench.posted.at(-1)).toMatchObject({ stored: expect.arrayContaining(hashes) as unknown })
+    bench.now += 3_600_000
+    await tidyContent(bench.io, new AbortController().signal)
+    for (const sha256 of hashes) expect(await bench.io.blobs.has(sha256)).toBe(false)
   })
 
   it('are ignored when nobody asked for them', () => {

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { Attempt } from '../../src/coordinator/attempt.ts'
 import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
 import { newChunk } from '../../src/coordinator/job-state.ts'
-import { CHUNKS, LONG_LISTS, REJECTED } from '../../src/coordinator/tables.ts'
+import { CHUNKS, LONG_LISTS } from '../../src/coordinator/tables.ts'
 import { Bench } from './support.ts'
 
 let bench: Bench
@@ -14,7 +14,7 @@ afterEach(async () => {
 })
 
 it('files of results that came to nothing go while their job runs, unless something else needs them', async () => {
-  const texts = ['input', 'accepted', 'undecided', 'in a long list', 'junk', 'more junk']
+  const texts = ['input', 'accepted', 'undecided', 'in a long list', 'junk']
   const files = await Promise.all(texts.map(async text => await bench.put(text)))
   const [input, accepted, undecided, inLongList] = files
   await bench.job('j-1', 'RUNNING', input, accepted === undefined ? [] : [accepted])
@@ -26,11 +26,9 @@ it('files of results that came to nothing go while their job runs, unless someth
   const attempts = [shown(1, { files: [undecided] }), shown(2, { isLong: true })]
   await bench.io.store.batch([
     CHUNKS.put(['j-1', 1], { ...newChunk(1, { sha256: '0'.repeat(64), size: 0 }, 1), attempts }),
-    LONG_LISTS.put(['j-1', 1, 2], inLongList === undefined ? [] : [inLongList]),
-    REJECTED.put(['j-1', 1, 3], files.slice(0, 5)),
-    LONG_LISTS.put(['j-1', 1, 4], files.slice(5))
+    LONG_LISTS.put(['j-1', 1, 2], inLongList === undefined ? [] : [inLongList])
   ])
   await tidyContent(bench.io, new AbortController().signal)
   const areHere = await Promise.all(files.map(async file => await bench.has(file)))
-  expect(texts.filter((_, i) => areHere[i] !== true)).toEqual(['junk', 'more junk'])
+  expect(texts.filter((_, i) => areHere[i] !== true)).toEqual(['junk'])
 })

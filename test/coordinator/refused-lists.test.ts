@@ -1,10 +1,10 @@
-import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { RevealedAttempt } from '../../src/coordinator/attempt.ts'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
-import { removeJobContent, tidyContent } from '../../src/coordinator/io/content/job-content.ts'
+import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
 import { type Job, newChunk } from '../../src/coordinator/job-state.ts'
 import { endUnneeded } from '../../src/coordinator/scheduling/attempts.ts'
-import { LONG_LISTS, REJECTED } from '../../src/coordinator/tables.ts'
+import { LONG_LISTS } from '../../src/coordinator/tables.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import type { FileRef } from '../../src/model/files.ts'
 import { Bench } from './support.ts'
@@ -50,31 +50,11 @@ const madeUp = (count: number): FileRef[] =>
     sha256: `${i}`.padStart(64, '0')
   }))
 
-async function listed(): Promise<readonly FileRef[]> {
-  const all: FileRef[] = []
-  for (const lists of [REJECTED, LONG_LISTS]) for await (const files of lists.values(bench.io.store)) all.push(...files)
-  return all
-}
-
 // kept whole, those of one stranger took gigabytes an hour
-it.each([10, 1000])('of a refused list of %i files only what is here is kept, to go with its job', async count => {
+it.each([10, 1000])('a refused list of %i files is not kept, and its files go', async count => {
   const junk = await bench.put('junk')
   await refuse([junk, ...madeUp(count), junk])
-  await vi.waitFor(async () => expect(await listed()).toHaveLength(1), 10_000)
-  expect(await listed()).toEqual([{ ...junk, path: '' }])
-  job.record.state = 'CANCELLED'
-  await removeJobContent(bench.io, [job], signal)
-  expect(await bench.has(junk)).toBe(false)
-})
-
-it('files that may still come are listed once for all refused results, and only until they cannot', async () => {
-  const files = madeUp(300)
-  for (const { sha256 } of files) await bench.io.locks.lock(sha256, job.record.id)
-  for (let i = 0; i < 3; i++) await refuse(files)
-  await inTurn(turn => turn.effect({ kind: 'tidy' }))
-  await vi.waitFor(async () => expect(await listed()).toHaveLength(300), 10_000)
-  await runner.close()
-  bench.now += 3_600_000
+  expect((await LONG_LISTS.values(bench.io.store).next()).done).toBe(true)
   await tidyContent(bench.io, signal)
-  expect(await listed()).toHaveLength(0)
+  expect(await bench.has(junk)).toBe(false)
 })

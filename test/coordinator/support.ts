@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { BlockRegistry } from '../../src/coordinator/io/block-registry.ts'
 import type { CoordinatorIo } from '../../src/coordinator/io/coordinator-io.ts'
-import { contentOfImages, noteMade } from '../../src/coordinator/io/content/job-content.ts'
+import { contentOfImages } from '../../src/coordinator/io/content/job-content.ts'
 import { JobContentLocks } from '../../src/coordinator/io/content/job-locks.ts'
 import { JobListeners, JobLogs } from '../../src/coordinator/io/job-logs.ts'
 import { ImageCredentials } from '../../src/coordinator/io/job-images.ts'
@@ -54,7 +54,7 @@ export class Bench {
     this.#logs = new JobLogs(join(dir, 'logs'), () => undefined)
     const credentials = new ImageCredentials(join(dir, 'image-credentials.json'))
     const clock = { now: () => this.now }
-    const locks = new JobContentLocks(clock, (jobId, hashes) => noteMade(store, jobId, hashes))
+    const locks = new JobContentLocks(clock)
     this.io = {
       state: freshState(
         { signer: namedSigner('coordinator'), bootId: '0'.repeat(32) },
@@ -115,7 +115,8 @@ export class Bench {
         this.onPost(event)
       },
       request: () => Promise.reject(new Error('commands are not taken here')),
-      flushed: () => Promise.resolve()
+      flushed: () => Promise.resolve(),
+      caughtUp: () => Promise.resolve()
     }
   }
 

@@ -73,6 +73,15 @@ describe('the loop of a node', () => {
     return { loop, spoken, fatal }
   }
 
+  it('has caught up once the events that waited are on the disk, and never after its end', async () => {
+    const { loop } = loopOn(store)
+    for (let i = 0; i < 5000; i++) loop.post({ key: `k${i}` })
+    await loop.caughtUp()
+    expect(await store.get('k4999')).toBe('1')
+    await loop.close()
+    await expect(loop.caughtUp()).rejects.toMatchObject({ code: 'NS_E_ABORTED' })
+  })
+
   it('does not pile up ticks while a write waits for long', async () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     onTestFinished(() => void vi.useRealTimers())

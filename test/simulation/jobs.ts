@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
-import { CHUNKS, RESULTS } from '../../src/coordinator/tables.ts'
+import { CHUNKS } from '../../src/coordinator/tables.ts'
 import { taskOf } from '../../src/coordinator/scheduling/task.ts'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import type { Block, Manifest } from '../../src/model/block.ts'
@@ -117,10 +117,7 @@ export function paidRead(
   { jobId, chunks }: { readonly jobId: string; readonly chunks: readonly number[] },
   peek: (key: string) => string | undefined
 ): CoordinatorEvent {
-  const read = chunks.map(index => ({
-    chunk: CHUNKS.decode(peek(CHUNKS.key([jobId, index])) ?? ''),
-    files: RESULTS.decode(peek(RESULTS.key([jobId, index])) ?? '[]')
-  }))
+  const read = chunks.map(index => CHUNKS.decode(peek(CHUNKS.key([jobId, index])) ?? ''))
   return { kind: 'paid-read', jobId, read }
 }
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { FileRef } from '../../src/model/files.ts'
-import { LOOSE, RESULTS } from '../../src/coordinator/tables.ts'
+import { RESULTS } from '../../src/coordinator/tables.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -76,28 +76,6 @@ describe('what a worker shows', () => {
     expect(job?.record).toMatchObject({ state: 'COMPLETED', executions: 2 })
     expect(network.earned('w1')).toBeGreaterThan(0n)
     expect(network.earned('hoarder')).toBe(0n)
-  })
-  it('leaves none of the files that came with it when it is not taken', () => {
-    const network = new SimulatedNetwork(56)
-    network.addWorker('w1', { taskMs: 100_000 })
-    network.submit(simulatedJob(ID, { replicas: 1 }), 1)
-    network.run(1000)
-    const stored = ['f'.repeat(64)]
-    const attempt = { jobId: ID, chunk: 0, epoch: 7 }
-    network.onCoordinator({ kind: 'reveal-lost', peer: 'w1', attempt, stored })
-    expect(network.written()).toContainEqual({ key: LOOSE.key(stored), value: '0' })
-  })
-  it('leaves none of the files of a second reveal, which comes while the first is the result of its attempt', () => {
-    const network = new SimulatedNetwork(58)
-    network.addWorker('w1', { taskMs: 10, sendsMs: 100_000 })
-    network.submit(simulatedJob(ID, { replicas: 1 }), 1)
-    network.run(5000)
-    const { epoch = 0, result } = network.coordinator.jobs.get(ID)?.chunks[0]?.attempts[0] ?? {}
-    const [own = '', other] = [result?.files?.[0]?.sha256, 'f'.repeat(64)]
-    const attempt = { jobId: ID, chunk: 0, epoch }
-    network.onCoordinator({ kind: 'reveal-lost', peer: 'w1', attempt, stored: [own, other] })
-    expect(network.written()).toContainEqual({ key: LOOSE.key(other), value: '0' })
-    expect(network.written()).not.toContainEqual({ key: LOOSE.key(own), value: '0' })
   })
   it('is not waited for when its worker only says again and again that it has it', () => {
     const network = new SimulatedNetwork(55)

@@ -12,13 +12,16 @@ import type { Job } from '../job-state.ts'
 import { CUTS, RESULTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
+import { writeOutputs } from './content/output-list.ts'
+import { noteShown } from './content/user-content.ts'
 import { processLimits, runEngine } from './run-engine.ts'
 import { takeTurn } from './user-turns.ts'
 
 /**
- * Fans the decided results in: the job's output files, in the blob store. Failed chunks of a partial job have no files.
+ * Fans the decided results in, and stores the job's output with its list. Failed chunks of a partial job have no files.
+ * @returns how many files the output has
  */
-export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<readonly FileRef[]> {
+export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<number> {
   const { id, user, spec } = job.record
   const results = resultSet(io, job)
   const engine = 'block' in spec.assembler ? spec.assembler.block : engineOf(spec.assembler.builtin)
@@ -30,7 +33,12 @@ export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSign
   try {
     if ('assemble' in engine) await assembleHere(io, job, engine, { ...results, bytes }, outputs, signal)
     else await assembleInSandbox(io, job, engine, results, outputs, signal)
-    return outputs.files()
+    const files = outputs.files()
+    // its user may be fetching results that are files of the output too
+    await noteShown(io, job.record, 'kept', files)
+    await io.blobs.sync()
+    await writeOutputs(io, id, files, signal)
+    return files.length
   } finally {
     leave?.()
     outputs.end()

@@ -64,6 +64,8 @@ export interface CoordinatorIo {
   readonly request: (event: CoordinatorEvent) => Promise<void>
   /** resolves when every decision so far is on disk */
   readonly flushed: () => Promise<void>
+  /** resolves when every event that was posted so far is decided, and that is on disk */
+  readonly caughtUp: () => Promise<void>
   /** whether the disk is full now; the state learns that in a turn, and the last one may wait for space */
   isFull?: boolean
 }

@@ -10,20 +10,16 @@ import { hex } from '../../util/hex.ts'
 import { NoteLog } from '../../util/logger.ts'
 import type { CoordinatorEffect } from '../events.ts'
 import type { Job } from '../job-state.ts'
-import { LOOSE } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { assembleJob } from './assemble.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { removeJobContent, tidyContent } from './content/job-content.ts'
 import { storeReceipt } from './job-receipt.ts'
-import { writeOutputs } from './content/output-list.ts'
 import { partitionJob } from './partition.ts'
 import { placeOfEngine } from './run-engine.ts'
 import { runReference, runResultChecker } from './reference-run.ts'
-import { shortenList } from './content/refused-lists.ts'
 import { deliverOutputs, fetchInput } from './remote-data.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
-import { noteShown } from './content/user-content.ts'
 
 /**
  * Steps that the jobs of one user have at a time: each has some of their data in memory, as long as it waits for a slow
@@ -107,14 +103,6 @@ export class EffectRunner {
       case 'tidy':
         this.#tidy()
         break
-      case 'shorten-list':
-        this.#cleanUp(this.#tidying, async () => await shortenList(io, effect.attempt))
-        break
-      case 'drop-receipt':
-        this.#track(this.#dropReceipt(effect.sha256), error =>
-          io.log.error({ err: error }, 'an old receipt could not be removed')
-        )
-        break
       case 'fetch-input':
         this.#startInTurn(effect, async (job, signal) => {
           const files = await fetchInput(io, job, signal)
@@ -127,12 +115,8 @@ export class EffectRunner {
       case 'assemble':
         this.#startInTurn(effect, async (job, signal) => {
           const outputs = await assembleJob(io, job, signal)
-          // its user may be fetching results that are files of the output too
-          await noteShown(io, job.record, 'kept', outputs)
-          await io.blobs.sync()
-          await writeOutputs(io, effect.jobId, outputs, signal)
           signal.throwIfAborted()
-          io.post({ kind: 'assembled', jobId: effect.jobId, outputs: outputs.length })
+          io.post({ kind: 'assembled', jobId: effect.jobId, outputs })
         })
         break
       case 'deliver':
@@ -272,12 +256,6 @@ export class EffectRunner {
       if (!this.#closing.signal.aborted)
         this.#io.log.error({ err: error, job: jobId }, 'the receipt of a job could not be made')
     })
-  }
-
-  /** Not at once: it may be a file of a block, or the input of a job, also of another user. */
-  async #dropReceipt(sha256: string): Promise<void> {
-    await this.#io.store.batch([LOOSE.put(sha256, 0)])
-    this.#tidy()
   }
 
   /** A pass that waits does for all that is left until it begins. */

@@ -268,10 +268,19 @@ export async function storeReceipt(io: CoordinatorIo, id: string, signal: AbortS
 }
 
 async function writeReceipt(io: CoordinatorIo, record: JobRecord, signal: AbortSignal): Promise<void> {
-  const { state, store, blobs, post } = io
-  const receipt = await blobs.put(inPieces(jobReceipt({ record, store, signer: state.signer }), signal), { signal })
-  await blobs.sync()
-  post({ kind: 'receipt-made', jobId: record.id, endedAt: record.endedAt ?? 0, receipt })
+  const { state, store, blobs, locks, post } = io
+  const { id, endedAt = 0 } = record
+  // not a lock of its job: those end just now
+  const owner = `receipt ${id} ${endedAt}`
+  try {
+    const lock = async (sha256: string): Promise<void> => await locks.lock(sha256, owner)
+    const text = inPieces(jobReceipt({ record, store, signer: state.signer }), signal)
+    const receipt = await blobs.put(text, { signal, lock })
+    await blobs.sync()
+    post({ kind: 'receipt-made', jobId: id, endedAt, receipt })
+  } finally {
+    locks.releaseJob(owner)
+  }
 }
 
 async function* inPieces(texts: AsyncIterable<string>, signal: AbortSignal): AsyncGenerator<Uint8Array> {

@@ -39,8 +39,8 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
       requireRoom(io.state, job, count)
       if (pending.length > 0)
         io.post({ kind: 'chunks', jobId: record.id, run, first: count - pending.length, inputs: pending })
+      content.handOn(pending)
       pending = []
-      content.handOn()
     }
     for await (const chunk of storedChunks(io, job, content, { signal, usualBytes })) {
       signal.throwIfAborted()

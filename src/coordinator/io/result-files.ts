@@ -2,10 +2,9 @@ import { asNightshiftError, errorMessage, NightshiftError } from '../../model/er
 import type { FileRef } from '../../model/files.ts'
 import type { BlobRef, BlobStore, Store } from '../../model/services.ts'
 import { Watchdog } from '../../util/deadline.ts'
-import { listSize } from '../attempt.ts'
-import type { PaidChunk } from '../events.ts'
+import type { Chunk } from '../job-state.ts'
 import { isNamed } from '../scheduling/trust.ts'
-import { CHUNKS, RESULTS } from '../tables.ts'
+import { CHUNKS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
 
@@ -21,23 +20,16 @@ interface ResultFiles {
   readonly onlyGivenFor?: string
 }
 
-/** Files in the lists that are read at a time: strangers choose how long theirs are. */
-const MOST_LISTED = 100_000
-
-/** Reads these chunks with the lists of their results, or the first of them where the lists are long. */
+/** Reads chunks that are paid, and so no longer in memory. */
 export async function readPaidChunks(
   store: Pick<Store, 'get'>,
   { jobId, chunks }: { readonly jobId: string; readonly chunks: readonly number[] }
-): Promise<readonly PaidChunk[]> {
-  const read: PaidChunk[] = []
-  let listed = 0
+): Promise<readonly Chunk[]> {
+  const read: Chunk[] = []
   for (const index of chunks) {
     const chunk = await CHUNKS.get(store, [jobId, index])
     if (chunk === undefined) throw new NightshiftError('NS_E_DATA_CORRUPT', `chunk ${index} of job ${jobId} is gone`)
-    const files = (await RESULTS.get(store, [jobId, index])) ?? []
-    read.push({ chunk, files })
-    listed += listSize(files)
-    if (listed > MOST_LISTED) break
+    read.push(chunk)
   }
   return read
 }
@@ -95,19 +87,12 @@ export async function fetchFiles(
     if ((await content.size(file.sha256)) !== file.size || !isGiven(file.sha256)) missing.push(file)
   if (missing.length === 0) return !signal.aborted
   const into = onlyGivenFor === undefined ? io.blobs : givenFor(io, onlyGivenFor)
-  const fetch = async (): Promise<boolean> =>
-    await fetchFromAny(io, from, missing, { into, content }, unavailableAt, signal)
+  const fetch = async (): Promise<boolean> => await fetchFromAny(io, from, missing, into, unavailableAt, signal)
   if (unacceptedOf === undefined) return await fetch()
   return await inShareOf(io, { host: unacceptedOf, files: missing, onHeld }, fetch, signal)
 }
 
 type Into = Pick<BlobStore, 'has' | 'put'>
-
-/** Where files go, and the step that they are for. */
-interface Target {
-  readonly into: Into
-  readonly content: StepContent
-}
 
 /** The store as if it had nothing but what workers have sent for this job. */
 function givenFor({ blobs, locks: { given } }: CoordinatorIo, jobId: string): Into {
@@ -157,7 +142,7 @@ async function fetchFromAny(
   io: CoordinatorIo,
   from: readonly string[],
   missing: readonly FileRef[],
-  target: Target,
+  into: Into,
   unavailableAt: Set<string>,
   signal: AbortSignal
 ): Promise<boolean> {
@@ -167,7 +152,7 @@ async function fetchFromAny(
   for (const peer of from) {
     if (over.aborted) break
     if (unavailableAt.has(peer)) continue
-    const coming = fetchFrom(io, peer, [...missing], target, over).then(came => {
+    const coming = fetchFrom(io, peer, [...missing], into, over).then(came => {
       if (came) allCame.abort()
       else unavailableAt.add(peer)
       return came
@@ -212,7 +197,7 @@ async function fetchFrom(
   io: CoordinatorIo,
   peer: string,
   missing: FileRef[],
-  { into, content }: Target,
+  into: Into,
   signal: AbortSignal
 ): Promise<boolean> {
   const inTime = new Watchdog(mostMsFor(missing), () => new Error('it sends too slowly'), signal)
@@ -226,8 +211,6 @@ async function fetchFrom(
           if ((await io.blobs.size(sha256)) !== size) throw new Error(`it has not the ${size} bytes that were said`)
         })
       )
-      // a file that has come whole is stored all the same, which may take longer than the clean-up after its job
-      if (signal.aborted) content.noteMade(next.map(({ sha256 }) => sha256))
       for (const result of fetched) if (result.status === 'rejected') throw result.reason
       missing.length -= next.length
     }
@@ -237,7 +220,7 @@ async function fetchFrom(
       io.log.warn({ why: errorMessage(error) }, 'results wait until the disk has room')
       // its worker has done its part, and is to be paid
       await io.reserve.room(signal)
-      return await fetchFrom(io, peer, missing, { into, content }, signal)
+      return await fetchFrom(io, peer, missing, into, signal)
     }
     if (!signal.aborted) {
       const why = errorMessage(inTime.signal.aborted ? inTime.signal.reason : error)

@@ -102,11 +102,10 @@ export class RevealInbox {
    */
   async #complete(peer: string, message: Message, reveal: Reveal, attempt: AttemptId, key: string): Promise<void> {
     const { blobs, log } = this.#io
-    const stored: string[] = []
     const post = (event: Extract<CoordinatorEvent, { readonly kind: 'message' | 'reveal-lost' }>): void => {
       // from here on it may be asked for, and come, again
       this.#coming.delete(key)
-      this.#io.post(stored.length === 0 ? event : { ...event, stored })
+      this.#io.post(event)
     }
     try {
       this.#takeRoom(peer, reveal, reveal.files)
@@ -114,13 +113,12 @@ export class RevealInbox {
       const files = fileList === undefined ? reveal.files : await this.#filesOf(peer, attempt, fileList, key)
       // the lists of other keys may have come meanwhile
       if (fileList !== undefined) this.#takeRoom(peer, reveal, files)
-      // all must have ended before `stored` is told: else they would stay for good
+      // all must have ended before the locks of a job that is over go
       const puts = await Promise.allSettled(
         files.map(async ({ content }) => {
           if (content === undefined || content.inline.length === 0) return
           const sha256 = hex(content.sha256)
           await this.#io.locks.lock(sha256, attempt.jobId)
-          if (!(await blobs.has(sha256))) stored.push(sha256)
           await blobs
             .put(content.inline, { expect: sha256 })
             .then(() => this.#io.locks.given.add(attempt.jobId, sha256), unlessFull)
@@ -156,7 +154,7 @@ export class RevealInbox {
     return files.map(file => ({ path: file.path, content: refToWire(file) }))
   }
 
-  /** What came too late for its job goes with other loose content: only that pass knows who else needs it. */
+  /** What came too late for its job goes with other leftovers: only that pass knows who else needs it. */
   #unlockIfEnded(jobId: string): void {
     const { state, locks } = this.#io
     const ended = state.jobs.get(jobId)?.record.state
@@ -289,12 +287,13 @@ class ResultLists {
         'NS_E_TOO_LARGE',
         `a list of result files of ${ref.size} bytes is over the limit of ${MOST_BYTES}`
       )
-    const { state, blobs, transport, reserve, random } = this.#io
+    const { state, blobs, locks, transport, reserve, random } = this.#io
     await reserve.admit(LIST_COPIES * ref.size)
+    const content = locks.openStep(attempt.jobId, blobs)
     let kept = ''
     const put: BlobStore['put'] = async (data, options) => {
       const list = marked(random.bytes(MARK_BYTES), data instanceof Uint8Array ? [data] : data, ref)
-      kept = (await blobs.put(list, { signal: options?.signal, maxBytes: MARK_BYTES + ref.size })).sha256
+      kept = (await content.put(list, { signal: options?.signal, maxBytes: MARK_BYTES + ref.size })).sha256
       return ref
     }
     try {
@@ -315,6 +314,7 @@ class ResultLists {
         }
       })
     } finally {
+      content.close()
       if (kept !== '') await blobs.delete(kept)
     }
   }

@@ -18,7 +18,7 @@ import {
 import { appPlace } from '../job-app.ts'
 import { type Chunk, type Found, idOf, type Job, newChunk, noteFailure } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
-import { REJECTED } from '../tables.ts'
+import { LONG_LISTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { noteMissed } from '../verification/unable-hosts.ts'
 import { slotsOf } from '../workers.ts'
@@ -54,10 +54,9 @@ export function endAttempt(
   const wasLive = attemptIsLive(attempt.state)
   become<EndedAttempt>(attempt, id, { state: to, reason: why, ...(retryAtMs === undefined ? {} : { retryAtMs }) })
   if (attempt.result?.files !== undefined) {
-    if (!turn.state.longLists.has(attempt.result))
-      turn.write(REJECTED.put([id.jobId, id.chunk, id.epoch], attempt.result.files))
+    // strangers can make each list one of tens of megabytes
+    if (turn.state.longLists.delete(attempt.result)) turn.write(LONG_LISTS.delete([id.jobId, id.chunk, id.epoch]))
     delete attempt.result.files
-    turn.effect({ kind: 'shorten-list', attempt: id })
   }
   const value = attempt.result?.value
   // its files would stay on the disk for as long as its worker sends a byte now and then

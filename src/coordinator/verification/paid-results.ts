@@ -1,11 +1,10 @@
 import { reason } from '../../model/reasons.ts'
 import { LEAST_AUDIT_RATE } from '../../verification/worker-reputation.ts'
 import { type Attempt, attemptsIn, become, type EndedAttempt, isPaid } from '../attempt.ts'
-import type { PaidChunk } from '../events.ts'
 import { requeue, restarted, runHereInstead } from '../scheduling/attempts.ts'
 import { isNamed } from '../scheduling/trust.ts'
-import { idOf, type Job } from '../job-state.ts'
-import { REJECTED, RESULTS } from '../tables.ts'
+import { type Chunk, idOf, type Job } from '../job-state.ts'
+import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { weighSupport } from './second-looks.ts'
 
@@ -51,12 +50,11 @@ export function readDoubtedChunks(turn: Turn, job: Job): void {
 }
 
 /** A paid result stands where `weighSupport` finds it sure enough. Else its chunk begins again. */
-export function onPaidRead(turn: Turn, job: Job, read: readonly PaidChunk[]): void {
+export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
   const { record } = job
   if (job.isReadingDoubted !== true) return
   delete job.isReadingDoubted
-  for (const paid of read) {
-    const { chunk } = paid
+  for (const chunk of read) {
     job.doubtedChunks.delete(chunk.index)
     const known = job.chunks[chunk.index]
     if (known?.state !== 'DECIDED' || known.epoch !== chunk.epoch) continue
@@ -67,8 +65,8 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly PaidChunk[]): vo
     const isAlone = supporters.length === 1
     record.risk -= chunk.risk ?? 0
     // another key of a caught host may still be proven, and must not be paid again for its word alone
-    if (isAlone && !isDoubted(supporters[0]?.worker)) beginAgain(turn, job, paid, [])
-    else if (isAlone || !isEnough) beginAgain(turn, job, paid, believed)
+    if (isAlone && !isDoubted(supporters[0]?.worker)) beginAgain(turn, job, chunk, [])
+    else if (isAlone || !isEnough) beginAgain(turn, job, chunk, believed)
     else {
       record.risk += risk
       chunk.risk = risk
@@ -78,16 +76,12 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly PaidChunk[]): vo
 }
 
 /** @param believed their workers may have the chunk again; the hosts of the others may not */
-function beginAgain(turn: Turn, job: Job, { chunk: stored, files }: PaidChunk, believed: readonly Attempt[]): void {
+function beginAgain(turn: Turn, job: Job, stored: Chunk, believed: readonly Attempt[]): void {
   const { record } = job
   const chunk = { ...restarted(job, stored), attempts: stored.attempts, excluded: stored.excluded }
   job.chunks[chunk.index] = chunk
   const supporters = attemptsIn(chunk, 'SETTLED')
-  // only this list names the files, which go with the job's end
-  turn.write(
-    RESULTS.delete([record.id, chunk.index]),
-    REJECTED.put([record.id, chunk.index, supporters[0]?.epoch ?? 0], files)
-  )
+  turn.write(RESULTS.delete([record.id, chunk.index]))
   const why = reason('REVOKED', 'it was paid, and rests on a worker that failed a check later: it does not count')
   const isSecondTime = attemptsIn(chunk, 'REVOKED').some(isPaid)
   for (const attempt of supporters) {

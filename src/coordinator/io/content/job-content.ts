@@ -1,8 +1,7 @@
 import type { Collection } from '../../../kernel/collection.ts'
-import type { BlobRef, DurableBlobStore, Store, Write } from '../../../model/services.ts'
+import type { BlobRef, DurableBlobStore, Write } from '../../../model/services.ts'
 import { jobFinal } from '../../../model/states.ts'
 import { HashSet } from '../../../util/hash-set.ts'
-import { textHash } from '../../../verification/sealed-file.ts'
 import type { Job, JobRecord } from '../../job-state.ts'
 import type { CoordinatorState } from '../../state.ts'
 import {
@@ -14,9 +13,7 @@ import {
   JOBS,
   LONG_LISTS,
   LOOSE,
-  MADE,
   OUTPUTS,
-  REJECTED,
   RESULTS,
   TAGS,
   TASK_SPECS,
@@ -25,7 +22,6 @@ import {
 import type { CoordinatorIo } from '../coordinator-io.ts'
 import { blocksOf } from '../job-images.ts'
 import { listedOutputs } from './output-list.ts'
-import { shortenLists } from './refused-lists.ts'
 import { forgetOldUploads, forgetShown, isAwaitedUpload, LOOSE_MS, noteUploadsUsed } from './user-content.ts'
 
 /** Deletions at a time. */
@@ -43,30 +39,20 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
   const done = jobs.filter(({ record }) => jobFinal(record.state))
   if (done.length === 0) return
   for (const { record } of done) io.locks.releaseJob(record.id)
-  await passOver(io, done, async ({ id, user, spec, createdAt }, used) => {
-    await noteUploadsUsed(io, user, spec.source, createdAt)
-    await forgetShown(io, id, signal, 'piece')
-    await deleteContent(io, contentOf(io, id, spec.source), used, signal, createdAt)
-    for (const records of [RESULTS, REJECTED, LONG_LISTS]) await deleteRecords(io, records, id, signal)
-    await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
-    io.log.debug({ job: id, name: spec.name }, 'cleaned up after a job')
-  })
-}
-
-/** Runs a pass that deletes, for one job after the other. */
-async function passOver(
-  io: CoordinatorIo,
-  jobs: readonly Job[],
-  pass: (record: JobRecord, used: HashSet) => Promise<void>
-): Promise<void> {
   await withContentInUse(io, async used => {
     let knownAt = io.clock.now()
-    for (const { record } of jobs) {
+    for (const { record } of done) {
+      const { id, user, spec, createdAt } = record
       if (io.clock.now() - knownAt > KNOWN_MS) {
         await addContentInUse(io, used)
         knownAt = io.clock.now()
       }
-      await pass(record, used)
+      await noteUploadsUsed(io, user, spec.source, createdAt)
+      await forgetShown(io, id, signal, 'piece')
+      await deleteContent(io, piecesOf(io, id, spec.source), used, signal, createdAt)
+      for (const records of [RESULTS, LONG_LISTS]) await deleteRecords(io, records, id, signal)
+      await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
+      io.log.debug({ job: id, name: spec.name }, 'cleaned up after a job')
     }
   })
 }
@@ -80,68 +66,37 @@ export async function tidyContent(io: CoordinatorIo, signal: AbortSignal): Promi
     if (job !== undefined) uncleaned.push(job)
   }
   await removeJobContent(io, uncleaned, signal)
-  await deleteRefusedFiles(io, signal)
   await deleteLeftovers(io, signal)
   await forgetLooseBlocks(io)
   await deleteLooseContent(io)
   await forgetOldUploads(io, signal)
 }
 
-/**
- * Deletes the files of results that came to nothing in jobs that go on. A result checker needs them here, also those of
- * liars: a stranger could fill the disk, and then no job would get to its end.
- */
-async function deleteRefusedFiles(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
-  const jobs: Job[] = []
-  for (const job of [...io.state.jobs.values()]) {
-    if (jobFinal(job.record.state)) continue
-    for await (const _ of listedApart(io, job.record.id)) {
-      jobs.push(job)
-      break
-    }
-  }
-  if (jobs.length === 0) return
-  await passOver(io, jobs, async ({ id, createdAt }, used) => {
-    await deleteContent(io, listedApart(io, id), used, signal, createdAt)
-    await shortenLists(io, id, signal)
-  })
-}
-
-/** Notes what a step of a job has stored. The step does not wait for that. */
-export function noteMade(store: Pick<Store, 'batch'>, jobId: string, hashes: readonly string[]): void {
-  const list = textHash(hashes.join())
-  // a database that fails ends the node by its next turn
-  store.batch([MADE.put([jobId, list], hashes)]).catch(() => undefined)
-}
+/** Leftovers that are gathered for one pass. */
+const MOST_LEFTOVERS = 100_000
 
 /**
- * Deletes what steps have stored in vain, once their job is over: they failed, were stopped, or were done again. A
- * member could fill the disk with that, and no removal of a job would free it.
+ * Deletes all content that no record names and no lock keeps, however it came here: refused results, old receipts, and
+ * what a step stored that failed, was stopped or was killed. Strangers and members could fill the disk with that.
  */
 async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
-  const { store, state, blobs } = io
-  const due: string[] = []
-  for await (const [key] of MADE.entries(store)) {
-    const [id = ''] = key.split('/')
-    const record = state.jobs.get(id)?.record
-    if (record !== undefined && !jobFinal(record.state)) continue
-    due.push(key)
-    // before the pass, in which its own locks would count as a use
-    io.locks.releaseJob(id)
+  const { store, state, blobs, locks } = io
+  // a look at millions of files is not for a node to which nothing happens
+  if (state.openJobs.size === 0 && locks.isQuiet()) return
+  const found: { readonly sha256: string }[] = []
+  const flush = async (): Promise<void> => {
+    if (found.length === 0) return
+    // a second look: the first may have seen the end of a job that a crash would have undone
+    await withContentInUse(io, async used => await deleteContent(io, found.splice(0), used, signal, 0))
   }
-  if (due.length === 0) return
-  // a job whose end is not on the disk yet would go on after a crash
-  await io.flushed()
   await withContentInUse(io, async used => {
-    for (const key of due) {
-      const hashes = ((await MADE.get(store, key)) ?? []).filter(sha256 => !used.has(sha256))
-      // most have gone with their job
-      const isHere = await Promise.all(hashes.map(async sha256 => await blobs.has(sha256)))
-      const left = hashes.flatMap((sha256, i) => (isHere[i] === true ? { sha256 } : []))
-      await deleteContent(io, left, used, signal, 0)
-      await store.batch([MADE.delete(key)])
+    for await (const sha256 of blobs.hashes()) {
+      signal.throwIfAborted()
+      if (used.has(sha256) || locks.isLocked(sha256) || (await LOOSE.get(store, sha256)) !== undefined) continue
+      if (found.push({ sha256 }) >= MOST_LEFTOVERS) await flush()
     }
   })
+  await flush()
 }
 
 /**
@@ -230,10 +185,10 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
       signal.throwIfAborted()
       const source = (await JOB_SPECS.get(store, id))?.source ?? []
       await forgetShown(io, id, signal)
-      await deleteContent(io, contentOf(io, id, source), used, signal)
+      await deleteContent(io, piecesOf(io, id, source), used, signal)
       await deleteContent(io, listedOutputs(store, id), used, signal)
       await io.logs.remove(id)
-      for (const records of [RESULTS, REJECTED, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS])
+      for (const records of [RESULTS, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS])
         await deleteRecords(io, records, id, signal)
       await store.batch([UNCLEANED, CUTS, OUTPUTS, TASK_SPECS, JOB_SPECS].map(records => records.delete(id)))
       io.log.info({ job: id }, 'a job was removed')
@@ -307,12 +262,6 @@ export function jobsWithInput({ openJobs }: CoordinatorState, sha256: string): r
 }
 
 /** All that a job was cut into and made, but for its output. */
-async function* contentOf(io: CoordinatorIo, id: string, source: readonly BlobRef[]): AsyncGenerator<BlobRef> {
-  yield* piecesOf(io, id, source)
-  yield* listedApart(io, id)
-}
-
-/** The same without results that came to nothing. */
 async function* piecesOf({ store }: CoordinatorIo, id: string, source: readonly BlobRef[]): AsyncGenerator<BlobRef> {
   yield* source
   const task = await TASK_SPECS.get(store, id)
@@ -323,11 +272,6 @@ async function* piecesOf({ store }: CoordinatorIo, id: string, source: readonly 
       yield* (result?.isLong === true ? await LONG_LISTS.get(store, [id, index, epoch]) : result?.files) ?? []
   }
   for await (const files of RESULTS.values(store, id)) yield* files
-}
-
-/** Files of results that came to nothing, and of all with long lists. */
-async function* listedApart({ store }: CoordinatorIo, id: string): AsyncGenerator<BlobRef> {
-  for (const lists of [REJECTED, LONG_LISTS]) for await (const files of lists.values(store, id)) yield* files
 }
 
 /** True when a job was delivered without some of its chunks. */
@@ -358,6 +302,8 @@ export async function bytesOf(io: CoordinatorIo, record: JobRecord): Promise<num
 async function withContentInUse(io: CoordinatorIo, pass: (used: HashSet) => Promise<void>): Promise<void> {
   const used = new HashSet()
   await io.locks.noting(used, async () => {
+    // a lock ends once the event that names its content is posted
+    await io.caughtUp()
     await addContentInUse(io, used)
     await pass(used)
   })

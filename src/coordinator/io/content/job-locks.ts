@@ -17,10 +17,8 @@ const LOCKS_PER_LOOK = 1000
 /** Those of all jobs are looked at this often: one that waits would keep megabytes of them for good. */
 const SWEEP_MS = LOCK_MS / 2
 const UPLOADS = ''
-/** A step tells of so many stored hashes at a time, and of the rest at its end. */
-const MADE_AT_ONCE = 1000
-
-type OnMade = (jobId: string, hashes: readonly string[]) => void
+/** By then the last lock has ended, and a pass that deletes has come after it. */
+const QUIET_MS = 3 * LOCK_MS
 
 /** Keeps content that no stored record names yet from being removed. */
 export class JobContentLocks {
@@ -29,7 +27,6 @@ export class JobContentLocks {
   /** by job: files of results whose bytes a worker has sent */
   readonly given = new GivenContent()
   readonly #clock: Clock
-  readonly #onMade: OnMade
   /** when the lock of each hash ends, by job */
   readonly #until = new Map<string, Map<string, number>>()
   readonly #steps = new Map<string, Set<StepContent>>()
@@ -38,11 +35,12 @@ export class JobContentLocks {
   /** see `noting` */
   readonly #notes = new Set<HashSet>()
   #sweptAt = 0
+  /** when content was last locked, or a job's locks ended */
+  #changedAt: number
 
-  /** @param onMade is told what steps have stored */
-  constructor(clock: Clock, onMade: OnMade = () => undefined) {
+  constructor(clock: Clock) {
     this.#clock = clock
-    this.#onMade = onMade
+    this.#changedAt = clock.now()
   }
 
   /**
@@ -58,12 +56,12 @@ export class JobContentLocks {
   openStep(jobId: string, blobs: BorrowingStore): StepContent {
     const steps = this.#steps.get(jobId) ?? new Set()
     this.#steps.set(jobId, steps)
-    const onMade = (hashes: readonly string[]): void => this.#onMade(jobId, hashes)
-    const step: StepContent = new StepContent(blobs, this.#locks, onMade, isOver => {
+    const step: StepContent = new StepContent(blobs, this.#locks, handedOn => {
+      const hashes = handedOn ?? this.#locks.lockedBy(step)
       // a job that has ended needs nothing any more
-      if (steps.has(step)) for (const sha256 of this.#locks.lockedBy(step)) this.#lockForAWhile(sha256, jobId)
-      this.#locks.unlock(step)
-      if (isOver) steps.delete(step)
+      if (steps.has(step)) for (const sha256 of hashes) this.#lockForAWhile(sha256, jobId)
+      this.#locks.unlock(step, hashes)
+      if (handedOn === undefined) steps.delete(step)
     })
     steps.add(step)
     return step
@@ -71,6 +69,7 @@ export class JobContentLocks {
 
   /** Ends all locks of a job that has ended. */
   releaseJob(jobId: string): void {
+    this.#changedAt = this.#clock.now()
     const steps = this.#steps.get(jobId) ?? new Set()
     for (const used of this.#notes) {
       for (const step of steps) for (const sha256 of this.#locks.lockedBy(step)) used.add(sha256)
@@ -95,6 +94,11 @@ export class JobContentLocks {
     }
   }
 
+  /** True when no content has come, and no job has ended, for a long time. */
+  isQuiet(): boolean {
+    return this.#clock.now() - this.#changedAt > QUIET_MS
+  }
+
   isLocked(sha256: string): boolean {
     if (this.#locks.isLocked(sha256)) return true
     const now = this.#clock.now()
@@ -117,6 +121,7 @@ export class JobContentLocks {
   #lockForAWhile(sha256: string, jobId: string): void {
     for (const used of this.#notes) used.add(sha256)
     const now = this.#clock.now()
+    this.#changedAt = now
     const ends = this.#until.get(jobId) ?? new Map<string, number>()
     this.#until.set(jobId, ends)
     const isKnown = ends.delete(sha256)
@@ -139,19 +144,11 @@ function dropOld(ends: Map<string, number>, now: number): void {
 export class StepContent {
   readonly #blobs: BorrowingStore
   readonly #locks: ContentLocks
-  readonly #onMade: (hashes: readonly string[]) => void
-  readonly #release: (isOver: boolean) => void
-  /** what `onMade` was not told yet */
-  readonly #made = new Set<string>()
+  readonly #release: (handedOn?: readonly string[]) => void
   #isClosed = false
 
-  constructor(
-    blobs: BorrowingStore,
-    locks: ContentLocks,
-    onMade: (hashes: readonly string[]) => void,
-    release: (isOver: boolean) => void
-  ) {
-    this.#onMade = onMade
+  /** @param release ends these locks of the step; by default all, and the step */
+  constructor(blobs: BorrowingStore, locks: ContentLocks, release: (handedOn?: readonly string[]) => void) {
     this.#blobs = blobs
     this.#locks = locks
     this.#release = release
@@ -171,46 +168,28 @@ export class StepContent {
 
   /** Stores content and locks it. */
   async put(data: AsyncIterable<Uint8Array> | Uint8Array, options: Omit<PutOptions, 'lock'> = {}): Promise<BlobRef> {
-    const made: string[] = []
-    const lock = async (sha256: string): Promise<void> => {
-      made.push(sha256)
-      await this.#lock(sha256)
-    }
-    return await this.#blobs.put(data, { ...options, lock }).finally(() => this.noteMade(made))
+    return await this.#blobs.put(data, { ...options, lock: async sha256 => await this.#lock(sha256) })
   }
 
   /** Takes parts of a file of the input as content and locks it. They are copied later. */
   async borrow(ref: BlobRef, of: string, parts: readonly Required<ByteRange>[]): Promise<void> {
     await this.#lock(ref.sha256)
-    await this.#blobs.borrow(ref, of, parts).finally(() => this.noteMade([ref.sha256]))
+    await this.#blobs.borrow(ref, of, parts)
   }
 
   /** Resolves when no deletion of it is in progress: what is stored from then on stays. */
   async #lock(sha256: string): Promise<void> {
-    await this.#locks.lock(this, sha256)
+    // a step that fails does not wait for all that it was storing: a lock that came after its end would never go
+    if (!this.#isClosed) await this.#locks.lock(this, sha256)
   }
 
-  /** Has content deleted after the job, unless it is needed. Only once it is here: else a clean-up could miss it. */
-  noteMade(hashes: readonly string[]): void {
-    for (const sha256 of hashes) this.#made.add(sha256)
-    // a step that fails does not wait for all that it was storing
-    if (this.#isClosed) this.close()
-    else if (this.#made.size >= MADE_AT_ONCE) this.#tellMade()
-  }
-
-  #tellMade(): void {
-    if (this.#made.size > 0) this.#onMade([...this.#made])
-    this.#made.clear()
-  }
-
-  /** The step has handed over what it made so far; a timed lock is enough for that. */
-  handOn(): void {
-    this.#release(false)
+  /** The step has posted an event that names this content; a timed lock is enough from here on. */
+  handOn(content: readonly BlobRef[]): void {
+    this.#release(content.map(({ sha256 }) => sha256))
   }
 
   close(): void {
     this.#isClosed = true
-    this.#tellMade()
-    this.#release(true)
+    this.#release()
   }
 }
