@@ -274,7 +274,9 @@ export class EffectRunner {
       if (!signal.aborted) await work(signal)
     })
     this.#track(done, error => {
-      if (!signal.aborted) this.#io.log.error({ err: error }, 'what nothing needs any more could not be deleted')
+      // the loop ends before the steps do; the next start takes this up
+      if (signal.aborted || asNightshiftError(error).code === 'NS_E_ABORTED') return
+      this.#io.log.error({ err: error }, 'what nothing needs any more could not be deleted')
     })
   }
 
