@@ -26,8 +26,6 @@ interface ReadImage {
   readonly config: ImagePart
   readonly layers: readonly ImagePart[]
   readonly architecture: string
-  /** names that the archive gives the image */
-  readonly names: readonly string[]
 }
 
 /**
@@ -49,7 +47,7 @@ export async function readArchive(
     const layers = found.layers.map(name => contents.part(name))
     await verifyLayers(layers, parsed.rootfs.diff_ids, blobs, options)
     await contents.dropAllBut([config, ...layers])
-    return { config, layers, architecture: parsed.architecture, names: found.names }
+    return { config, layers, architecture: parsed.architecture }
   } catch (error) {
     await contents.dropAllBut([])
     throw error
@@ -75,7 +73,6 @@ async function verifyLayers(
 interface Named {
   readonly config: string
   readonly layers: readonly string[]
-  readonly names: readonly string[]
 }
 
 /** The image in `docker save` output. */
@@ -87,7 +84,7 @@ function savedImage(contents: Contents): Named {
       remedy: 'save one image at a time: docker save NAME > FILE'
     })
   }
-  return { config: entry.Config, layers: entry.Layers, names: isTexts(entry.RepoTags) ? entry.RepoTags : [] }
+  return { config: entry.Config, layers: entry.Layers }
 }
 
 async function layoutImage(contents: Contents, options: ReadOptions): Promise<Named> {
@@ -97,8 +94,7 @@ async function layoutImage(contents: Contents, options: ReadOptions): Promise<Na
     if (read.kind === 'manifest')
       return {
         config: blobPath(read.manifest.config.digest),
-        layers: read.manifest.layers.map(layer => blobPath(layer.digest)),
-        names: []
+        layers: read.manifest.layers.map(layer => blobPath(layer.digest))
       }
     const digest =
       read.index.manifests.length === 1

@@ -120,15 +120,12 @@ export class ImageLibrary {
     }
   }
 
-  /** Stores the image in an archive, under `name` or its own name. */
-  async import(tar: AsyncIterable<Uint8Array>, name: string | undefined, signal: AbortSignal): Promise<Image> {
+  /** Stores the image in an archive, under `name`: its own could be that of any image which jobs run. */
+  async import(tar: AsyncIterable<Uint8Array>, name: string, signal: AbortSignal): Promise<Image> {
     const { blobs, maxBytes, architecture } = this.#options
     const read = await readArchive(tar, blobs, { maxBytes, architecture, signal })
-    const given = name ?? read.names[0]
-    if (given === undefined)
-      throw new NightshiftError('NS_E_IMAGE', 'the archive gives its image no name', { remedy: 'name it with --name' })
     const image: Image = {
-      reference: formatReference(parseReference(given)),
+      reference: formatReference(parseReference(name)),
       config: read.config,
       layers: [...read.layers],
       architecture: read.architecture

@@ -81,6 +81,8 @@ it('the import of an image ends with its key, also when all has come: a small ar
     await ended.then(stopped)
     throw signal.reason
   })
-  await expect(api.as(key.apiKey).call('PUT', '/v1/dev/images', Buffer.from('tar'))).rejects.toThrow('fetch failed')
+  await expect(api.as(key.apiKey).call('PUT', '/v1/dev/images?name=a', Buffer.from('tar'))).rejects.toThrow(
+    'fetch failed'
+  )
   await vi.waitFor(() => expect(stopped).toHaveBeenCalled(), 20_000)
 }, 60_000)

@@ -27,7 +27,7 @@ beforeAll(async () => {
   network = await localNetwork(0)
   client = await findCoordinator(join(network.dir, 'coordinator'))
   for (const name of ['localhost/backend:1', 'team/backend:1', 'python:ours'])
-    await client.putStream('/v1/dev/images', Readable.from([await archiveOf(IMAGE, name)]))
+    await client.putStream(`/v1/dev/images?name=${name}`, Readable.from([await archiveOf(IMAGE, name)]))
 }, 60_000)
 afterAll(async () => await network.close())
 beforeEach(async () => {
@@ -148,4 +148,9 @@ it('an archive does not choose the name of its image', async () => {
   expect(said).toContain('--name')
   expect(await imported('--name', 'team/tools:1')).toBe(0)
   expect(JSON.stringify(await client.get('/v1/dev/images'))).not.toContain('python:3.13')
+})
+
+it('an archive does not name its own image, as it could take the place of one that jobs run', async () => {
+  const archive = Readable.from([await archiveOf(IMAGE, 'team/backend:1')])
+  await expect(client.putStream('/v1/dev/images', archive)).rejects.toThrow(/name/)
 })

@@ -180,7 +180,7 @@ describe('a job among strangers, over real processes and sockets', () => {
     for (const name of ['w1', 'w2']) await start('worker', name, [...dial(coordinator), '--no-containers'])
     await api.call(
       'PUT',
-      '/v1/dev/images',
+      '/v1/dev/images?name=nobody-runs:1',
       await archiveOf(makeImage([await tar([{ name: 'etc/hello', content: 'hello' }])]), 'nobody-runs:1')
     )
     const ref = await api.upload(Buffer.from('echo hello'))

@@ -61,8 +61,7 @@ describe('archives of images', () => {
     expect(await read(saved())).toEqual({
       config: image.image.config,
       layers: image.image.layers,
-      architecture: image.image.architecture,
-      names: ['app:1']
+      architecture: image.image.architecture
     })
     const linked = [
       ...saved({ layers: ['layer0/layer.tar', 'other/layer.tar'] }),
@@ -140,7 +139,7 @@ describe('archives of images', () => {
         blobs,
         OPTIONS
       )
-    ).toMatchObject({ config: full.config, layers: full.layers, names: ['app:1'] })
+    ).toMatchObject({ config: full.config, layers: full.layers })
   })
 
   it.each([

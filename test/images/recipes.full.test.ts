@@ -81,13 +81,12 @@ async function unpacked(image: BuiltImage, dir: string): Promise<{ root: string;
   await mkdir(root, { recursive: true })
   const blobs = await openBlobStore(join(dir, 'blobs'))
   try {
-    const { config, layers, names } = await readArchive(image.archive('localhost/tried:1', signal), blobs, {
+    const { config, layers } = await readArchive(image.archive('localhost/tried:1', signal), blobs, {
       maxBytes: 2 ** 30,
       architecture: process.arch === 'x64' ? 'amd64' : process.arch,
       signal
     })
     expect(config.sha256).toBe(image.id)
-    expect(names).toEqual(['localhost/tried:1'])
     for (const [i, layer] of layers.entries()) {
       await writeFile(join(dir, `${i}.tar.gz`), await bytesOf(blobs.open(layer.sha256)))
       execFileSync('tar', ['-C', root, '-xzf', join(dir, `${i}.tar.gz`)])

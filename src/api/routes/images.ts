@@ -14,7 +14,6 @@ import { LIMITS } from '../../model/limits.ts'
 const PROGRESS_MS = 500
 
 const ByName = Type.Object({ name: Type.String({ minLength: 1, maxLength: 512, examples: ['python:3.12-slim'] }) })
-const MaybeNamed = Type.Partial(ByName)
 const PullSchema = Type.Object({
   ...ByName.properties,
   onlyOwn: Type.Optional(Type.Boolean({ description: 'fail at once where it could only be a public one' }))
@@ -54,7 +53,7 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
         schema: {
           summary: 'Import an image from the archive in the body',
           consumes: ['application/octet-stream'],
-          querystring: MaybeNamed,
+          querystring: ByName,
           response: ImageSchema
         }
       },
