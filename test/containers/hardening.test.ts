@@ -364,21 +364,21 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(await runWith({ 'run.oci.seccomp_bpf_data': 'BgAAAAAA/38=' })).toMatchObject({ code: 'IMAGE_REFUSED' })
   })
 
-  it('streams its output as it comes and tells the streams apart', async () => {
+  it('streams its output as it comes and tells the streams apart, also where it opens them by name', async () => {
     let seen: () => void = () => undefined
     const first = new Promise<void>(resolve => {
       seen = resolve
     })
     const streams: string[] = []
     const abort = new AbortController()
-    const running = rig.run(image, 'echo out; echo err >&2; sleep 30', {
+    const running = rig.run(image, 'echo out > /dev/stdout; echo err > /dev/stderr; sleep 30', {
       signal: abort.signal,
       onLog: (stream, text) => {
         streams.push(`${stream}:${text}`)
         if (streams.length === 2) seen()
       }
     })
-    await first
+    await Promise.race([first, running])
     abort.abort()
     const { outcome } = await running
     expect(outcome).toMatchObject({ ok: false, code: 'CANCELLED', logs: { stdout: 'out\n', stderr: 'err\n' } })

@@ -69,10 +69,12 @@ exec "$@"`
  * Puts two pipes and `cat` between a sandbox and the node. What Node gives a process for its output are sockets of this
  * machine's network. They tell its addresses, and carry open files: their reader closes those, for as long as the app
  * likes. They outlast the `kill 0` of an app, which reaches its whole process group.
+ *
+ * Under root a container has another user, who has to open them as `/dev/stderr`. Their folder keeps all others out.
  */
 const RELAY = `
 tools=$PATH:/usr/bin:/bin
-PATH=$tools mkfifo -m 600 "$1" "$2" || exit 125
+PATH=$tools mkfifo -m 622 "$1" "$2" || exit 125
 relay() { trap '' HUP TERM; PATH=$tools exec cat 3>&- 4>&- 5>&-; }
 relay < "$1" &
 relay < "$2" >&2 &
