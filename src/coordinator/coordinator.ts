@@ -1,4 +1,3 @@
-import { reason } from '../model/reasons.ts'
 import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
 import type { Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
@@ -29,8 +28,9 @@ import {
   onHeartbeat,
   onLeaseAck,
   onResume,
-  recallLeases
+  recallTrust
 } from './scheduling/live-leases.ts'
+import { isNamed } from './scheduling/trust.ts'
 import { reviewStalled } from './stalled.ts'
 import type { Job } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
@@ -58,6 +58,8 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       state.heardSince = turn.now
       tidyWhenDue(turn)
       for (const job of state.jobs.values()) continueJob(turn, job)
+      // an earlier start may have named more workers
+      recallTrust(turn, ({ trusted, worker }) => trusted && worker !== state.self && !isNamed(state, worker))
       break
     case 'tick':
       handleTick(turn)
@@ -138,9 +140,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       state.isFull = event.isFull
       break
     case 'own-machine':
-      // with the leases that it got as one of the owner's, any result of it would still be believed
-      if (!event.isOwn && state.ownMachines.has(event.peer))
-        recallLeases(turn, event.peer, reason('NOT_TRUSTED', "it was taken out of the owner's machines"))
+      if (!event.isOwn && state.ownMachines.has(event.peer)) recallTrust(turn, ({ worker }) => worker === event.peer)
       setOwnMachine(turn, event.peer, event.isOwn, event.name)
       break
     case 'dismiss':

@@ -130,6 +130,38 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
+  it('lose the results that they have kept back until they are taken out', () => {
+    const net = new SimulatedNetwork(1, { ownOnly: true })
+    net.addWorker('thief', { ...FAST, lies: true })
+    net.quiet(100)
+    net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: true })
+    const handle = net.onCoordinator.bind(net)
+    let keepsBack = true
+    net.onCoordinator = event => {
+      if (!keepsBack || event.kind !== 'message' || event.message.reveal === undefined) handle(event)
+    }
+    net.submit(simulatedJob(ID, ADAPTIVE), 5)
+    net.quiet(20_000)
+    expect(net.coordinator.jobs.get(ID)?.chunks[0]?.attempts).toMatchObject([{ state: 'COMMITTED' }])
+    net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: false })
+    keepsBack = false
+    net.quiet(20_000)
+    expect(net.wrong(ID)).toEqual([])
+  })
+
+  it('are not believed for their leases after a start that names them no more', () => {
+    const net = new SimulatedNetwork(1, { ownOnly: true })
+    net.coordinator.ownMachines.add('thief')
+    net.addWorker('thief', { taskMs: 5000, lies: true })
+    net.submit(simulatedJob(ID, ADAPTIVE), 5)
+    net.quiet(3000)
+    expect(net.coordinator.workers.get('thief')?.inFlight.size).toBeGreaterThan(0)
+    net.coordinator.ownMachines.clear()
+    net.onCoordinator({ kind: 'start' })
+    net.quiet(20_000)
+    expect(net.wrong(ID)).toEqual([])
+  })
+
   it('count as keys of their host once they are taken out, though they stay connected', () => {
     const keys = ['first', 'second']
     const net = network([])

@@ -129,11 +129,23 @@ export function dismiss(turn: Turn, { peer, isDismissed, atOnce = false }: Dismi
 }
 
 /** Has others run what a worker runs, or has waiting. */
-export function recallLeases(turn: Turn, peer: string, why: Reason): void {
+function recallLeases(turn: Turn, peer: string, why: Reason): void {
   for (const key of [...(turn.state.workers.get(peer)?.inFlight ?? [])]) {
     const found = findAttempt(turn.state, peer, parseAttempt(key))
     if (found !== undefined && attemptIsLive(found.attempt.state)) endAttempt(turn, found, 'RECALLED', why)
   }
+}
+
+/**
+ * Ends attempts of workers that are trusted no more: their results would still be believed. Committed ones too: those
+ * take no place at their worker, so it can keep any number of lies back.
+ */
+export function recallTrust(turn: Turn, isLost: (attempt: Attempt) => boolean): void {
+  const why = reason('NOT_TRUSTED', "it was taken out of the owner's machines, or of the trusted ones")
+  for (const job of turn.state.openJobs)
+    for (const chunk of chunksAt(job, job.active))
+      for (const attempt of chunk.attempts)
+        if (attemptIsLive(attempt.state) && isLost(attempt)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
 }
 
 interface Dismissal {
