@@ -176,7 +176,7 @@ export function transferMs(job: Job, { offer }: WorkerView): number {
   return bandwidth > 0 ? (nextInputBytes(job) / bandwidth) * 1000 : 0
 }
 
-function nextInputBytes(job: Job): number {
+export function nextInputBytes(job: Job): number {
   return job.chunks[Math.min(job.freshFrom, job.chunks.length - 1)]?.input.size ?? 0
 }
 

@@ -19,7 +19,16 @@ import { slotsOf } from '../workers.ts'
 import { comparesByClass, comparesBytes, workerClass } from './comparability.ts'
 import { decisiveClasses } from './decisive-classes.ts'
 import { attemptsWanted, isOnTrial } from './eligibility.ts'
-import { costTerms, ENOUGH_DURATIONS, estimateOf, paceOf, transferMs, valuePerMs, workMs } from './estimates.ts'
+import {
+  costTerms,
+  ENOUGH_DURATIONS,
+  estimateOf,
+  nextInputBytes,
+  paceOf,
+  transferMs,
+  valuePerMs,
+  workMs
+} from './estimates.ts'
 import { decidesAlone, isAdaptive, isProven, passesFor, plannedReplicas, reputationOf, worksForFree } from './trust.ts'
 import { noLeaseLeft, spendLease } from './leases-in-vain.ts'
 import { noteLeftOut } from './left-out.ts'
@@ -186,8 +195,18 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
     chunksLeft: left * plannedReplicas(job),
     workers: job.awards.slots
   })
-  const most = Math.min(depth, leasesByReputation(turn, job, worker.peer)) * slots - inFlight.ofJob(job.record.id)
+  const ahead = Math.min(depth, leasesByReputation(turn, job, worker.peer)) * slots
+  const most = Math.min(ahead, leasesByDisk(turn, job, worker)) - inFlight.ofJob(job.record.id)
   return most <= 0 || isFreeSoon(turn, job, worker) ? most : 0
+}
+
+/**
+ * Leases whose inputs fit the disk that a worker offers; a coordinator of others gets half of that. The worker would
+ * decline more, lose its award each time, and then have to pause.
+ */
+function leasesByDisk({ state }: Turn, job: Job, { peer, offer }: WorkerView): number {
+  const room = (offer?.diskMiB ?? 0) * 1024 ** 2 * (state.ownMachines.has(peer) ? 1 : 1 / 2)
+  return Math.max(1, Math.floor(room / Math.max(1, nextInputBytes(job))))
 }
 
 /** Own machines collect the results of short chunks for about so long, and need as many chunks to go on with. */
