@@ -167,6 +167,7 @@ async function findBlock(
   }
   // until the job is there, nothing may name it any more
   for (const { sha256 } of block.files) await io.locks.lock(sha256)
+  await requireFiles(io, block)
   const { manifest } = block
   const platform = choosePlatform(manifest, allowWasm, why =>
     io.log.info({ block: manifest.name, why }, 'a block stays on containers')
@@ -181,6 +182,17 @@ async function findBlock(
     ...(isOfMember ? { isMembersContainer: true } : {}),
     manifest: compacted({ ...manifest, platform, platform_config: { ...manifest.platform_config, ...config } })
   }
+}
+
+/** Workers would take a file that is gone for one that did not get through, and try each chunk again and again. */
+async function requireFiles({ blobs }: CoordinatorIo, { manifest, files }: Block): Promise<void> {
+  for (const { path, sha256, size } of files)
+    if ((await blobs.size(sha256)) !== size)
+      throw new NightshiftError(
+        'NS_E_BLOB_MISSING',
+        `the file ${path} of ${manifest.name} is not stored here any more`,
+        { remedy: 'push the block again' }
+      )
 }
 
 /** An unknown engine may be a built-in one whose name was mistyped. */
