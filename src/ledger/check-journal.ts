@@ -55,7 +55,10 @@ export async function checkJournal(
       if (replay.head.seq === known?.checkpoint.seq) replay.pass(known.checkpoint)
       unsigned = replay.head.seq <= (known?.checkpoint.seq ?? 0) ? 0 : unsigned + 1
     } else {
-      const checkpoint = openCheckpoint(line.checkpoint, signer)
+      const checkpoint =
+        line.accounts === undefined
+          ? openCheckpoint(line.checkpoint, signer)
+          : openBalancesLine(line, signer).checkpoint
       replay.pass(checkpoint)
       signers.add(checkpoint.peer)
       checkpoints++
@@ -108,9 +111,16 @@ function startOf(
 function parsed(text: string, number: number): Line {
   try {
     const line = JSON.parse(text) as Line | null
-    if (typeof line?.seq === 'number' || line?.checkpoint !== undefined) return line
+    if (line !== null && isAsWritten(line, text)) return line
   } catch {
     // reported below
   }
   throw new NightshiftError('NS_E_LEDGER', `line ${number} is not an entry of a journal`)
+}
+
+/** No hash covers a field that is named twice, or an entry beside a checkpoint, and yet readers see them. */
+function isAsWritten(line: Line, text: string): boolean {
+  if (JSON.stringify(line) !== text.trim()) return false
+  if (line.checkpoint === undefined) return typeof line.seq === 'number'
+  return ['checkpoint', 'checkpoint,accounts,holds'].includes(Object.keys(line).join())
 }

@@ -297,6 +297,21 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     expect(() => openBalancesLine(line, kept.signer)).toThrow('listed twice')
   })
 
+  it('vouches for no journal to whose lines something was added that no hash covers', async () => {
+    const kept = filled(30)
+    kept.checkpoint(1)
+    const lines = await kept.lines()
+    const [first = '', last = ''] = [lines[0], lines.at(-1)]
+    const forged = [
+      [first.replace('"credit":', '"credit":"user:eve","credit":'), ...lines.slice(1)],
+      [...lines, `${first.slice(0, -1)},${last.slice(1)}`],
+      [...lines, `${last.slice(0, -1)},"accounts":[["user:eve","0","0","0","9"]],"holds":[]}`]
+    ]
+    expect(await checkJournal(lines, kept.signer)).toMatchObject({ unsigned: 0 })
+    for (const journal of forged)
+      await expect(checkJournal(journal, kept.signer)).rejects.toMatchObject({ code: 'NS_E_LEDGER' })
+  })
+
   it('is not passed by a journal that begins with another one of the same entry', async () => {
     const signer = namedSigner('node')
     const lineAfter = (amount: bigint): string => {
