@@ -16,6 +16,7 @@ import { ledByLink, placeBehindLink } from '../util/files/folder-files.ts'
 import { checkHardLinks } from '../util/files/hard-links.ts'
 import { OF_SHELL, openChecked } from '../util/files/other-users.ts'
 import { cacheFolder } from '../util/paths.ts'
+import { checkExport } from './export-place.ts'
 import { requireTrustInRecipe } from './consent.ts'
 import { Leaving } from './leaving.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
@@ -172,6 +173,7 @@ async function sizeOf(file: string): Promise<number> {
 
 async function exportImage(name: string, command: CommandOptions & { readonly out: string }): Promise<void> {
   const client = await findCoordinator(command.data)
+  if (command.out !== '-') await checkExport(client, command.out)
   await saveOrPrint(
     command.out,
     async () => await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`)

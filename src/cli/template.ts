@@ -2,12 +2,14 @@ import { open } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { LIST_BYTES } from '../api/client/answer-room.ts'
+import type { ApiClient } from '../api/client/api-client.ts'
 import { findCoordinator } from '../api/client/connect.ts'
 import { checkNoLinkToTemplate } from '../api/client/sent-files.ts'
 import { readTemplate } from '../blocks/template.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../service/templates.ts'
 import { withHeldFolder } from '../util/files/other-users.ts'
+import { checkExport } from './export-place.ts'
 import { requireTrustInTemplate, requireTrustToReplaceTemplate, showsName } from './consent.ts'
 import { trustFolder } from './trusted-folders.ts'
 import { quoted } from './map/shell-line.ts'
@@ -82,18 +84,21 @@ async function push(file: string, command: CommandOptions & { readonly public?: 
   printResult(command.output, { id }, `${id} is stored`, `  nightshift job run --template ${quoted(id)} --input FILE`)
 }
 
-async function stored(id: string, data: string | undefined): Promise<StoredTemplate> {
-  return await (await findCoordinator(data)).get<StoredTemplate>(`/v1/dev/templates/${encodeURIComponent(id)}`)
+async function stored(client: ApiClient, id: string): Promise<StoredTemplate> {
+  return await client.get<StoredTemplate>(`/v1/dev/templates/${encodeURIComponent(id)}`)
 }
 
 /** What only the coordinator knows of a template, and fields that are empty. */
 const NOT_IN_FILES = new Set(['owner', 'userName', 'isPublic', 'createdAt', 'updatedAt'])
 
 async function pull(id: string, { data, output, out }: FileCommand): Promise<void> {
-  const fields = Object.entries(await stored(id, data)).filter(
+  const client = await findCoordinator(data)
+  const file = out ?? `${id}.json`
+  await checkExport(client, file)
+  const fields = Object.entries(await stored(client, id)).filter(
     ([name, value]) => value !== null && !NOT_IN_FILES.has(name)
   )
-  const file = await writeNew(out ?? `${id}.json`, Object.fromEntries(fields))
+  await writeNew(file, Object.fromEntries(fields))
   printResult(
     output,
     { id, file },
@@ -102,7 +107,7 @@ async function pull(id: string, { data, output, out }: FileCommand): Promise<voi
 }
 
 async function get(id: string, { data, output }: CommandOptions): Promise<void> {
-  const template = await stored(id, data)
+  const template = await stored(await findCoordinator(data), id)
   if (output === 'json') printJson(template)
   else print(JSON.stringify(template, undefined, 2))
 }

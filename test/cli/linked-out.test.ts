@@ -4,8 +4,9 @@ import { once } from 'node:events'
 import { chmod, chown, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { ApiClient } from '../../src/api/client/api-client.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
@@ -66,10 +67,29 @@ it.each(['ledger export', 'ledger checkpoint', 'image export x'])(
     const home = await folder({ notes: 'mine' })
     await Promise.all([symlink(join(home, 'notes'), 'file'), symlink(home, 'folder')])
     expect((await run(command, 'file')).exitCode).toBe(0)
-    // any user can have made the link then
+    // any user can have made the link then, which counts for a coordinator of this machine too
+    vi.spyOn(ApiClient.prototype, 'isElsewhere', 'get').mockReturnValue(false)
     await chmod('.', 0o777)
     if (process.platform === 'linux') expect((await run(command, 'folder/notes')).told).toContain('NS_E_PATH_UNSAFE')
     expect(await readFile(join(home, 'notes'), 'utf8')).toBe('mine')
+  }
+)
+
+it.each(['ledger export', 'ledger checkpoint', 'image export x', 'template pull x'])(
+  '"%s" adds none to a folder that the link of a stranger leads to',
+  async command => {
+    const home = await folder({ '.bashrc.d/a': '', 'cron.d/a': '' })
+    const [hidden, away] = [join(home, '.bashrc.d'), join(home, 'cron.d')]
+    await Promise.all([symlink(hidden, 'hidden'), symlink(away, 'away')])
+    for (const out of ['hidden/x', 'away/x']) expect((await run(command, out)).told).toContain('by a link')
+    // a coordinator of this machine may have members, and their images
+    vi.spyOn(ApiClient.prototype, 'isElsewhere', 'get').mockReturnValue(false)
+    expect((await run(command, 'hidden/x')).told).toContain('by a link')
+    expect((await run(command, 'away/mine')).exitCode).toBe(0)
+    vi.stubEnv('PWD', resolve('hidden'))
+    process.chdir('hidden')
+    expect((await run(command, 'x')).told).toContain('a link has led your shell')
+    expect([await readdir(hidden), await readdir(away)]).toEqual([['a'], ['a', 'mine']])
   }
 )
 
