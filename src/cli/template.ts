@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
@@ -11,7 +12,7 @@ import type { StoredTemplate } from '../service/templates.ts'
 import { withHeldFolder } from '../util/files/other-users.ts'
 import { checkExport } from './export-place.ts'
 import { requireTrustInTemplate, requireTrustToReplaceTemplate, showsName } from './consent.ts'
-import { trustFolder } from './trusted-folders.ts'
+import { forgetTrustIn, trustFolder } from './trusted-folders.ts'
 import { quoted } from './map/shell-line.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
@@ -98,6 +99,8 @@ async function pull(id: string, { data, output, out }: FileCommand): Promise<voi
   const fields = Object.entries(await stored(client, id)).filter(
     ([name, value]) => value !== null && !NOT_IN_FILES.has(name)
   )
+  // one that is there stays, and so does the trust in it
+  if (!existsSync(file)) await forgetTrustIn(file)
   await writeNew(file, Object.fromEntries(fields))
   printResult(
     output,

@@ -65,12 +65,23 @@ export async function trustFolder(dir: string): Promise<void> {
   if (place === undefined || (await openToOthers(place)) !== undefined) return
   const others = [...(await trustedFolders())].filter(([path]) => path !== place)
   try {
-    const all = [...others, [place, await birthOf(place)]].slice(-MOST_FOLDERS)
-    await mkdir(configFolder(), { recursive: true, mode: 0o700 })
-    await replaceFile(fileOfTrusted(), JSON.stringify(Object.fromEntries(all)))
+    await writeTrusted([...others, [place, await birthOf(place)]])
   } catch (error) {
     say(`that ${dir} is trusted cannot be remembered: ${errorMessage(error)}`)
   }
+}
+
+/** To be called before a template of others is written: a yes to its name, or its folder, would count for it. */
+export async function forgetTrustIn(file: string): Promise<void> {
+  const place = anySpelling(await futurePlace(file))
+  const all = [...(await trustedFolders())]
+  const others = all.filter(([path]) => ![path, join(path, 'template.json')].map(anySpelling).includes(place))
+  if (others.length < all.length) await writeTrusted(others)
+}
+
+async function writeTrusted(all: readonly (readonly [place: string, birth: unknown])[]): Promise<void> {
+  await mkdir(configFolder(), { recursive: true, mode: 0o700 })
+  await replaceFile(fileOfTrusted(), JSON.stringify(Object.fromEntries(all.slice(-MOST_FOLDERS))))
 }
 
 /** What a yes to a folder counts for. All else below it may be a stranger's, as an app unpacked in a project. */

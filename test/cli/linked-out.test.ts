@@ -1,13 +1,14 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { chmod, chown, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join, resolve } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { ApiClient } from '../../src/api/client/api-client.ts'
 import { runCommand } from '../../src/cli/program.ts'
+import { trustFolder, trustIn } from '../../src/cli/trusted-folders.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
 
@@ -92,6 +93,20 @@ it.each(['ledger export', 'ledger checkpoint', 'image export x', 'template pull 
     expect([await readdir(hidden), await readdir(away)]).toEqual([['a'], ['a', 'mine']])
   }
 )
+
+it.each([
+  ['nightly.json', 'nightly.json'],
+  ['.', 'template.json']
+])('a yes to %s does not count for a template that is pulled to %s', async (trusted, file) => {
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
+  await writeFile(file, '{}')
+  await trustFolder(trusted)
+  expect((await run('template pull x', file)).told).toContain('exists already')
+  expect((await trustIn(file)).isTrusted).toBe(true)
+  await rm(file)
+  expect((await run('template pull x', file)).exitCode).toBe(0)
+  expect((await trustIn(file)).isTrusted).toBe(false)
+})
 
 it('an export goes into a named pipe, and leaves a private file private', async () => {
   execFileSync('mkfifo', ['pipe'])
