@@ -1,5 +1,5 @@
 import { lstat, readdir, realpath, stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { anySpelling } from '../model/paths.ts'
 import type { Store } from '../model/services.ts'
@@ -7,7 +7,7 @@ import type { Identity } from '../network/identity.ts'
 import { openBlobStore } from '../storage/blob-store.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
 import { checkHardLinks } from '../util/files/hard-links.ts'
-import { isFreeForAll, ownText } from '../util/files/other-users.ts'
+import { isFreeForAll, ownText, wayAlong } from '../util/files/other-users.ts'
 import { checkNoTeamFolder, checkOwnFolder, privateFolder } from '../util/files/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
 
@@ -90,9 +90,11 @@ async function checkNoOtherNode(link: string, dataDir: string): Promise<void> {
       remedy: 'put what it leads to in its place, if you mean it'
     })
   })
+  // that node may have its folder on a second disk, where no key tells whose it is
+  const { links } = await wayAlong(resolve(link), { mayBeCut: true })
   const parent = dirname(place)
   // its small blobs, and a copy of its archive, lie one folder deeper
-  for (const above of [parent, dirname(parent)])
+  for (const above of [parent, dirname(parent), ...links.map(passed => dirname(passed))])
     if (await hasOtherKey(above, place, dataDir))
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${link} is a link into ${above}, the folder of another node`, {
         remedy: 'put what it leads to in its place, if you mean it'

@@ -98,6 +98,14 @@ it('nor with a hard link to its key, which is no backup', async () => {
   await checkDataFolder(mine)
 })
 
+it('nor where that node has its mirror on another disk', async () => {
+  const [{ mine, theirs }, disk] = [await linkedToNode(), await folder()]
+  await rename(join(mine, 'mirror'), join(disk, 'mirror'))
+  await symlink(join(disk, 'mirror'), join(mine, 'mirror'))
+  await expect(checkDataFolder(theirs)).rejects.toThrow('the folder of another node')
+  await checkDataFolder(mine)
+})
+
 it('nor where its key is a link, as those of a store of secrets are', async () => {
   const { mine, theirs } = await linkedToNode()
   await rename(join(mine, 'identity.key'), join(mine, 'stored'))

@@ -359,6 +359,8 @@ async function leadingAway(named: string, place: string): Promise<readonly Passe
 interface Way {
   /** what other users can change */
   readonly passed: readonly Passed[]
+  /** the real places of the links that it follows */
+  readonly links: readonly string[]
   readonly end: string
   /** it ends before a name that is not there, or cannot be looked at */
   readonly isCut?: true
@@ -366,20 +368,20 @@ interface Way {
 
 /** The way of the system along an absolute path. */
 export async function wayAlong(path: string, { mayBeCut = false } = {}): Promise<Way> {
-  if (process.platform === 'win32') return { passed: [], end: path }
+  if (process.platform === 'win32') return { passed: [], links: [], end: path }
   const passed: Passed[] = []
   const names = path.split(sep)
   let at: string = sep
-  let links = 0
+  const links: string[] = []
   for (let name = names.shift(); name !== undefined; name = names.shift()) {
     if (name === '') continue
     const next = join(at, name)
     const info = mayBeCut ? await lstat(next).catch(() => undefined) : await lstat(next)
-    if (info === undefined) return { passed, end: at, isCut: true }
+    if (info === undefined) return { passed, links, end: at, isCut: true }
     const owner = otherOwner(info)
     if (owner !== undefined) passed.push({ theirs: next, owner })
     if (info.isSymbolicLink()) {
-      if (++links > MOST_LINKS) throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} has links without end`)
+      if (links.push(next) > MOST_LINKS) throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} has links without end`)
       // such a link leads elsewhere for each process, and from one moment to the next, whatever its text says
       if ((await statfs(at)).type === PROC) passed.push({ theirs: next, owner: ANYBODY })
       // a link of this user's may have come with what they committed, and they can move it
@@ -395,7 +397,7 @@ export async function wayAlong(path: string, { mayBeCut = false } = {}): Promise
       if (isAbsolute(target)) at = sep
     } else at = next
   }
-  return { passed, end: at }
+  return { passed, links, end: at }
 }
 
 /** Who can change something, beside this user and root. In a sticky folder each can change only their own. */
