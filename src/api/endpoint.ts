@@ -1,11 +1,12 @@
 import { readFileSync } from 'node:fs'
-import { readFile, rm } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isAlive, processMark } from '../execution/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { obeyedText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 import { configFolder } from '../util/paths.ts'
 
 /** The address of a node's HTTP API, and the token it asks for. */
@@ -38,7 +39,7 @@ export async function writeEndpoint(dataDir: string, { url, token, pageUrl }: En
   return async () => {
     // a later start of the node has written its own
     const written = await readFile(file, 'utf8').catch(() => '')
-    if (written === text) await rm(file, { force: true })
+    if (written === text) await removeFile(file)
   }
 }
 

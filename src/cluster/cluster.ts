@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { lstat, mkdir, readdir, rm, writeFile } from 'node:fs/promises'
+import { lstat, mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -10,6 +10,7 @@ import { clusterFile, crewMemberFolder, unisolatedMark } from '../util/paths.ts'
 import { checkOwner, ownText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder, privateFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 import type { WorkerFaults } from './chaos/faults.ts'
 import {
   nodeIsRunning,
@@ -121,7 +122,7 @@ export async function clusterUp(options: Omit<ClusterOptions, 'owned'>): Promise
   const cluster = await startCluster({ ...options, owned: false }, existing)
   await replaceFile(clusterFile(options.dir), JSON.stringify(cluster, undefined, 2))
   // not earlier, as nodes of a start that was cut off may still run
-  if (isIsolated) await rm(unisolatedMark(options.dir), { force: true })
+  if (isIsolated) await removeFile(unisolatedMark(options.dir))
   return cluster
 }
 

@@ -1,5 +1,5 @@
 import { createCipheriv, createHmac, randomBytes } from 'node:crypto'
-import { open, rm, stat } from 'node:fs/promises'
+import { open, stat } from 'node:fs/promises'
 import type { MessageStream } from '@libp2p/interface'
 import { byteStream } from '@libp2p/utils'
 import { NightshiftError } from '../model/errors.ts'
@@ -7,6 +7,7 @@ import { deadline } from '../util/deadline.ts'
 import { obeyedText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder } from '../util/files/private-folder.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 
 /** Has a connection of a private network encrypt all that is sent on it. Resolves with what decrypts all that comes. */
 export type Protector = (connection: MessageStream, signal?: AbortSignal) => Promise<(data: Uint8Array) => Uint8Array>
@@ -103,7 +104,7 @@ export async function createNetworkKey(file: string): Promise<void> {
     await handle.sync()
   } catch (error) {
     // half a key would be in the way of the next try
-    await rm(file, { force: true })
+    await removeFile(file)
     throw error
   } finally {
     await handle.close()

@@ -1,4 +1,4 @@
-import { access, constants, readdir, rm, stat } from 'node:fs/promises'
+import { access, constants, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ByteRange } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -6,6 +6,7 @@ import type { BlobRef, BorrowingStore, FileContent, Store } from '../model/servi
 import type { OpenBlobStore } from '../storage/blob-store.ts'
 import { fileBytes, openToOthers } from '../util/files/other-users.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 import { BORROWED, type Borrowed, type LentFile } from '../coordinator/tables.ts'
 
 const READ_BYTES = 1024 * 1024
@@ -49,7 +50,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     for await (const [sha256, borrowed] of BORROWED.entries(store)) content.#remember(sha256, borrowed)
     await privateFolder(dir)
     const names = new Set([...content.#borrowed.values()].map(it => ('name' in it ? it.name : undefined)))
-    for (const name of await readdir(dir)) if (!names.has(name)) await rm(join(dir, name), { force: true })
+    for (const name of await readdir(dir)) if (!names.has(name)) await removeFile(join(dir, name))
     return content
   }
 
@@ -100,7 +101,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     const file: LentFile = { name, size, path, changed }
     const problem = await this.#changeOf(file)
     const isHere = problem === undefined && (await this.has(sha256))
-    if (problem !== undefined || isHere) await rm(join(this.#options.dir, name), { force: true })
+    if (problem !== undefined || isHere) await removeFile(join(this.#options.dir, name))
     if (problem !== undefined) throw new NightshiftError('NS_E_BLOB_MISSING', problem, { remedy: 'upload it' })
     if (!isHere) await this.#note(sha256, file)
   }
@@ -257,7 +258,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
       if (parts?.size === 0) this.#partsOf.delete(borrowed.of)
     }
     await this.#options.store.batch([BORROWED.delete(sha256)])
-    if ('name' in borrowed) await rm(join(this.#options.dir, borrowed.name), { force: true })
+    if ('name' in borrowed) await removeFile(join(this.#options.dir, borrowed.name))
   }
 }
 

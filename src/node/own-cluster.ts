@@ -1,10 +1,10 @@
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../model/errors.ts'
 import { obeyedText } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 
 const FILE = 'own-cluster.json'
 
@@ -68,8 +68,8 @@ export async function writeOwnCluster(dataDir: string, cluster: OwnCluster): Pro
 
 /** The node no longer belongs to a cluster. */
 export async function forgetOwnCluster(dataDir: string): Promise<void> {
-  await rm(join(dataDir, FILE), { force: true })
-  await rm(networkKeyFile(dataDir), { force: true })
+  await removeFile(join(dataDir, FILE))
+  await removeFile(networkKeyFile(dataDir))
 }
 
 /** The key of the private network of these machines. */

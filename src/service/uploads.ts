@@ -1,5 +1,5 @@
 import { createReadStream } from 'node:fs'
-import { type FileHandle, mkdir, open, readdir, rm, stat } from 'node:fs/promises'
+import { type FileHandle, mkdir, open, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { NightshiftError } from '../model/errors.ts'
@@ -8,6 +8,7 @@ import type { RemoteStore } from '../sources/remote-stores.ts'
 import { LIMITS } from '../model/limits.ts'
 import { DiskReserve } from '../util/files/disk-reserve.ts'
 import { whileOwn } from '../util/files/same-owners.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 import { Turns } from '../util/waiting-line.ts'
 
 /** Files that users upload for jobs that have not started yet. An upload that broke off goes on where it stopped. */
@@ -81,13 +82,13 @@ export class Uploads {
   }
 
   async remove(jobId: string): Promise<void> {
-    await this.#inTurn(jobId, async () => await rm(this.#file(jobId), { force: true }))
+    await this.#inTurn(jobId, async () => await removeFile(this.#file(jobId)))
   }
 
   /** Removes the files of jobs that need none any more. */
   async keepOnly(isNeeded: (jobId: string) => boolean): Promise<void> {
     const there = await readdir(this.#dir()).catch(() => [])
-    for (const jobId of there) if (!isNeeded(jobId)) await rm(join(this.#dir(), jobId), { force: true })
+    for (const jobId of there) if (!isNeeded(jobId)) await removeFile(join(this.#dir(), jobId))
   }
 
   #file(jobId: string): string {

@@ -8,6 +8,7 @@ import { ByteQueue } from '../util/byte-queue.ts'
 import { DiskReserve, noSpace } from '../util/files/disk-reserve.ts'
 import { flushFolder, moveByLink } from '../util/files/replace-file.ts'
 import { whileOwn } from '../util/files/same-owners.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 
@@ -275,7 +276,7 @@ class LargeBlobs {
   }
 
   async delete(key: string): Promise<void> {
-    await rm(this.path(key), { force: true })
+    await removeFile(this.path(key))
   }
 
   /** Gives a file of another store a name in this one. */
@@ -372,7 +373,7 @@ class IncomingBlob {
     this.#all.delete(this)
     await this.#writing.catch(() => {})
     await this.#file.close().catch(() => {})
-    await rm(this.#path, { force: true })
+    await removeFile(this.#path)
   }
 }
 

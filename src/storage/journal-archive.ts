@@ -1,9 +1,10 @@
 import { hash as digest } from 'node:crypto'
-import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { mkdir, readdir, readFile, rename, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { JournalArchive } from '../model/services.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 
 const NAME = /^journal-(\d{15})\.ndjson$/
 /** Largest file read, bytes: far above the size of any piece of the journal. */
@@ -26,7 +27,7 @@ export async function openJournalArchive(
 ): Promise<JournalArchive> {
   for (const folder of folders) {
     await mkdir(folder, { recursive: true, mode: 0o700 })
-    for (const name of await readdir(folder)) if (name.endsWith('.new')) await rm(join(folder, name), { force: true })
+    for (const name of await readdir(folder)) if (name.endsWith('.new')) await removeFile(join(folder, name))
   }
   const missing = [...(await namesIn(folders))].flatMap(([name, there]) => (there.length < folders.length ? name : []))
   const copied = await replaceDamaged(folders, missing, log)

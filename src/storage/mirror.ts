@@ -1,9 +1,10 @@
-import { type FileHandle, mkdir, open, readdir, rename, rm, stat, truncate } from 'node:fs/promises'
+import { type FileHandle, mkdir, open, readdir, rename, stat, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
 import type { DiskReserve } from '../util/files/disk-reserve.ts'
 import { moveFile } from '../util/files/replace-file.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 import {
   batchesIn,
   CHAIN_START,
@@ -193,7 +194,7 @@ export class Mirror {
       await file.appendFile(pending + chainedLine(line.hash, { end: count, ...signed }).text)
       await file.datasync()
     } catch (error) {
-      await rm(path + UNFINISHED, { force: true })
+      await removeFile(path + UNFINISHED)
       const { code = '' } = error as { readonly code?: string }
       // the database needs the space, and so does the next snapshot: the last one is enough until then
       if (['ENOSPC', 'NS_E_DISK'].includes(code)) await this.#prune(1)
@@ -218,7 +219,7 @@ export class Mirror {
   async #prune(kept: number): Promise<void> {
     const files = await listMirrorFiles(this.#dir)
     const oldest = files.filter(({ kind }) => kind === 'snapshot').at(-kept)?.n ?? 0
-    for (const file of files) if (file.n < oldest) await rm(file.path, { force: true })
+    for (const file of files) if (file.n < oldest) await removeFile(file.path)
     if (files.filter(({ kind }) => kind === 'snapshot').length >= KEPT_SNAPSHOTS) await removeAll(this.#dir, DAMAGED)
   }
 }
@@ -240,7 +241,7 @@ function* partsOf(writes: readonly Write[]): Generator<{ readonly w: readonly un
 }
 
 async function removeAll(dir: string, ending: string): Promise<void> {
-  for (const name of await readdir(dir)) if (name.endsWith(ending)) await rm(join(dir, name), { force: true })
+  for (const name of await readdir(dir)) if (name.endsWith(ending)) await removeFile(join(dir, name))
 }
 
 function nameOf(kind: MirrorFile['kind'], n: number): string {

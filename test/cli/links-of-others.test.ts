@@ -1,7 +1,10 @@
 import { chmod, chown, lchown, readdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { errorMessage } from '../../src/model/errors.ts'
 import { fileText } from '../../src/util/files/other-users.ts'
+import { saveNamed } from '../../src/util/files/replace-file.ts'
+import { streamOf } from '../support/bytes.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 
@@ -20,6 +23,19 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
     const { stderr } = await nightshift('cluster', 'down', '--data', join(await theirLinkTo(mine), 'cluster'))
     expect(await readdir(mine)).toEqual(['cluster'])
     expect(stderr).toContain('belongs to another user')
+  })
+
+  it('has no folder emptied where it is in the way of a file', async () => {
+    const [mine, shared] = [await folder({ notes: 'mine' }), await folder()]
+    await Promise.all([chown(mine, 65534, 65534), chmod(shared, 0o1777)])
+    // root is the other user here: it could remove any link, and Linux follows those of the folder's owner for all
+    await symlink(mine, join(shared, 'out.part'))
+    process.seteuid?.(65534)
+    const refusal = await saveNamed(join(shared, 'out'), async () => streamOf('result'))
+      .catch(errorMessage)
+      .finally(() => process.seteuid?.(0))
+    expect(await readdir(mine)).toEqual(['notes'])
+    expect(refusal).toContain('EPERM')
   })
 
   it('leads no settings elsewhere', async () => {

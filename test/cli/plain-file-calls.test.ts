@@ -10,17 +10,17 @@ const ONLY_LOOKS = /^(type .*|constants|(access|exists|l?stat|readdir|realpath|c
 
 /**
  * Node's own functions follow the links of other users. For a path that a user names, take those of `util/files`:
- * `fileBytes`, `fileText`, `saveNamed`, `addFile`, `makeFolders`, `withHeldFolder`.
+ * `fileBytes`, `fileText`, `saveNamed`, `addFile`, `makeFolders`, `removeFile`, `withHeldFolder`.
  */
 const ALLOWED: Readonly<Record<string, string>> = {
   // within `withHeldFolder`, or on an open file
-  'api/client/lent-file.ts': 'link rm symlink',
+  'api/client/lent-file.ts': 'link symlink',
   'cli/job/job-wait.ts': 'mkdir',
-  'cli/job/result-folder.ts': 'open rename rm rmdir',
+  'cli/job/result-folder.ts': 'open rename rmdir',
   'cli/job/result-record.ts': 'writeFile',
   'cli/main.ts': 'fstatSync writeFileSync',
   'cli/map/collector.ts': 'appendFileSync fstatSync',
-  'cli/map/output-files.ts': 'rename rm',
+  'cli/map/output-files.ts': 'rename',
   'cli/template.ts': 'open',
   // in a new temporary folder
   'blocks/block-archive.ts': 'mkdir mkdtemp writeFile',
@@ -30,19 +30,19 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'cli/receipt/receipt-rerun.ts': 'createWriteStream mkdtemp rm',
   'sources/input-files.ts': 'mkdtemp open rm writeFile',
   // among the program's own files, data, settings and cache
-  'cli/access/login.ts': 'mkdir rm',
+  'cli/access/login.ts': 'mkdir',
   'cli/cluster-chaos.ts': 'createWriteStream rm',
   'cli/consent.ts': 'openSync',
   'cli/trusted-folders.ts': 'mkdir readFile',
   'cli/example/example-folder.ts': 'cp readFile rename rm writeFile',
   'cli/example/example-run.ts': 'cp rm writeFile',
-  'cli/map/record.ts': 'appendFileSync mkdir rm writeFile',
+  'cli/map/record.ts': 'appendFileSync mkdir writeFile',
   'cli/open.ts': 'mkdir',
-  'cli/service/service-node.ts': 'readFile rm',
+  'cli/service/service-node.ts': 'readFile',
   'cli/service/service.ts': 'mkdir',
   'images/recipes/models.ts': 'chmod mkdir symlink writeFile',
   // a new file or folder, under a name that the program chooses
-  'cli/doctor/doctor-machine.ts': 'open rm',
+  'cli/doctor/doctor-machine.ts': 'open',
   'cli/example/example.ts': 'mkdir',
   // only a certificate with its key is taken, and the key goes to nobody
   'cli/node/remote-api.ts': 'readFile'
@@ -58,4 +58,13 @@ it('commands read and write without a check of links only where that is known to
     if (plain.length > 0) found[path] = plain.sort().join(' ')
   }
   expect(found).toEqual(ALLOWED)
+})
+
+it('no single file is removed by `rm`, which empties the folder behind a link that it may not remove', async () => {
+  const src = join(PROGRAM_FOLDER, 'src')
+  const found: string[] = []
+  for (const path of (await readdir(src, { recursive: true })).filter(path => path.endsWith('.ts')))
+    for (const line of (await readFile(join(src, path), 'utf8')).split('\n'))
+      if (/\brm(Sync)?[()]/.test(line) && !line.includes('recursive: true')) found.push(`${path}: ${line.trim()}`)
+  expect(found).toEqual([])
 })

@@ -1,11 +1,12 @@
 import { randomUUID } from 'node:crypto'
-import { link, realpath, rm, stat, symlink } from 'node:fs/promises'
+import { link, realpath, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { isLedAway, openChecked, openToOthers, withHeldFolder } from '../../util/files/other-users.ts'
 import { teamFoldersAlong } from '../../util/files/team-folders.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 import { lentFolder } from '../../util/paths.ts'
 import type { ApiClient } from './api-client.ts'
 
@@ -43,12 +44,12 @@ export async function placeFile(
     // as the coordinator will
     await (await openChecked(place)).close()
   } catch {
-    await rm(place, { force: true }).catch(() => undefined)
+    await removeFile(place).catch(() => undefined)
     return undefined
   }
   const changed = String((await stat(place, { bigint: true })).mtimeNs)
   return {
-    remove: async () => await rm(place, { force: true }),
+    remove: async () => await removeFile(place),
     give: async (client, { sha256, size }) => {
       try {
         await client.post('/v1/computing/content/lent', { name, path, sha256, size, changed })

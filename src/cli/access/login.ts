@@ -1,10 +1,11 @@
-import { mkdir, rm } from 'node:fs/promises'
+import { mkdir } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { connect } from '../../api/client/connect.ts'
 import { endpointFile, readLogin } from '../../api/endpoint.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { configFolder } from '../../util/paths.ts'
 import { replaceFile } from '../../util/files/replace-file.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 import { givenText, readSecret } from '../user-input.ts'
 import { type Run, withOutput } from '../options.ts'
 import { type CommandOptions, printResult } from '../output.ts'
@@ -71,7 +72,7 @@ function urlOf(address: string): string {
 
 async function logout({ output }: CommandOptions): Promise<void> {
   const left = await readLogin().catch(() => undefined)
-  await rm(endpointFile(configFolder()), { force: true })
+  await removeFile(endpointFile(configFolder()))
   printResult(
     output,
     { url: left?.url ?? null },

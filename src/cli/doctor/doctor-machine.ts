@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { access, constants, open, readdir, rm } from 'node:fs/promises'
+import { access, constants, open, readdir } from 'node:fs/promises'
 import os from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { connectEngine, type EngineInfo, findSocket } from '../../execution/containers/engine.ts'
@@ -11,6 +11,7 @@ import { errorMessage } from '../../model/errors.ts'
 import { isLendable } from '../../model/machine.ts'
 import { deadline } from '../../util/deadline.ts'
 import { freeBytes, RESERVE_BYTES } from '../../util/files/disk-reserve.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 import { NUMBER_HASHES, numberHashesAreKnown } from '../../util/number-hashes.ts'
 import { mostOpenFiles } from '../../util/open-files.ts'
 import { formatBytes } from '../output.ts'
@@ -76,7 +77,7 @@ async function timeSyncs(folder: string): Promise<number | string> {
       return times.sort((a, b) => a - b)[Math.floor(SYNCS / 2)] ?? 0
     } finally {
       await handle.close()
-      await rm(file, { force: true })
+      await removeFile(file)
     }
   } catch (error) {
     return errorMessage(error)

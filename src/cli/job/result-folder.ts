@@ -1,5 +1,5 @@
 import { constants, existsSync } from 'node:fs'
-import { lstat, open, readdir, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
+import { lstat, open, readdir, realpath, rename, rmdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
@@ -21,6 +21,7 @@ import {
   withoutWayUp
 } from '../../util/files/other-users.ts'
 import { modeAfter, openNew } from '../../util/files/replace-file.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 import { saysYes } from '../consent.ts'
 import { holdsTrusted, obeyedByNightshift } from '../trusted-folders.ts'
 import { say } from '../output.ts'
@@ -343,7 +344,7 @@ async function downloadBeside(
   // with a second name it may be any file of the user, which an archive has linked here
   const isOwn = begun?.isFile() === true && begun.nlink === 1 && begun.uid === (process.getuid?.() ?? begun.uid)
   const start = isOwn && begun.size < file.size ? begun.size : 0
-  if (start === 0) await rm(partial, { force: true })
+  if (start === 0) await removeFile(partial)
   counter.skip(start)
   // another user may have swapped it for a link by now
   const flags = start > 0 ? constants.O_WRONLY | constants.O_APPEND | constants.O_NOFOLLOW : 'wx'
@@ -356,7 +357,7 @@ async function downloadBeside(
     await handle.close()
   }
   if ((await fileSha256(partial)) !== file.sha256) {
-    await rm(partial, { force: true })
+    await removeFile(partial)
     throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} arrived with other content than its hash says`, {
       remedy: 'fetch it again with "nightshift job get"'
     })
@@ -400,7 +401,7 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
   for (const path of (await earlierFiles(dir)).keys()) {
     const full = join(dir, checkRelativePath(path))
     if (kept.has(path) || (await leadsOut(dir, dirname(full)))) continue
-    await withHeldFolder(full, rm)
+    await withHeldFolder(full, removeFile)
     removed++
     // only empty folders can be removed this way
     for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder))

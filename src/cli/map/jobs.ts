@@ -30,7 +30,7 @@ const TRIAL_MS = 2000
 /** Codes of errors that one result can cause, such as by the names of its files. Other results may be fine. */
 const UNUSABLE = new Set<unknown>([
   ...['NS_E_APP_FAILED', 'NS_E_BLOB_MISSING', 'NS_E_PATH_UNSAFE', 'NS_E_OUTPUT_UNWRITABLE'],
-  ...['EACCES', 'EEXIST', 'EISDIR', 'ENAMETOOLONG', 'ENOENT', 'ENOTDIR', 'EPERM', 'ERR_FS_EISDIR']
+  ...['EACCES', 'EEXIST', 'EISDIR', 'ENAMETOOLONG', 'ENOENT', 'ENOTDIR', 'EPERM']
 ])
 
 type MapFollowing = Following<Nightshift> & { readonly signal: AbortSignal }

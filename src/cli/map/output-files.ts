@@ -1,4 +1,4 @@
-import { realpath, rename, rm, stat } from 'node:fs/promises'
+import { realpath, rename, stat } from 'node:fs/promises'
 import { basename, dirname, join, normalize, posix, sep } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { ApiClient } from '../../api/client/api-client.ts'
@@ -9,6 +9,7 @@ import { hidesByLink } from '../../util/files/folder-files.ts'
 import { withHeldFolder } from '../../util/files/other-users.ts'
 import { modeAfter, openNew } from '../../util/files/replace-file.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 import { folderBelow, freeName, obeyedIn, unfinishedName } from '../job/result-folder.ts'
 import { shellSearchesHere } from '../search-path.ts'
 import type { PlacedFiles } from './record.ts'
@@ -118,7 +119,7 @@ export class OutputFiles {
       const target = join(this.#folder, path)
       const there = await stat(target).catch(() => undefined)
       if (there !== undefined && this.#placed.has(target, there.mtimeMs)) {
-        await withHeldFolder(target, rm)
+        await withHeldFolder(target, removeFile)
         this.#count--
       }
       this.#writers.delete(path)
@@ -180,7 +181,7 @@ export class OutputFiles {
           }
           await rename(beside, held)
         } finally {
-          await rm(beside, { force: true })
+          await removeFile(beside)
         }
       })
     if (isTaken) return await this.#write(client, file, path, from, signal)

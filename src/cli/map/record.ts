@@ -1,10 +1,11 @@
 import { createHash } from 'node:crypto'
 import { appendFileSync, existsSync } from 'node:fs'
-import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { mapRecords } from '../../util/paths.ts'
 import { whileOwn } from '../../util/files/same-owners.ts'
 import { textLines } from '../../util/files/text-lines.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 import type { CommandRun } from './chunks.ts'
 
 /** Notes that nothing was added to for so long are removed, milliseconds. */
@@ -26,7 +27,7 @@ class Notes<T extends object> {
     // the user may have had a folder of this name
     for (const name of (await readdir(folder)).filter(name => /^[0-9a-f]{24}\.jsonl$/.test(name))) {
       const info = await stat(join(folder, name)).catch(() => undefined)
-      if (info !== undefined && Date.now() - info.mtimeMs > KEPT_MS) await rm(join(folder, name), { force: true })
+      if (info !== undefined && Date.now() - info.mtimeMs > KEPT_MS) await removeFile(join(folder, name))
     }
     return new Notes(folder, `${shortHash(about)}.jsonl`)
   }

@@ -1,10 +1,11 @@
-import { readFile, realpath, rm } from 'node:fs/promises'
+import { readFile, realpath } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { ApiClient } from '../../api/client/api-client.ts'
 import { readEndpoint } from '../../api/endpoint.ts'
 import { lastErrorIn } from '../../cluster/node-process.ts'
 import { dataFolder } from '../../util/paths.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 import { managerHere, programOutput, type ServiceManager, type ServiceState } from './service-manager.ts'
 import { type ServiceRole, ROLES } from './service-files.ts'
 
@@ -31,7 +32,7 @@ export async function installedFile(manager: ServiceManager, role: ServiceRole):
 export async function removeService(manager: ServiceManager, role: ServiceRole): Promise<void> {
   await manager.check()
   await manager.disable(role)
-  await rm(manager.file(role))
+  await removeFile(manager.file(role))
   await manager.forget()
 }
 

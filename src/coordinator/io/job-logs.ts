@@ -1,9 +1,10 @@
-import { appendFile, mkdir, open, rm } from 'node:fs/promises'
+import { appendFile, mkdir, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { LIMITS } from '../../model/limits.ts'
 import type { AttemptId } from '../../model/task.ts'
 import { DiskReserve } from '../../util/files/disk-reserve.ts'
 import { whileOwn } from '../../util/files/same-owners.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 
 /** Longest log of a job, with what is kept beside each text; later lines are dropped. */
 const JOB_LOG_CHARS = 256 * 1024 * 1024
@@ -136,7 +137,7 @@ export class JobLogs {
   /** Deletes the lines of a job. */
   async remove(jobId: string): Promise<void> {
     await this.#writing
-    await rm(this.#file(jobId), { force: true })
+    await removeFile(this.#file(jobId))
   }
 
   async close(): Promise<void> {

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { createWriteStream, existsSync, renameSync } from 'node:fs'
-import { chmod, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { chmod, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -9,7 +9,7 @@ import { withNameMemory } from '../../images/name-memory.ts'
 import { hasLayer, readLayer, unpackLayer } from '../../images/unpack-layer.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
-import { removeTree } from '../../util/files/remove-tree.ts'
+import { removeFile, removeTree } from '../../util/files/remove-tree.ts'
 import { Turns } from '../../util/waiting-line.ts'
 import { passableFolder } from '../task-folders.ts'
 import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
@@ -245,7 +245,7 @@ export class FolderImageStore implements ImageStore {
         return (await unpacked).entries.length
       })
     } finally {
-      await rm(packed, { force: true })
+      await removeFile(packed)
     }
   }
 

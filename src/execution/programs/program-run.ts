@@ -1,5 +1,4 @@
 import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process'
-import { rm } from 'node:fs/promises'
 import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -13,6 +12,7 @@ import { largestFile, type ResultArea } from '../result-area.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { endSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
 import { feed } from '../sandbox/isolation.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 import type { ControlGroup, ControlGroups, GroupUsage } from './control-groups.ts'
 import { DeletedFiles, ProcessTree } from './process-tree.ts'
 import type { ProgramEnd } from './program-outcome.ts'
@@ -164,7 +164,7 @@ async function runIn(
   } finally {
     watch.end()
     uncount?.()
-    for (const pipe of pipes) await rm(pipe, { force: true })
+    for (const pipe of pipes) await removeFile(pipe)
   }
 }
 

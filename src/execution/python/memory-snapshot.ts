@@ -1,10 +1,11 @@
 import { createHash, randomUUID } from 'node:crypto'
-import { mkdir, open, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
+import { mkdir, open, readdir, readFile, stat, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { lock } from 'proper-lockfile'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { moveFile } from '../../util/files/replace-file.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
 import { FRAME } from '../runner/messages.ts'
 import { HARNESS, PREPARE } from '../runner/python-harness.ts'
 import { type RunnerIsolation, sandboxCommand } from '../sandbox/isolation.ts'
@@ -67,7 +68,7 @@ async function isWhole(path: string): Promise<boolean> {
 /** Removes parts left by a process that was killed. Nothing writes one now, because the lock is held. */
 async function removeParts(cacheDir: string): Promise<void> {
   for (const name of await readdir(cacheDir))
-    if (/\.snapshot\.[^.]+\.part$/.test(name)) await rm(join(cacheDir, name), { force: true })
+    if (/\.snapshot\.[^.]+\.part$/.test(name)) await removeFile(join(cacheDir, name))
 }
 
 async function saveSnapshot(path: string, isolation: RunnerIsolation, signal: AbortSignal): Promise<void> {
@@ -85,7 +86,7 @@ async function saveSnapshot(path: string, isolation: RunnerIsolation, signal: Ab
     await moveFile(part, path)
   } catch (error) {
     await file.close().catch(() => undefined)
-    await rm(part, { force: true })
+    await removeFile(part)
     throw error
   }
 }

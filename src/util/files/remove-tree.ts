@@ -8,6 +8,16 @@ import { NightshiftError } from '../../model/errors.ts'
 const run = promisify(execFile)
 const REMOVE_MS = 300_000
 
+/**
+ * Removes a file or link, if it is there. Where that is forbidden, as for the link of another user in /tmp, Node's `rm`
+ * takes it for a folder and empties the one that it leads to, also without `recursive`.
+ */
+export async function removeFile(path: string): Promise<void> {
+  await unlink(path).catch((error: NodeJS.ErrnoException) => {
+    if (error.code !== 'ENOENT') throw error
+  })
+}
+
 /** With more files than this a process that removes them costs less than what they keep this one busy. */
 const FEW = 512
 

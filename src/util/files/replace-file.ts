@@ -1,9 +1,10 @@
 import { constants, createWriteStream, type Stats } from 'node:fs'
-import { type FileHandle, link, lstat, open, rename, rm, writeFile } from 'node:fs/promises'
+import { type FileHandle, link, lstat, open, rename, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { DEVICE, makeFolders, OF_SHELL, withHeldFolder } from './other-users.ts'
+import { removeFile } from './remove-tree.ts'
 
 /**
  * Replaces a file in one step: after a crash or a power loss it has its old content or the new one, whole. The new
@@ -33,7 +34,7 @@ export async function replaceFile(
  */
 export async function openNew(path: string, mode?: number): Promise<FileHandle> {
   const given = mode ?? modeAfter(await lstat(path).catch(() => undefined))
-  await rm(path, { force: true })
+  await removeFile(path)
   return await open(path, 'wx', given)
 }
 
@@ -60,7 +61,7 @@ async function saveStream(path: string, data: AsyncIterable<Uint8Array>, mostMod
     await pipeline(data, (await openNew(part, modeAfter(there) & mostMode)).createWriteStream())
     await rename(part, path)
   } catch (error) {
-    await rm(part, { force: true })
+    await removeFile(part)
     throw error
   }
 }
@@ -123,7 +124,7 @@ export async function moveByLink(from: string, to: string): Promise<void> {
     await rename(beside, to)
   }
   await flushFolder(dirname(to))
-  await rm(from)
+  await removeFile(from)
 }
 
 /** Makes files that were created or renamed in a folder survive power loss. */
