@@ -33,6 +33,8 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   /** the borrowed parts of each content */
   readonly #partsOf = new Map<string, Set<string>>()
   readonly #copies = new Map<string, Promise<void>>()
+  /** parts whose copy has failed */
+  readonly #failed = new WeakSet<Borrowed>()
   readonly #closing = new AbortController()
   #copying: Promise<void> | undefined
 
@@ -107,7 +109,10 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   }
 
   async borrow({ sha256, size }: BlobRef, of: string, parts: readonly Required<ByteRange>[]): Promise<void> {
-    if (!(await this.has(sha256))) await this.#note(sha256, { of, size, parts })
+    const earlier = this.#borrowed.get(sha256)
+    // else each job with these bytes would fail, for as long as the failed one is kept
+    const hasFailed = earlier !== undefined && this.#failed.has(earlier)
+    if (hasFailed || !(await this.has(sha256))) await this.#note(sha256, { of, size, parts })
   }
 
   copyParts(): void {
@@ -182,6 +187,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
       this.#closing.signal.throwIfAborted()
       // its job has ended meanwhile
       if (!this.#borrowed.has(sha256)) return
+      if ('of' in borrowed) this.#failed.add(borrowed)
       const lost = this.#lost(borrowed, error)
       this.#options.onLost(sha256, lost)
       throw lost

@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { deliverOutputs, fetchInput } from '../../src/coordinator/io/remote-data.ts'
@@ -115,4 +116,30 @@ it('has few long lists of input of one user in memory while a server is slow, an
   stop.abort()
   await Promise.all(steps)
   expect(found).toEqual([1, 3000, 3000])
+})
+
+async function fetchedPaths(...paths: readonly string[]): Promise<readonly string[]> {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const job = await bench.job('j-a', 'SUBMITTED')
+  Object.assign(job.record, { spec: { ...job.record.spec, dataSource: {} } })
+  const list: RemoteStore['list'] = async () =>
+    paths.map(path => ({ path, open: () => Readable.from([Buffer.from(path)]) }))
+  const openPlace = async () => ({ name: 'the place', store: { list } as RemoteStore })
+  const files = await fetchInput({ ...bench.io, openPlace }, job, new AbortController().signal)
+  return files.map(({ path }) => path)
+}
+
+it('spells the name of an input as engines do, which say by it where their chunks are', async () => {
+  expect(await fetchedPaths('e\u0301.txt')).toEqual(['\u00e9.txt'])
+})
+
+it.each([
+  ['a', 'a'],
+  ['\u00e9', 'e\u0301']
+])('takes no input that has both %s and %s', async (first, second) => {
+  await expect(fetchedPaths(first, 'b', second)).rejects.toMatchObject({
+    code: 'NS_E_INPUT_UNREADABLE',
+    message: `the place has ${first} twice, maybe in two spellings`
+  })
 })

@@ -146,6 +146,14 @@ it.each([false, true])('never gives out a file that was changed in place, its ti
   expect(await stored.has(part.sha256)).toBe(false)
 })
 
+it('takes a part from the input of a later job, where that of an earlier one did not have it', async () => {
+  const [other, whole, part] = [await content.put(randomBytes(BYTES.length)), await content.put(BYTES), refOf(PART)]
+  await content.borrow(part, other.sha256, PARTS)
+  await expect(content.copy(part.sha256)).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
+  await content.borrow(part, whole.sha256, PARTS)
+  expect((await bytesOf(content.open(part.sha256))).equals(PART)).toBe(true)
+})
+
 it('takes no file that is not in its folder, or is not as it was when its hash was made', async () => {
   const ref = { ...refOf(BYTES), path }
   await expect(content.lend(randomUUID(), { ...ref, changed: await changed() })).rejects.toMatchObject({

@@ -3,7 +3,7 @@ import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { keptName } from '../../model/paths.ts'
+import { checkRelativePath, keptName } from '../../model/paths.ts'
 import { readRemoteFile, untilDone } from '../../sources/remote-stores.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
@@ -34,16 +34,35 @@ export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSigna
         remedy: 'check the address: "nightshift datasource test" lists what is there'
       })
     requireRoom(io.state, job, partsIn(files))
+    requireEachOnce(files, name)
     const step = io.steps.start(id, sumOf(files))
     const fetched = await inParallel(files, signal, async (file, stop) => {
       const data = step.count(readRemoteFile(file, stop))
-      return { path: file.path, ...(await content.put(data, { signal: stop, maxBytes: LIMITS.inputBytes })) }
+      // as engines spell it
+      const path = checkRelativePath(file.path)
+      return { path, ...(await content.put(data, { signal: stop, maxBytes: LIMITS.inputBytes })) }
     }).finally(step.end)
     await io.blobs.sync()
     return fetched
   } finally {
     leave?.()
     content.close()
+  }
+}
+
+/**
+ * A chunk says by a path which file it is a part of. One that is looked for in another file counts as here all the
+ * same, and fails the jobs of all users that have its bytes.
+ */
+function requireEachOnce(files: readonly { readonly path: string }[], place: string): void {
+  const seen = new Set<string>()
+  for (const file of files) {
+    const path = checkRelativePath(file.path)
+    if (seen.has(path))
+      throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${place} has ${path} twice, maybe in two spellings`, {
+        remedy: 'rename one of them, or check the endpoint'
+      })
+    seen.add(path)
   }
 }
 
