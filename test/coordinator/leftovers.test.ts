@@ -113,11 +113,24 @@ it('keeps a receipt that is being made while the locks of its job end', async ()
 
 it('looks through all content only while something happens', async () => {
   const { io } = bench
+  await tidyContent(io, never)
   const hashes = vi.spyOn(io.blobs, 'hashes')
-  bench.now += HOUR_MS
   await tidyContent(io, never)
   expect(hashes).not.toHaveBeenCalled()
   io.locks.releaseJob('j-1')
   await tidyContent(io, never)
   expect(hashes).toHaveBeenCalled()
+})
+
+it('keeps the image of a job until that is over, also when its name has another image', async () => {
+  const [config, layer] = [await bench.put('config'), await bench.put('layer')]
+  const { record } = await bench.job('j-1', 'FAILED')
+  const image = { reference: 'moved:1', architecture: 'amd64', config, layers: [layer] }
+  record.spec = { ...record.spec, images: { app: image } }
+  await tidyContent(bench.io, never)
+  expect([await bench.has(config), await bench.has(layer)]).toEqual([true, true])
+  record.state = 'CANCELLED'
+  bench.io.locks.releaseJob('j-1')
+  await tidyContent(bench.io, never)
+  expect(await bench.has(layer)).toBe(false)
 })

@@ -1,7 +1,9 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Attempt } from '../../src/coordinator/attempt.ts'
+import { eraseRemovedJobs, tidyContent } from '../../src/coordinator/io/content/job-content.ts'
 import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
 import { newChunk } from '../../src/coordinator/job-state.ts'
+import { JOB_SPECS } from '../../src/coordinator/tables.ts'
 import type { FileRef } from '../../src/model/files.ts'
 import { refToWire } from '../../src/protocol/codec.ts'
 import { Bench } from './support.ts'
@@ -114,4 +116,29 @@ it('named workers have room for a long list when strangers have taken all, and n
   expect(taken).toEqual([10, 5, 3, 1, 1, 0])
   bench.io.state.ownMachines.add('own')
   expect(await listsOf('own', true)).toBe(2)
+})
+
+it('a worker that shows other bytes under the hash of a file does not keep it beyond its removed job', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const file = await bench.put('input')
+  const { record } = await bench.job('j-removed', 'FAILED', file)
+  await bench.io.store.batch([JOB_SPECS.put(record.id, record.spec)])
+  bench.io.state.jobs.delete(record.id)
+  const job = await bench.job(JOB, 'RUNNING')
+  job.chunks[0] = { ...newChunk(0, FILE, 2), attempts: [asked('liar', 0)] }
+  const bytes = new Uint8Array(32)
+  const files = [{ path: 'a', content: { ...refToWire(file), size: bytes.length, inline: bytes } }]
+  const attempt = { jobId: JOB, chunk: 0, epoch: 0 }
+  const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files, attestation: bytes }
+  vi.spyOn(bench.io.images, 'list').mockImplementationOnce(async () => {
+    new RevealInbox(bench.io).receive({ peer: 'liar', messages: [{ reveal }] })
+    await vi.waitFor(() => expect(bench.posted.at(-1)?.kind).toBe('message'), { timeout: 30_000 })
+    return []
+  })
+  const { signal } = new AbortController()
+  await eraseRemovedJobs(bench.io, signal)
+  bench.now += 3_600_000
+  await tidyContent(bench.io, signal)
+  expect(await bench.has(file)).toBe(false)
 })

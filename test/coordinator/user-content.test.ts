@@ -137,6 +137,29 @@ describe('the content of a member', () => {
     expect(await bench.has(file)).toBe(false)
   })
 
+  it.each([
+    [
+      'lend a file that is not there',
+      'NS_E_BLOB_MISSING',
+      async (file: FileRef) => await content.lend('eve', 'none', { ...file, changed: '1' })
+    ],
+    ['send it to a full disk', 'NS_E_DISK', async () => await upload('eve', 'input')],
+    ['ask a full disk for it', 'NS_E_DISK', async (file: FileRef) => await content.reserve('eve', file.sha256)]
+  ])('does not stay for good where they %s while its job is erased', async (_, code, ask) => {
+    const file = await bench.put('input')
+    const job = await jobOf('eve', 'j-eve', 'FAILED', file)
+    await bench.io.store.batch([JOB_SPECS.put('j-eve', job.record.spec)])
+    bench.io.state.jobs.delete('j-eve')
+    vi.spyOn(bench.io.reserve, 'admit').mockRejectedValueOnce(noSpace('the coordinator'))
+    vi.spyOn(bench.io.images, 'list').mockImplementationOnce(async () => {
+      await expect(ask(file)).rejects.toMatchObject({ code })
+      return []
+    })
+    await eraseRemovedJobs(bench.io, never)
+    await after(25 * 60)
+    expect(await bench.has(file)).toBe(false)
+  })
+
   it('is told to the reader of its results once the disk has room again', async () => {
     const piece = await bench.put('piece')
     const job = await bench.job('j-eve', 'FAILED', piece)

@@ -1,4 +1,5 @@
 import type { Collection } from '../../../kernel/collection.ts'
+import type { Image } from '../../../model/machine.ts'
 import type { BlobRef, DurableBlobStore, Write } from '../../../model/services.ts'
 import { jobFinal } from '../../../model/states.ts'
 import { HashSet } from '../../../util/hash-set.ts'
@@ -80,9 +81,10 @@ const MOST_LEFTOVERS = 100_000
  * what a step stored that failed, was stopped or was killed. Strangers and members could fill the disk with that.
  */
 async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
-  const { store, state, blobs, locks } = io
+  const { store, state, blobs, locks, clock } = io
   // a look at millions of files is not for a node to which nothing happens
   if (state.openJobs.size === 0 && locks.isQuiet()) return
+  const startedAt = clock.now()
   const found: { readonly sha256: string }[] = []
   const flush = async (): Promise<void> => {
     if (found.length === 0) return
@@ -97,6 +99,7 @@ async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<
     }
   })
   await flush()
+  locks.noteLeftoversGone(startedAt)
 }
 
 /**
@@ -315,10 +318,16 @@ async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> 
   for await (const { files } of BLOCKS.values(store)) for (const { sha256 } of files) used.add(sha256)
   for await (const [key, files] of OUTPUTS.entries(store))
     if (state.jobs.has(key.split('/')[0] ?? '')) for (const { sha256 } of files) used.add(sha256)
-  for (const { image } of await io.images.list())
-    for (const { sha256 } of [image.config, ...image.layers]) used.add(sha256)
+  const addImage = ({ config, layers }: Image): void => {
+    for (const { sha256 } of [config, ...layers]) used.add(sha256)
+  }
+  for (const { image } of await io.images.list()) addImage(image)
   for (const { record } of state.jobs.values()) {
     if (record.receipt !== undefined) used.add(record.receipt.sha256)
+    // their names may have other images by now
+    if (!jobFinal(record.state))
+      for (const { images = {} } of [record.spec, ...(record.spec.earlier ?? [])])
+        Object.values(images).forEach(addImage)
     // most jobs need nothing any more: with thousands of them it would take long to find that out one by one
     if (jobFinal(record.state) && !lacksChunks(record)) continue
     for await (const { sha256 } of neededBy(io, record)) used.add(sha256)

@@ -17,8 +17,6 @@ const LOCKS_PER_LOOK = 1000
 /** Those of all jobs are looked at this often: one that waits would keep megabytes of them for good. */
 const SWEEP_MS = LOCK_MS / 2
 const UPLOADS = ''
-/** By then the last lock has ended, and a pass that deletes has come after it. */
-const QUIET_MS = 3 * LOCK_MS
 
 /** Keeps content that no stored record names yet from being removed. */
 export class JobContentLocks {
@@ -36,11 +34,11 @@ export class JobContentLocks {
   readonly #notes = new Set<HashSet>()
   #sweptAt = 0
   /** when content was last locked, or a job's locks ended */
-  #changedAt: number
+  #changedAt = -Infinity
+  #isQuiet = false
 
   constructor(clock: Clock) {
     this.#clock = clock
-    this.#changedAt = clock.now()
   }
 
   /**
@@ -69,7 +67,7 @@ export class JobContentLocks {
 
   /** Ends all locks of a job that has ended. */
   releaseJob(jobId: string): void {
-    this.#changedAt = this.#clock.now()
+    this.#noteChange()
     const steps = this.#steps.get(jobId) ?? new Set()
     for (const used of this.#notes) {
       for (const step of steps) for (const sha256 of this.#locks.lockedBy(step)) used.add(sha256)
@@ -94,9 +92,14 @@ export class JobContentLocks {
     }
   }
 
-  /** True when no content has come, and no job has ended, for a long time. */
+  /** True when there can be no leftovers: since the last ones went, no content has come and no job has ended. */
   isQuiet(): boolean {
-    return this.#clock.now() - this.#changedAt > QUIET_MS
+    return this.#isQuiet
+  }
+
+  /** @param since when the pass began; it has spared what was locked then */
+  noteLeftoversGone(since: number): void {
+    this.#isQuiet = since - this.#changedAt > LOCK_MS
   }
 
   isLocked(sha256: string): boolean {
@@ -118,10 +121,15 @@ export class JobContentLocks {
     })
   }
 
+  #noteChange(): void {
+    this.#changedAt = this.#clock.now()
+    this.#isQuiet = false
+  }
+
   #lockForAWhile(sha256: string, jobId: string): void {
     for (const used of this.#notes) used.add(sha256)
     const now = this.#clock.now()
-    this.#changedAt = now
+    this.#noteChange()
     const ends = this.#until.get(jobId) ?? new Map<string, number>()
     this.#until.set(jobId, ends)
     const isKnown = ends.delete(sha256)
