@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { simulatedJob } from './jobs.ts'
+import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
+import { BATCH_MS } from '../../src/verification/audit-draw.ts'
 import { FULL } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -28,6 +29,15 @@ describe('whole networks on a virtual clock', () => {
     })
     expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
     expect(most).toBe(2)
+  })
+
+  it('lets no few chunks at a time wait for batches that cannot fill', () => {
+    const network = new SimulatedNetwork(24)
+    for (let i = 0; i < 5; i++) network.addWorker(`w${i}`, { taskMs: 100 })
+    proveAll(network)
+    network.submit(simulatedJob(ID, { replicas: undefined, parallel: 4 }), 20)
+    network.run(BATCH_MS, job => job.record.state === 'COMPLETED')
+    expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
   })
 
   it('catches a liar, strikes and bans it, and pays it nothing', () => {

@@ -14,6 +14,7 @@ import {
 import { auditRate } from '../../verification/worker-reputation.ts'
 import {
   type Attempt,
+  attemptsIn,
   type CommittedAttempt,
   countedValue,
   hostOf,
@@ -24,6 +25,7 @@ import {
 import { requeue } from '../scheduling/attempts.ts'
 import { pendingChunks } from '../scheduling/auction.ts'
 import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
+import { isFull } from '../scheduling/next-chunk.ts'
 import { canRunReference, isAdaptive, isProven, passesFor, reputationLevelOf } from '../scheduling/trust.ts'
 import { type Batch, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
@@ -62,10 +64,15 @@ export function emptyOpenBatch(turn: Turn, job: Job, worker: string): void {
   }
 }
 
-/** Closes the batches that are full, old enough, or the last of their worker. */
+/** Closes the batches that are full, old enough, the last of their worker, or all that a job waits for. */
 export function closeBatches(turn: Turn, job: Job): void {
+  // with `parallel` their results take the places of further chunks. Not sooner: each batch costs an audit
+  const isAtRest =
+    job.openBatches.size > 0 &&
+    isFull(job) &&
+    chunksAt(job, job.active).every(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING').length === 0)
   for (const [worker, { since, members }] of job.openBatches) {
-    const isLast = pendingChunks(job) === 0 && !worksOn(turn, job, worker)
+    const isLast = isAtRest || (pendingChunks(job) === 0 && !worksOn(turn, job, worker))
     if (members.size < BATCH_SIZE && turn.now - since < BATCH_MS && !isLast) continue
     job.openBatches.delete(worker)
     // audits in one numeric class say nothing of results in another, which may be one that no other worker has
