@@ -28,9 +28,9 @@ import {
   onHeartbeat,
   onLeaseAck,
   onResume,
+  recallFormerlyNamed,
   recallTrust
 } from './scheduling/live-leases.ts'
-import { isNamed } from './scheduling/trust.ts'
 import { reviewStalled } from './stalled.ts'
 import type { Job } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
@@ -58,8 +58,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       state.heardSince = turn.now
       tidyWhenDue(turn)
       for (const job of state.jobs.values()) continueJob(turn, job)
-      // an earlier start may have named more workers
-      recallTrust(turn, ({ trusted, worker }) => trusted && worker !== state.self && !isNamed(state, worker))
+      recallFormerlyNamed(turn)
       break
     case 'tick':
       handleTick(turn)

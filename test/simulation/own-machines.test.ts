@@ -162,6 +162,42 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
+  it('keep no lease of a job with replicas after a start that names them no more', () => {
+    const net = new SimulatedNetwork(1, { ownOnly: true })
+    for (const key of ['first', 'second']) {
+      net.coordinator.ownMachines.add(key)
+      net.addWorker(key, { taskMs: 5000, lies: true, coalition: 'thief', network: 'one' })
+    }
+    net.submit(simulatedJob(ID, { replicas: 2 }), 5)
+    net.quiet(3000)
+    expect(net.coordinator.jobs.get(ID)?.chunks[0]?.attempts).toHaveLength(2)
+    net.coordinator.ownMachines.clear()
+    net.onCoordinator({ kind: 'start' })
+    net.quiet(20_000)
+    expect(net.wrong(ID)).toEqual([])
+  })
+
+  it('lose a result that they have kept back when others have just decided its chunk', () => {
+    const net = new SimulatedNetwork(1, { platforms: [] })
+    net.coordinator.ownMachines.add('thief')
+    net.addWorker('thief', { taskMs: 50, lies: true })
+    const handle = net.onCoordinator.bind(net)
+    const keptBack: Parameters<typeof handle>[0][] = []
+    net.onCoordinator = event => {
+      if (event.kind === 'message' && event.peer === 'thief' && event.message.reveal) keptBack.push(event)
+      else handle(event)
+    }
+    net.submit(simulatedJob(ID, { replicas: 1 }), 1)
+    net.quiet(500)
+    net.addWorker('honest', { taskMs: 5000, network: 'one' })
+    net.run(50_000, job => job.late.size > 0)
+    expect(net.coordinator.jobs.get(ID)?.late.size).toBe(1)
+    handle({ kind: 'own-machine', peer: 'thief', isOwn: false })
+    keptBack.forEach(handle)
+    net.quiet(20_000)
+    expect(net.wrong(ID)).toEqual([])
+  })
+
   it('count as keys of their host once they are taken out, though they stay connected', () => {
     const keys = ['first', 'second']
     const net = network([])

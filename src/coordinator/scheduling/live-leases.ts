@@ -16,6 +16,7 @@ import { endAwards } from '../workers.ts'
 import { endAttempt, exclude, findAttempt, noteNodeFailure } from './attempts.ts'
 import { DISMISSAL, noteExpiry, noteReturn } from './eligibility.ts'
 import { explain } from './explanations.ts'
+import { isNamed } from './trust.ts'
 
 /** A worker that is silent for so long loses its chunks, see `endsAt`. */
 export const LEASE_TTL_MS = 10_000
@@ -140,12 +141,22 @@ function recallLeases(turn: Turn, peer: string, why: Reason): void {
  * Ends attempts of workers that are trusted no more: their results would still be believed. Committed ones too: those
  * take no place at their worker, so it can keep any number of lies back.
  */
-export function recallTrust(turn: Turn, isLost: (attempt: Attempt) => boolean): void {
+export function recallTrust(turn: Turn, isLost: (attempt: Attempt, job: Job) => boolean): void {
   const why = reason('NOT_TRUSTED', "it was taken out of the owner's machines, or of the trusted ones")
   for (const job of turn.state.openJobs)
-    for (const chunk of chunksAt(job, job.active))
+    for (const chunk of chunksAt(job, [...job.active, ...job.late]))
       for (const attempt of chunk.attempts)
-        if (attemptIsLive(attempt.state) && isLost(attempt)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+        if (attemptIsLive(attempt.state) && isLost(attempt, job))
+          endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+}
+
+/** An earlier start may have named more workers. With replicas none decides alone, but each counts as a host. */
+export function recallFormerlyNamed(turn: Turn): void {
+  const { state } = turn
+  recallTrust(turn, ({ worker, trusted, own }, { record }) => {
+    const wasNamed = trusted || own === true || record.spec.config.trust === 'private'
+    return wasNamed && worker !== state.self && !isNamed(state, worker)
+  })
 }
 
 interface Dismissal {
