@@ -198,6 +198,20 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
+  it('lose the results whose files they are still sending when they are taken out', () => {
+    const net = new SimulatedNetwork(1, { ownOnly: true })
+    net.coordinator.ownMachines.add('thief').add('laptop')
+    net.addWorker('thief', { ...FAST, lies: true, sendsMs: 30_000 })
+    net.submit(simulatedJob(ID, ADAPTIVE), 5)
+    net.quiet(5000)
+    expect(net.coordinator.jobs.get(ID)?.chunks[0]?.attempts).toMatchObject([{ state: 'VERIFIED' }])
+    net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: false })
+    net.addWorker('laptop', FAST)
+    net.run(60_000)
+    expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
+    expect(net.wrong(ID)).toEqual([])
+  })
+
   it('count as keys of their host once they are taken out, though they stay connected', () => {
     const keys = ['first', 'second']
     const net = network([])

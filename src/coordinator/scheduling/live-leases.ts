@@ -10,6 +10,7 @@ import { chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { DISMISSED } from '../tables.ts'
 import type { Turn } from '../turn.ts'
+import { onResultsStored } from '../verification/apply.ts'
 import { failEndlessChunk } from '../verification/failures.ts'
 import { noteUnable } from '../verification/unable-hosts.ts'
 import { endAwards } from '../workers.ts'
@@ -144,10 +145,16 @@ function recallLeases(turn: Turn, peer: string, why: Reason): void {
 export function recallTrust(turn: Turn, isLost: (attempt: Attempt, job: Job) => boolean): void {
   const why = reason('NOT_TRUSTED', "it was taken out of the owner's machines, or of the trusted ones")
   for (const job of turn.state.openJobs)
-    for (const chunk of chunksAt(job, [...job.active, ...job.late]))
-      for (const attempt of chunk.attempts)
-        if (attemptIsLive(attempt.state) && isLost(attempt, job))
-          endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+    for (const chunk of chunksAt(job, [...job.active, ...job.late])) {
+      const lost = chunk.attempts.filter(attempt => isLost(attempt, job))
+      for (const attempt of lost)
+        if (attemptIsLive(attempt.state)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+      // files of a trusted worker are never overdue: it could hold the job for a day, and then have its lies count
+      const unavailableAt = lost.filter(({ state }) => state === 'VERIFIED').map(({ worker }) => worker)
+      if (unavailableAt.length === 0) continue
+      const about = { jobId: job.record.id, chunk: chunk.index, value: chunk.value ?? '' }
+      onResultsStored(turn, job, { kind: 'results-stored', ...about, stored: false, unavailableAt })
+    }
 }
 
 /** An earlier start may have named more workers. With replicas none decides alone, but each counts as a host. */
