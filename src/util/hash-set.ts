@@ -1,7 +1,9 @@
-import { randomFillSync } from 'node:crypto'
+import { randomFillSync, randomInt } from 'node:crypto'
 
 /** Digits of a hash that a number holds. */
 const DIGITS = 13
+/** Such pieces in a hash. */
+const PIECES = 4
 /** A table that grows is copied, so there are many small ones. */
 const TABLES = 256
 const FIRST_SLOTS = 16
@@ -12,15 +14,17 @@ const SECRET = randomFillSync(new Uint32Array(4 * QUARTER))
 
 /**
  * A set of SHA-256 hashes in hex, for very many: a set of texts takes ten times the memory, and ends at 16 million. Of
- * each only the beginning is kept. So it may have, once in many millions, a hash that was never added.
+ * each only some digits are kept. So it may have, once in many millions, a hash that was never added.
  */
 export class HashSet {
   /** slots of each, 0 for a free one */
   readonly #tables: Float64Array[] = Array.from({ length: TABLES }, () => new Float64Array(FIRST_SLOTS))
   readonly #sizes = new Uint32Array(TABLES)
+  /** where those digits begin. Not the same in each set: a file can be made to have those of one that stays for good */
+  readonly #from = DIGITS * randomInt(PIECES)
 
   add(sha256: string): void {
-    const [number, at] = placeOf(sha256)
+    const [number, at] = placeOf(sha256, this.#from)
     const table = this.#tables[at] as Float64Array
     const slot = slotOf(table, number)
     if (table[slot] === number) return
@@ -34,14 +38,14 @@ export class HashSet {
   }
 
   has(sha256: string): boolean {
-    const [number, at] = placeOf(sha256)
+    const [number, at] = placeOf(sha256, this.#from)
     const table = this.#tables[at] as Float64Array
     return table[slotOf(table, number)] === number
   }
 }
 
-function placeOf(sha256: string): readonly [number: number, table: number] {
-  const number = Number.parseInt(sha256.slice(0, DIGITS), 16) + 1
+function placeOf(sha256: string, from: number): readonly [number: number, table: number] {
+  const number = Number.parseInt(sha256.slice(from, from + DIGITS), 16) + 1
   return [number, mixed(number) % TABLES]
 }
 

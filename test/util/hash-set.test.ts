@@ -25,5 +25,15 @@ it('takes no longer for hashes that a stranger made up to want one place', () =>
   }
   const numbers = Array.from({ length: 15_000 }, (_, i) => i)
   const usualMs = msFor(numbers.map(hash))
-  expect(msFor(numbers.map(i => i.toString(16).padStart(6, '0').padEnd(64, '0')))).toBeLessThan(10 * usualMs + 200)
+  expect(msFor(numbers.map(i => i.toString(16).padStart(6, '0').padEnd(13, '0').repeat(5).slice(0, 64)))).toBeLessThan(
+    10 * usualMs + 200
+  )
+})
+
+it('does not take a hash for another in each set, as one could that was made to begin alike', () => {
+  const twin = hash(1).slice(0, 13) + hash(2).slice(13)
+  const sets = Array.from({ length: 32 }, () => new HashSet())
+  for (const set of sets) set.add(hash(1))
+  expect(sets.every(set => set.has(hash(1)))).toBe(true)
+  expect(sets.every(set => set.has(twin))).toBe(false)
 })
