@@ -45,7 +45,14 @@ import type { Logger } from '../util/logger.ts'
 import { lentFolder } from '../util/paths.ts'
 import { VERSION } from '../util/program-files.ts'
 import { BorrowedContent } from './borrowed-content.ts'
-import { claimDataFolder, openNodeBlobs, openNodeStore, tellingOfDamage, wrongLedger } from './data-folder.ts'
+import {
+  claimDataFolder,
+  openNodeBlobs,
+  openNodeStore,
+  requireOwnContent,
+  tellingOfDamage,
+  wrongLedger
+} from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop, type TurnHook } from './event-loop.ts'
 import { type Beside, type OwnCluster } from './own-cluster.ts'
@@ -141,6 +148,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
     const database = opened.add('store', await openNodeStore(dataDir, identity, log, { signal }))
     log.debug({}, STARTED.store)
     const stored = opened.add('blobs', await openNodeBlobs(dataDir, log, signal))
+    await requireOwnContent(database, stored, dataDir)
     const logs = opened.add(
       'logs',
       new JobLogs(join(dataDir, 'logs'), err => log.error({ err }, 'a job log could not be written'))

@@ -1,10 +1,11 @@
 import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
+import { BLOCKS, INCARNATION, JOBS } from '../coordinator/tables.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { anySpelling } from '../model/paths.ts'
 import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
-import { openBlobStore } from '../storage/blob-store.ts'
+import { type OpenBlobStore, openBlobStore } from '../storage/blob-store.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
 import { checkHardLinks } from '../util/files/hard-links.ts'
 import { isFreeForAll, ownText, wayAlong } from '../util/files/other-users.ts'
@@ -143,6 +144,36 @@ export async function openNodeBlobs(
   signal: AbortSignal
 ): ReturnType<typeof openBlobStore> {
   return await openBlobStore(join(dataDir, 'blobs'), { log: message => log.warn({}, message), signal })
+}
+
+/**
+ * A coordinator deletes what its database does not name. With a new one, as where the disk of the old one is not
+ * mounted, that would be the output of all jobs.
+ * @throws NS_E_DATA_CORRUPT where no coordinator has started with this database, and there is content
+ */
+export async function requireOwnContent(store: Store, blobs: OpenBlobStore, dataDir: string): Promise<void> {
+  if ((await INCARNATION.get(store)) !== undefined || (await isEmpty(blobs.hashes()))) return
+  throw new NightshiftError('NS_E_DATA_CORRUPT', `${dataDir} has content, but no database of a coordinator`, {
+    remedy:
+      'check that it is not the folder of a worker, and put its folders "state" and "mirror" back; ' +
+      'if they are lost, move "blobs" out of it'
+  })
+}
+
+/**
+ * A worker deletes all content that it does not need itself.
+ * @throws NS_E_USAGE where the database has jobs or blocks
+ */
+export async function requireNoCoordinator(store: Store, dataDir: string): Promise<void> {
+  if ((await isEmpty(JOBS.entries(store))) && (await isEmpty(BLOCKS.entries(store)))) return
+  throw new NightshiftError('NS_E_USAGE', `${dataDir} is the data folder of a coordinator`, {
+    remedy: 'give the worker one of its own with --data'
+  })
+}
+
+async function isEmpty(items: AsyncIterable<unknown>): Promise<boolean> {
+  for await (const _ of items) return false
+  return true
 }
 
 /** The same store, which also tells when something is read from it that is not what was written. */

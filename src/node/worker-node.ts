@@ -42,7 +42,7 @@ import {
 import { loadWorker, type Offered, type WorkerEvent, WorkerTurn } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../worker/worker.ts'
-import { claimDataFolder, openNodeBlobs, openNodeStore } from './data-folder.ts'
+import { claimDataFolder, openNodeBlobs, openNodeStore, requireNoCoordinator } from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop } from './event-loop.ts'
 import { lendable, MachineWatch, ownNumericClass, readMeasured, ToolsWatch } from './machine-watch.ts'
@@ -117,6 +117,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       'store',
       await openNodeStore(dataDir, identity, log, { snapshotBytes: SNAPSHOT_BYTES, signal })
     )
+    await requireNoCoordinator(store, dataDir)
     const blobs = opened.add('blobs', await openNodeBlobs(dataDir, log, signal))
     const hardware = await readHardware(dataDir)
     const slots =

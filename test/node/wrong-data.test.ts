@@ -1,0 +1,58 @@
+import { mkdtemp, rename, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { withFilesStored } from '../../src/api/routes/blocks.ts'
+import { readBlock } from '../../src/blocks/block-folder.ts'
+import { startCoordinator } from '../../src/node/coordinator-node.ts'
+import { startWorker } from '../../src/node/worker-node.ts'
+import { OWNER } from '../../src/service/people.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { PROGRAM_FOLDER } from '../../src/util/program-files.ts'
+
+let dataDir: string
+let sha256: string
+
+const options = () =>
+  ({ dataDir, listen: [], peers: [], mdns: false, profile: 'local', log: createLogger('silent') }) as const
+const coordinator = async () => await startCoordinator({ ...options(), trusted: [] })
+
+beforeEach(async () => {
+  dataDir = await mkdtemp(join(tmpdir(), 'nightshift-wrong-data-'))
+  const node = await coordinator()
+  try {
+    const { content, blocks } = node.service.coordinator
+    const folder = await readBlock(join(PROGRAM_FOLDER, 'examples', 'mandelbrot-tile'))
+    const block = await withFilesStored(content, node.service.people.user(OWNER), folder)
+    await blocks.push({ ...block, register: true })
+    sha256 = block.files[0]?.sha256 ?? ''
+  } finally {
+    await node.close()
+  }
+})
+afterEach(async () => await rm(dataDir, { recursive: true, force: true }))
+
+async function hasItsContent(): Promise<boolean> {
+  const node = await coordinator()
+  return (await node.service.coordinator.content.size(sha256).finally(node.close)) !== undefined
+}
+
+it('starts no worker in the folder of a coordinator, whose content it would delete', async () => {
+  const started = startWorker({ ...options(), allowProcessIsolation: true })
+  await expect(started.then(async node => await node.close({ drain: false }))).rejects.toThrow(
+    'is the data folder of a coordinator'
+  )
+  expect(await hasItsContent()).toBe(true)
+})
+
+it('starts no coordinator that has content without its database, also at a second try', async () => {
+  const names = ['state', 'mirror'].map(name => join(dataDir, name))
+  for (const name of names) await rename(name, `${name}-away`)
+  for (let tries = 0; tries < 2; tries++)
+    await expect(coordinator().then(async node => await node.close())).rejects.toThrow('has content, but no database')
+  for (const name of names) {
+    await rm(name, { recursive: true })
+    await rename(`${name}-away`, name)
+  }
+  expect(await hasItsContent()).toBe(true)
+})
