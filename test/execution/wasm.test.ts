@@ -59,6 +59,11 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(files.get('copy')?.equals(Buffer.alloc(3 * MIB, 7))).toBe(true)
   })
 
+  it('runs with more memory than a module can address', async () => {
+    const { outcome } = await run(executor, wasmTask(command(''), { limits: { memoryMiB: 8192 } }))
+    expect(outcome).toMatchObject({ ok: true })
+  })
+
   it('is to blame for an exit code of 64 bits', async () => {
     const module = compile(`(module ${WASI} "proc_exit" (func $exit (param i64)))
       (memory (export "memory") 1) (func (export "_start") (call $exit (i64.const 3))))`)

@@ -25,7 +25,7 @@ function capMemories(reader: Reader, memoryBytes: number): number[] {
   const out = [...encode(count)]
   for (let i = 0; i < count; i++) {
     const limits = readLimits(reader)
-    const pages = Math.floor(memoryBytes / PAGE)
+    const pages = Math.min(MOST_PAGES, Math.floor(memoryBytes / PAGE))
     if (limits.minimum > pages)
       throw new ModuleRefused('memory', `starts with ${Math.ceil(limits.minimum / 16)} MiB of memory`)
     out.push(...writeLimits(limits.minimum, Math.min(limits.maximum ?? pages, pages)))
@@ -53,6 +53,8 @@ function capTables(reader: Reader): number[] {
 }
 
 const PAGE = 65536
+/** All that 32 bits reach. V8 refuses a module whose maximum is higher. */
+const MOST_PAGES = 65536
 const SECTION = { import: 2, table: 4, memory: 5 } as const
 const FLAG = { hasMaximum: 1, shared: 2, wide: 4 } as const
 
