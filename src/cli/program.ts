@@ -1,7 +1,7 @@
 import { lstat, readdir } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
 import { errorMessage, errorView, NightshiftError } from '../model/errors.ts'
-import { claimOwnFolders, enterCurrentFolder } from '../util/files/private-folder.ts'
+import { claimOwnFolders, claimTemporaryFolder, enterCurrentFolder } from '../util/files/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson } from './output.ts'
@@ -72,6 +72,7 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
       await checkNoFiles(argv.slice(2))
       enterCurrentFolder()
       await claimOwnFolders()
+      await claimTemporaryFolder()
       // the last argument is commander's own object
       exitCode = (await action(...(args.slice(0, -1) as never[]))) ?? EXIT.done
     }

@@ -1,4 +1,4 @@
-import { access, constants, type FileHandle, mkdtemp, open, realpath, rm, stat, writeFile } from 'node:fs/promises'
+import { access, constants, type FileHandle, mkdtemp, open, realpath, rmdir, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { addAbortSignal, type Readable } from 'node:stream'
@@ -9,6 +9,7 @@ import { checkRelativePath } from '../model/paths.ts'
 import type { BlobStore } from '../model/services.ts'
 import { type FolderFile, folderFiles } from '../util/files/folder-files.ts'
 import { fileBytes } from '../util/files/other-users.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
 
 /** Input files that can be read until `close`. */
 interface OpenSource {
@@ -68,10 +69,13 @@ async function openStandardInput({ stdin = process.stdin, signal }: SourceOption
 /** The file has no name while it is in use, so nothing remains even when this process is killed. */
 async function openNamelessFile(): Promise<FileHandle> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-stdin-'))
+  const file = join(dir, 'stdin')
   try {
-    return await open(join(dir, 'stdin'), 'wx+', 0o600)
+    return await open(file, 'wx+', 0o600)
   } finally {
-    await rm(dir, { recursive: true, force: true })
+    // not by `rm`: in a program that uses the library, `TMPDIR` may be a folder where others can swap this one
+    await removeFile(file)
+    await rmdir(dir)
   }
 }
 

@@ -28,7 +28,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'cli/app/app-test.ts': 'mkdtemp rm',
   'cli/app/block-sandbox.ts': 'mkdtemp',
   'cli/receipt/receipt-rerun.ts': 'createWriteStream mkdtemp rm',
-  'sources/input-files.ts': 'mkdtemp open rm writeFile',
+  'sources/input-files.ts': 'mkdtemp open rmdir writeFile',
   // among the program's own files, data, settings and cache
   'cli/access/login.ts': 'mkdir',
   'cli/cluster-chaos.ts': 'createWriteStream rm',

@@ -1,9 +1,9 @@
 import { chmod, lstat, mkdir, readdir, realpath, stat } from 'node:fs/promises'
-import { homedir } from 'node:os'
+import { homedir, tmpdir } from 'node:os'
 import { delimiter, dirname, isAbsolute, join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder, privateFolders } from '../paths.ts'
-import { ALL_WRITE, checkOwner, folderContains, isFreeForAll, isShared } from './other-users.ts'
+import { ALL_WRITE, checkOwner, folderContains, isFreeForAll, isShared, mayHaveLedElsewhere } from './other-users.ts'
 import { teamFoldersAlong } from './team-folders.ts'
 
 /**
@@ -120,6 +120,20 @@ export async function claimOwnFolders(): Promise<void> {
       })
     await checkNoTeamFolder(folder)
   }
+}
+
+/**
+ * Has this process, and the programs that it starts, keep temporary files in the cache where `TMPDIR` is not like /tmp.
+ * In a team's folder, or in one of their own, others can swap a new folder for theirs: files would be written where
+ * their links lead, and Node's `rm` would empty the folders there.
+ */
+export async function claimTemporaryFolder(): Promise<void> {
+  const named = resolve(tmpdir())
+  if (!(await mayHaveLedElsewhere(named)) || (await firstUntrusted([named])) === undefined) return
+  const own = join(cacheFolder(), 'tmp')
+  // a command that needs it says why it cannot be made
+  await mkdir(own, { recursive: true, mode: 0o700 }).catch(() => undefined)
+  process.env['TMPDIR'] = own
 }
 
 /**
