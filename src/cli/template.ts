@@ -7,6 +7,7 @@ import type { ApiClient } from '../api/client/api-client.ts'
 import { findCoordinator } from '../api/client/connect.ts'
 import { checkNoLinkToTemplate } from '../api/client/sent-files.ts'
 import { readTemplate } from '../blocks/template.ts'
+import { TemplateSchema } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../service/templates.ts'
 import { withHeldFolder } from '../util/files/other-users.ts'
@@ -89,19 +90,22 @@ async function stored(client: ApiClient, id: string): Promise<StoredTemplate> {
   return await client.get<StoredTemplate>(`/v1/dev/templates/${encodeURIComponent(id)}`)
 }
 
-/** What only the coordinator knows of a template, and fields that are empty. */
-const NOT_IN_FILES = new Set(['owner', 'userName', 'isPublic', 'createdAt', 'updatedAt'])
+/**
+ * No other fields, as the coordinator may be anybody's and suggests the name of the file: an image.json would be the
+ * recipe of the app beside it, and npm runs the scripts of a package.json.
+ */
+const IN_FILES = new Set(Object.keys(TemplateSchema.properties))
 
 async function pull(id: string, { data, output, out }: FileCommand): Promise<void> {
   const client = await findCoordinator(data)
   const file = out ?? `${id}.json`
   await checkExport(client, file)
   const fields = Object.entries(await stored(client, id)).filter(
-    ([name, value]) => value !== null && !NOT_IN_FILES.has(name)
+    ([name, value]) => value !== null && IN_FILES.has(name)
   )
   // one that is there stays, and so does the trust in it
   if (!existsSync(file)) await forgetTrustIn(file)
-  await writeNew(file, Object.fromEntries(fields))
+  await writeNew(file, { ...Object.fromEntries(fields), id })
   printResult(
     output,
     { id, file },

@@ -9,6 +9,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { ApiClient } from '../../src/api/client/api-client.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { trustFolder, trustIn } from '../../src/cli/trusted-folders.ts'
+import { readRecipe } from '../../src/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
 
@@ -106,6 +107,14 @@ it.each([
   await rm(file)
   expect((await run('template pull x', file)).exitCode).toBe(0)
   expect((await trustIn(file)).isTrusted).toBe(false)
+})
+
+it('a template that is pulled under the name of a recipe is none', async () => {
+  const answer = { app: 'x', models: [{ name: 'a/b', folder: '../.ssh' }] }
+  vi.spyOn(ApiClient.prototype, 'get').mockResolvedValue(answer)
+  expect((await run('template pull image', 'image.json')).exitCode).toBe(0)
+  expect(JSON.parse(await readFile('image.json', 'utf8'))).toEqual({ id: 'image', app: 'x' })
+  await expect(readRecipe('.')).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
 })
 
 it('an export goes into a named pipe, and leaves a private file private', async () => {
