@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
+import { removeFolder } from '../util/files/remove-tree.ts'
 import { moveFile } from '../util/files/replace-file.ts'
 import { openError, openLevel, syncError } from './leveldb.ts'
 import { batchesAfter, type Position, type Snapshot, wholeSnapshots } from './mirror-files.ts'
@@ -66,7 +66,7 @@ async function build(
   mirrorDir: string,
   log: (message: string) => void
 ): Promise<Pick<Repaired, 'position' | 'batches'> | undefined> {
-  await rm(dir, { recursive: true, force: true })
+  await removeFolder(dir)
   const level = await openLevel(dir)
   try {
     let pending: Write[] = []
@@ -130,7 +130,8 @@ export async function finishRepair(dir: string, log: (message: string) => void):
 
 /** Removes what a repair that was cut off has left beside a database. */
 export async function removeUnfinished(dir: string): Promise<void> {
-  for (const left of [buildingAt(dir), repairedAt(dir)]) await rm(left, { recursive: true, force: true })
+  // from an archive that root has unpacked, a folder in it may be another user's
+  for (const left of [buildingAt(dir), repairedAt(dir)]) await removeFolder(left, { mayChange: true })
 }
 
 type DatabaseCheck =

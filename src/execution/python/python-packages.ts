@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { readFile, realpath, rename, rm, writeFile } from 'node:fs/promises'
+import { readFile, realpath, rename, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -8,6 +8,7 @@ import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { fileText } from '../../util/files/other-users.ts'
+import { removeTree } from '../../util/files/remove-tree.ts'
 import { PACKAGES_FOLDER } from '../runner/python-harness.ts'
 
 const run = promisify(execFile)
@@ -102,7 +103,7 @@ async function install(
   const packages = packagesIn(requirements)
   const [fresh, report, list] = [`${folder}.new`, `${folder}.report`, `${folder}.list`]
   const clear = async (): Promise<void> => {
-    for (const path of [fresh, report, list]) await rm(path, { recursive: true, force: true })
+    for (const path of [fresh, report, list]) await removeTree(path)
   }
   // a stranger's folder may come with links of these names
   await clear()
@@ -119,7 +120,7 @@ async function install(
       { cwd: '/', timeout: PIP_MS, maxBuffer: 16 * 1024 ** 2 }
     )
     const wheels = wheelsOf(JSON.parse(await readFile(report, 'utf8')) as PipReport)
-    await rm(folder, { recursive: true, force: true })
+    await removeTree(folder)
     await rename(fresh, folder)
     return wheels
   } catch (error) {
