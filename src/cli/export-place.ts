@@ -8,7 +8,7 @@ import { OF_SHELL } from '../util/files/other-users.ts'
  * came with their archive may lead to a folder whose files all run, as those of `.bashrc.d` do.
  * @throws NS_E_PATH_UNSAFE where it leads to a hidden folder, or away at all after a login; and as `checkStartOf`
  */
-export async function checkExport({ isElsewhere }: ApiClient, out: string): Promise<void> {
+export async function checkExport({ isElsewhere }: Pick<ApiClient, 'isElsewhere'>, out: string): Promise<void> {
   if (OF_SHELL.test(out)) return
   await checkStartOf(out)
   const folder = existingPart(dirname(resolve(out)))

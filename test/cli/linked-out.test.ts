@@ -95,6 +95,11 @@ it.each(['ledger export', 'ledger checkpoint', 'image export x', 'template pull 
   }
 )
 
+it('nor does "receipt export" to a hidden one', async () => {
+  await symlink(join(await folder({ '.bashrc.d/a': '' }), '.bashrc.d'), 'hidden')
+  expect((await run('receipt export', 'hidden/x')).told).toContain('by a link')
+})
+
 it.each([
   ['nightly.json', 'nightly.json'],
   ['.', 'template.json']
