@@ -40,9 +40,11 @@ async function birthOf(place: string): Promise<string> {
 /** Those that are above this place or below it, and have not been replaced since. */
 async function trustedAround(place: string): Promise<readonly string[]> {
   const found: string[] = []
-  for (const [path, birth] of await trustedFolders())
-    if ((folderContains(path, place) || folderContains(place, path)) && birth === (await birthOf(path).catch(() => '')))
-      found.push(path)
+  for (const [path, birth] of await trustedFolders()) {
+    if (!folderContains(path, place) && !folderContains(place, path)) continue
+    // a file that is gone too: the yes would count for a result of its name
+    if (birth === (await birthOf(path).catch(() => 'file'))) found.push(path)
+  }
   return found
 }
 

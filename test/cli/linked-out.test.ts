@@ -7,6 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { join, resolve } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { ApiClient } from '../../src/api/client/api-client.ts'
+import { obeyedIn } from '../../src/cli/job/result-folder.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { trustFolder, trustIn } from '../../src/cli/trusted-folders.ts'
 import { readRecipe } from '../../src/images/recipes/recipe.ts'
@@ -112,6 +113,14 @@ it.each([
   await rm(file)
   expect((await run('template pull x', file)).exitCode).toBe(0)
   expect((await trustIn(file)).isTrusted).toBe(false)
+})
+
+it('no result takes the name of a trusted template that was removed', async () => {
+  await writeFile('nightly.json', '{}')
+  await trustFolder('nightly.json')
+  await rm('nightly.json')
+  const isObeyed = await obeyedIn('.')
+  expect([await isObeyed('nightly.json'), await isObeyed('other.json')]).toEqual([true, false])
 })
 
 it('a template that is pulled under the name of a recipe is none', async () => {
