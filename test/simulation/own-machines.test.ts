@@ -1,4 +1,7 @@
 import { describe, expect, it } from 'vitest'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
+import { strike } from '../../src/coordinator/verification/strikes.ts'
 import { available, userAccount } from '../../src/ledger/accounts.ts'
 import { reason } from '../../src/model/reasons.ts'
 import { newWorkerReputation } from '../../src/verification/worker-reputation.ts'
@@ -147,6 +150,30 @@ describe('machines of the owner', () => {
     keepsBack = false
     net.quiet(20_000)
     expect(net.wrong(ID)).toEqual([])
+  })
+
+  it.each(['taken out', 'struck'])('undo no decided chunk with a late result once they are %s', how => {
+    const net = new SimulatedNetwork(1, { platforms: [] })
+    net.addWorker('thief', { ...FAST, lies: true })
+    net.quiet(100)
+    net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: true })
+    const handle = net.onCoordinator.bind(net)
+    const keptBack: CoordinatorEvent[] = []
+    net.onCoordinator = event => {
+      if (event.kind === 'message' && event.peer === 'thief' && event.message.reveal !== undefined) keptBack.push(event)
+      else handle(event)
+    }
+    net.submit(simulatedJob(ID, { replicas: 1 }), 20)
+    net.quiet(5000)
+    net.addWorker('honest', FAST)
+    net.run(60_000, job => job.late.size > 0)
+    expect(net.coordinator.jobs.get(ID)?.late.size).toBeGreaterThan(0)
+    const incident = { at: net.now, worker: 'thief', jobId: ID, chunk: 19, epoch: 1, reason: reason('BAD_REVEAL', '') }
+    if (how === 'struck') strike(new Turn(net.coordinator, net.now), incident)
+    else net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: false })
+    for (const event of keptBack) handle(event)
+    net.run(60_000)
+    expect([net.coordinator.jobs.get(ID)?.record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
   })
 
   it('are not believed for their leases after a start that names them no more', () => {

@@ -140,7 +140,7 @@ function recallLeases(turn: Turn, peer: string, why: Reason): void {
 
 /**
  * Ends attempts of workers that are trusted no more: their results would still be believed. Committed ones too: those
- * take no place at their worker, so it can keep any number of lies back.
+ * take no place at their worker, so it can keep any number of lies back. A late one would undo a decided chunk.
  */
 export function recallTrust(turn: Turn, isLost: (attempt: Attempt, job: Job) => boolean): void {
   const why = reason('NOT_TRUSTED', "it was taken out of the owner's machines, or of the trusted ones")

@@ -265,7 +265,7 @@ function accuserFor(state: CoordinatorState, { jobId, reason: { code } }: Incide
 
 /** Chunks the worker was leased while it was trusted need others to agree from now on. */
 function distrustLeases(turn: Turn, job: Job, worker: string): void {
-  for (const chunk of chunksAt(job, job.active)) {
+  for (const chunk of chunksAt(job, [...job.active, ...job.late])) {
     for (const attempt of openAttempts(chunk)) {
       if (!attempt.trusted || attempt.worker !== worker || attempt.state === 'VERIFIED') continue
       attempt.trusted = false
