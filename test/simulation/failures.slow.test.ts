@@ -323,8 +323,9 @@ describe('strangers that want a job to fail or to stand still', () => {
     network.submit(simulatedJob(ID, { replicas: undefined }, 90_000_000_000n, app), 1)
     network.run(60_000)
     const listed = network.written().filter(({ value = '' }) => value.includes('"sha256"') && value.includes('"path"'))
-    const kinds = listed.map(({ key }) => key.split('/')[0]).filter(kind => kind === 'chunk' || kind === 'rejected')
-    expect(kinds).toEqual(Array.from({ length: 5 }, () => 'rejected'))
+    const attempts = network.coordinator.jobs.get(ID)?.chunks[0]?.attempts ?? []
+    expect(attempts.filter(({ state }) => state === 'REJECTED')).toHaveLength(5)
+    expect(listed.filter(({ key }) => key.startsWith('chunk/'))).toEqual([])
   })
 
   it('have a chunk run no more than some times, each with another result', () => {
