@@ -49,14 +49,6 @@ const NO_DEEDS: Deeds = {
   missingDraws: 0
 }
 
-/**
- * How much of a fault each deed is. A message with a draw may be lost. A result
- * that was rejected with evidence may be wrong, or the app gives another one each
- * time: then one user would have all workers refuse an honest coordinator. What
- * such evidence can cost a worker is bounded by the credit that it gives.
- */
-const FAULTS: Partial<Record<keyof Deeds, number>> = { unpaid: 1, late: 1, unexplained: 1, missingDraws: 0.25 }
-
 export function newCoordinatorReputation(): CoordinatorReputation {
   return { ...NO_DEEDS, at: 0 }
 }
@@ -64,12 +56,20 @@ export function newCoordinatorReputation(): CoordinatorReputation {
 /** Reputation as it counts now. */
 export function faded(reputation: CoordinatorReputation, now: number): CoordinatorReputation {
   const fade = 0.5 ** (Math.max(0, now - reputation.at) / HALF_LIFE_MS)
-  const counts = { ...NO_DEEDS, at: Math.max(now, reputation.at) }
-  for (const deed of DEEDS) counts[deed] = reputation[deed] * fade
-  return counts
+  // written out: a worker comes here eight times for each chunk, and a loop over the names took 3 % of its time
+  return {
+    accepted: reputation.accepted * fade,
+    paid: reputation.paid * fade,
+    unpaid: reputation.unpaid * fade,
+    late: reputation.late * fade,
+    unexplained: reputation.unexplained * fade,
+    contested: reputation.contested * fade,
+    fairDraws: reputation.fairDraws * fade,
+    forged: reputation.forged * fade,
+    missingDraws: reputation.missingDraws * fade,
+    at: Math.max(now, reputation.at)
+  }
 }
-
-const DEEDS = Object.keys(NO_DEEDS) as readonly (keyof Deeds)[]
 
 export function withDeed(
   reputation: CoordinatorReputation,
@@ -81,9 +81,13 @@ export function withDeed(
   return { ...before, [deed]: before[deed] + weight }
 }
 
-/** Weighted faults of a coordinator. */
-export function faultsOf(deeds: Deeds): number {
-  return DEEDS.reduce((sum, deed) => sum + (FAULTS[deed] ?? 0) * deeds[deed], 0)
+/**
+ * Weighted faults of a coordinator. A message with a draw may be lost. A result that was rejected with evidence may be
+ * wrong, or the app gives another one each time: then one user would have all workers refuse an honest coordinator.
+ * What such evidence can cost a worker is bounded by the credit that it gives.
+ */
+export function faultsOf({ unpaid, late, unexplained, missingDraws }: Deeds): number {
+  return unpaid + late + unexplained + missingDraws / 4
 }
 
 /** Why a worker takes no more work from a coordinator, with the figures; undefined while it does. */

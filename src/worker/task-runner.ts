@@ -21,7 +21,6 @@ import type { Message } from '../protocol/control.ts'
 import type { Transport } from '../protocol/transport.ts'
 import type { ContentLocks } from '../storage/content-locks.ts'
 import type { GivenContent } from '../storage/given-content.ts'
-import { Watchdog } from '../util/deadline.ts'
 import { hex } from '../util/hex.ts'
 import type { Logger } from '../util/logger.ts'
 import { Turns } from '../util/waiting-line.ts'
@@ -374,7 +373,7 @@ const MOMENT_MS = 10
 /** What a task waits for before it can run. */
 class Awaited {
   readonly #tell: (wait: ContentWait | undefined) => void
-  readonly #watches = [this.#after(MOMENT_MS, 'moment'), this.#after(LATE_MS, 'late')]
+  readonly #timers = [this.#after(MOMENT_MS, 'moment'), this.#after(LATE_MS, 'late')]
   #isTold = false
 
   constructor(tell: (wait: ContentWait | undefined) => void) {
@@ -382,18 +381,16 @@ class Awaited {
   }
 
   came(): void {
-    for (const watch of this.#watches) watch.close()
+    for (const timer of this.#timers) clearTimeout(timer)
     if (this.#isTold) this.#tell(undefined)
     this.#isTold = false
   }
 
-  #after(ms: number, wait: ContentWait): Watchdog {
-    const watch = new Watchdog(ms, () => new Error('the content of a task is late'))
-    watch.signal.addEventListener('abort', () => {
+  #after(ms: number, wait: ContentWait): NodeJS.Timeout {
+    return setTimeout(() => {
       this.#isTold = true
       this.#tell(wait)
-    })
-    return watch
+    }, ms).unref()
   }
 }
 

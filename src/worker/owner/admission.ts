@@ -248,19 +248,26 @@ export class Admission {
       for (const entry of all) this.#setOpen(entry, entry.needs === undefined && this.#takesContent)
       return
     }
-    // None loses its slot to one that has yet to begin: suspended, it would keep its memory, and a coordinator could
-    // have all that is lent filled once in each slot. Those that begin must fit by age too, so that a large one does.
-    const next = this.#fitting(all).filter(({ hadSlot }) => !hadSlot)
-    const holders = all.filter(({ hadSlot }) => hadSlot)
-    const going = this.#fitting(holders)
-    const running = new Set(this.#fitting([...going, ...next], memoryOf(holders) - memoryOf(going)))
+    const running = this.#isLimited() ? this.#chosen(all) : undefined
     for (const entry of all) {
-      const fits = running.has(entry)
+      const isLent = entry.needs === undefined || this.#isLent(entry.needs)
+      const fits = running?.has(entry) ?? isLent
       if (entry.isOpen || fits) entry.isDisplaced = entry.begun && !fits && !isByOwner
       this.#setOpen(entry, fits)
       // else it would wait until the owner lends more, and keep its place from others
-      if (entry.needs !== undefined && !this.#isLent(entry.needs) && !entry.begun) this.#giveUp(entry)
+      if (!isLent && !entry.begun) this.#giveUp(entry)
     }
+  }
+
+  /**
+   * None loses its slot to one that has yet to begin: suspended, it would keep its memory, and a coordinator could have
+   * all that is lent filled once in each slot. Those that begin must fit by age too, so that a large one does.
+   */
+  #chosen(all: readonly Entry[]): ReadonlySet<Entry> {
+    const next = this.#fitting(all).filter(({ hadSlot }) => !hadSlot)
+    const holders = all.filter(({ hadSlot }) => hadSlot)
+    const going = this.#fitting(holders)
+    return new Set(this.#fitting([...going, ...next], memoryOf(holders) - memoryOf(going)))
   }
 
   /**
@@ -269,14 +276,13 @@ export class Admission {
    */
   #fitting(entries: readonly Entry[], keptMiB = 0): Entry[] {
     const { tasks, memoryMiB } = this.#admitted
-    const isLimited = this.#isLimited()
     let [taken, memory, cores] = [0, 0, 0]
     return entries.filter(({ needs, hadSlot }) => {
       if (needs === undefined) return true
       const own = this.#coresOf(needs)
       const freeMiB = memoryMiB - memory - (hadSlot ? 0 : keptMiB)
       const isLeft = taken < tasks && needs.memoryMiB <= freeMiB && cores + own <= this.#lentCores + ROUNDING
-      if (!this.#isLent(needs) || (isLimited && !isLeft)) return false
+      if (!this.#isLent(needs) || !isLeft) return false
       taken++
       memory += needs.memoryMiB
       cores += own
