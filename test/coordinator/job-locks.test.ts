@@ -24,3 +24,15 @@ it('locks that have run out go also in a job that gets no new ones: thousands of
   now = 0
   expect(['old', 'young', 'new'].map(sha256 => locks.isLocked(sha256))).toEqual([false, true, true])
 })
+
+it('looks for leftovers again when a file comes after its step has ended', async () => {
+  let now = 0
+  const locks = new JobContentLocks({ now: () => now })
+  const step = locks.openStep('j-a', { has: () => Promise.resolve(true) } as never)
+  step.close()
+  now = 2 * LOCK_MS
+  locks.noteLeftoversGone(now)
+  expect(locks.isQuiet()).toBe(true)
+  await step.has('late')
+  expect([locks.isQuiet(), locks.isLocked('late')]).toEqual([false, false])
+})

@@ -33,7 +33,7 @@ export class JobContentLocks {
   /** see `noting` */
   readonly #notes = new Set<HashSet>()
   #sweptAt = 0
-  /** when content was last locked, or a job's locks ended */
+  /** when content last came, or locks ended */
   #changedAt = -Infinity
   #isQuiet = false
 
@@ -59,6 +59,7 @@ export class JobContentLocks {
       // a job that has ended needs nothing any more
       if (steps.has(step)) for (const sha256 of hashes) this.#lockForAWhile(sha256, jobId)
       this.#locks.unlock(step, hashes)
+      this.#noteChange()
       if (handedOn === undefined) steps.delete(step)
     })
     steps.add(step)
@@ -187,8 +188,10 @@ export class StepContent {
 
   /** Resolves when no deletion of it is in progress: what is stored from then on stays. */
   async #lock(sha256: string): Promise<void> {
-    // a step that fails does not wait for all that it was storing: a lock that came after its end would never go
-    if (!this.#isClosed) await this.#locks.lock(this, sha256)
+    // A step that fails does not wait for all that it was storing: a lock that came after its end would never go.
+    // So it only says that there is a leftover.
+    if (this.#isClosed) this.#release([])
+    else await this.#locks.lock(this, sha256)
   }
 
   /** The step has posted an event that names this content; a timed lock is enough from here on. */
