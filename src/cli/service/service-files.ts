@@ -24,8 +24,9 @@ export interface ServiceSpec {
 const RESTART_STEPS = 254
 
 /**
- * A systemd unit. The node's sandboxes run in its control group, so the memory limit counts for all together, and
- * the node advertises no more. The unit holds no secrets: keys and tokens stay in the data folder.
+ * A systemd unit. The node's runners are in its control group, so the memory limit counts for all together. Containers
+ * and programs can have groups outside of it, and are held only in that the node lends no more. The unit holds no
+ * secrets: keys and tokens stay in the data folder.
  */
 export function systemdUnit({
   role,
