@@ -64,6 +64,13 @@ it.each([
   }
 })
 
+it('logs go to no hidden folder by a link that stays in the folder for results', async () => {
+  await mkdir('.bashrc.d')
+  await symlink('.bashrc.d', 'logs')
+  expect((await run(`job get ${JOB}`, '.')).told).toContain('NS_E_PATH_UNSAFE')
+  expect(await readdir('.bashrc.d')).toEqual([])
+})
+
 it.each(['ledger export', 'ledger checkpoint', 'image export x'])(
   '"%s" writes no file where a link leads',
   async command => {

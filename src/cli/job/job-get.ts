@@ -1,5 +1,5 @@
 import { hash } from 'node:crypto'
-import { lstat } from 'node:fs/promises'
+import { lstat, realpath } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
@@ -10,6 +10,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
 import { counted } from '../../model/words.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
+import { hidesByLink, ledByLink } from '../../util/files/folder-files.ts'
 import { fileBytes, withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew, replaceFile, saveNamed } from '../../util/files/replace-file.ts'
 import { sealStart } from '../../verification/sealed-file.ts'
@@ -158,7 +159,9 @@ async function isOtherFile(file: string): Promise<boolean> {
 }
 
 async function saveLogs(client: Nightshift, path: string, target: string): Promise<void> {
-  await folderBelow(dirname(target), '.')
+  const place = await realpath(await folderBelow(dirname(target), '.'))
+  // a link that stays in the folder for results may lead to one whose files all run, as those of `.bashrc.d` do
+  if (await hidesByLink(dirname(target), place)) throw ledByLink(dirname(target), place)
   const file = (await withHeldFolder(target, openNew)).createWriteStream()
   await pipeline(async function* () {
     for await (const line of client.textLines(path)) yield `${line}\n`
