@@ -7,6 +7,7 @@ import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
 import { type OpenBlobStore, openBlobStore } from '../storage/blob-store.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
+import { futurePlace, hidesByLink } from '../util/files/folder-files.ts'
 import { checkHardLinks } from '../util/files/hard-links.ts'
 import { isFreeForAll, ownText, wayAlong } from '../util/files/other-users.ts'
 import { checkNoTeamFolder, checkOwnFolder, privateFolder } from '../util/files/private-folder.ts'
@@ -58,6 +59,11 @@ async function checkLinks(dir: string, dataDir: string): Promise<void> {
   // no others are written to, and a further one with the name of a key would have it pass for a backup
   const files = entries.flatMap(entry => (entry.isFile() && OF_STORE.test(entry.name) ? join(dir, entry.name) : []))
   await checkHardLinks(files, { mayBeBackup: true })
+  // it would get files with a stranger's text, and a shell runs all of `.bashrc.d`
+  if (isLinked && files.length === 0 && (await hidesByLink(dir, await futurePlace(dir))))
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${dir} is a link to a hidden folder that has no data of a node`, {
+      remedy: 'remove the link'
+    })
   for (const entry of entries) {
     const path = join(dir, entry.name)
     const isPlain = entry.isFile() || entry.isDirectory()

@@ -70,6 +70,14 @@ it('a mirror may be on another disk, but no copy of an archive goes to a folder 
   expect(await readdir(mine)).toEqual(['notes'])
 })
 
+it.each(['mirror', 'archive'])('nor does its %s lead to an empty hidden folder, whose files may run', async name => {
+  const [hidden, theirs] = [join(await folder(), '.bashrc.d'), await dataFolder()]
+  await mkdir(hidden)
+  await rm(join(theirs, name), { recursive: true, force: true })
+  await symlink(hidden, join(theirs, name))
+  await expect(checkDataFolder(theirs)).rejects.toThrow('a hidden folder')
+})
+
 it.each(['state', 'mirror', 'mirror/archive'])("nor does a stranger's link lead to another node's %s", async name => {
   const [mine, theirs] = [await dataFolder(), await dataFolder()]
   await loadIdentity(mine)
