@@ -143,7 +143,9 @@ export async function obeyedByNightshift(folder: string, top: string): Promise<(
   for (const part of await trustedParts(folder, named)) parts.set(part, await runFor(part))
   // also those of nodes that have not run yet
   const folders = [configFolder(), cacheFolder(), clusterFolder(), dataFolder('coordinator'), dataFolder('worker')]
-  const own = await Promise.all(folders.map(futurePlace))
+  // a checkout may be among the user's projects, and its examples are trusted
+  const program = ['dist', 'examples'].map(name => join(PROGRAM_FOLDER, name))
+  const own = await Promise.all([...folders, ...program].map(futurePlace))
   return async file => {
     // a named folder counts for all blocks and recipes below it
     for (let at = dirname(file); named.some(place => mayContain(place, at) && !mayContain(at, place)); at = dirname(at))

@@ -4,8 +4,9 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { requireTrustInPackages } from '../../src/cli/consent.ts'
 import { trustFolder } from '../../src/cli/trusted-folders.ts'
-import { copyResult } from '../../src/cli/job/result-folder.ts'
+import { copyResult, obeyedIn } from '../../src/cli/job/result-folder.ts'
 import { fileSha256 } from '../../src/util/files/file-hash.ts'
+import { PROGRAM_FOLDER } from '../../src/util/program-files.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
 
@@ -92,6 +93,12 @@ it.each([
   'GIT~1/config'
 ])('nor %s, which is such a file on the disk of a Mac or of Windows', async path => {
   await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+})
+
+it('nor a file of the program or of its examples, where results go to a checkout', async () => {
+  const isObeyed = await obeyedIn(PROGRAM_FOLDER)
+  const paths = ['dist/cli/main.js', 'examples/new/image.json', 'result/total.json']
+  expect(await Promise.all(paths.map(isObeyed))).toEqual([true, true, false])
 })
 
 it('nor where a link leads to the folder that a node will make its own in', async () => {
