@@ -95,6 +95,13 @@ it.each([
   await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
+it.each(['job.json', 'made/image.json'])('nor %s of an earlier result, once the user has said yes', async path => {
+  project = await folder()
+  await bring(path)
+  await trustFolder(join(project, path.split('/')[0] ?? ''))
+  await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+})
+
 it('nor a file of the program or of its examples, where results go to a checkout', async () => {
   const isObeyed = await obeyedIn(PROGRAM_FOLDER)
   const paths = ['dist/cli/main.js', 'examples/new/image.json', 'result/total.json']

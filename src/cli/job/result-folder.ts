@@ -265,8 +265,11 @@ export async function obeyedIn(folder: string): Promise<(path: string) => Promis
 /** A stranger may have made the result. */
 async function checkObeyed(dir: string, files: readonly FileRef[], earlier: ReadonlySet<string>): Promise<void> {
   const isObeyedHere = await obeyedIn(dir)
+  // a yes to an earlier result would count for this one
+  const hasTrusted = await holdsTrusted(dir)
   let obeyed: FileRef | undefined
-  for (const file of files) obeyed ??= !earlier.has(file.path) && (await isObeyedHere(file.path)) ? file : undefined
+  for (const file of files)
+    obeyed ??= (hasTrusted || !earlier.has(file.path)) && (await isObeyedHere(file.path)) ? file : undefined
   if (obeyed === undefined) return
   // a name proves nothing: a result may guess all the names in a folder
   const own: Pick<FileRef, 'path'>[] = [...earlier].map(path => ({ path }))
@@ -277,7 +280,7 @@ async function checkObeyed(dir: string, files: readonly FileRef[], earlier: Read
   }
   const others = await otherFiles(dir, own)
   // an earlier call may have been ended in the middle
-  if (others.every(path => path.endsWith('.part')) && !(await holdsTrusted(dir))) return
+  if (others.every(path => path.endsWith('.part')) && !hasTrusted) return
   throw new NightshiftError(
     'NS_E_USAGE',
     `the result has ${obeyed.path}, which other programs may obey, and ${dir} is in use`,
