@@ -1,6 +1,7 @@
 import { type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../model/errors.ts'
+import { isTooDeep } from '../util/json-memory.ts'
 
 /** Largest manifest, index or config. */
 export const MAX_DOCUMENT_BYTES = 4 * 1024 * 1024
@@ -84,7 +85,7 @@ const SETTINGS_CHARS = 512 * 1024
 
 function hasFewSettings(config: unknown): boolean {
   if (typeof config !== 'object' || config === null) return true
-  if (JSON.stringify(config).length > SETTINGS_CHARS) return false
+  if (isTooDeep(config) || JSON.stringify(config).length > SETTINGS_CHARS) return false
   const { Env, Labels, Volumes } = config as { Env?: unknown; Labels?: unknown; Volumes?: unknown }
   return [Env, Labels, Volumes].flatMap(part => Object.keys(part ?? {})).length <= MOST_SETTINGS
 }

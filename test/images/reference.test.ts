@@ -97,6 +97,12 @@ it('an image cannot fill the memory of nodes with its variables, labels and volu
     expect(() => parseConfig(configWith(config), 'it')).toThrow(/without end/)
 })
 
+it('settings of thousands of levels are a fault of their image, and no defect of the node', () => {
+  const head = JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [DIGEST] } }).slice(0, -1)
+  const config = Buffer.from(`${head},"config":${'['.repeat(100_000)}${']'.repeat(100_000)}}`)
+  expect(() => parseConfig(config, 'it')).toThrow(/without end/)
+})
+
 it('nothing is kept of the documents of an image but what is used: a few kilobytes can unpack to 100 MB', () => {
   const more = { junk: [{}] }
   const bytesOf = (value: object): Buffer => Buffer.from(JSON.stringify({ ...value, ...more }))
