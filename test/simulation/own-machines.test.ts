@@ -239,6 +239,29 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
+  it.each([ADAPTIVE, { replicas: 2 }])('lose a result that a comparator waits for when taken out: %o', config => {
+    const net = new SimulatedNetwork(1, { ownOnly: true })
+    net.coordinator.ownMachines.add('thief').add('laptop').add('desktop')
+    net.addWorker('thief', { ...FAST, lies: true, sendsMs: 86_400_000 })
+    const handle = net.onCoordinator.bind(net)
+    const keptBack: CoordinatorEvent[] = []
+    net.onCoordinator = event => {
+      const commit = event.kind === 'message' ? event.message.commit : undefined
+      if (commit !== undefined && 'peer' in event && event.peer === 'thief') return void keptBack.push(event)
+      // it ends just as the copy of its chunk does
+      if (commit?.attempt?.epoch === 2) keptBack.splice(0).forEach(handle)
+      handle(event)
+    }
+    net.submit(simulatedJob(ID, config, 0n, { determinism: 'fuzzy', comparator: 'like.wasm' }), 10)
+    net.quiet(1000)
+    for (const name of ['laptop', 'desktop']) net.addWorker(name, FAST)
+    net.run(60_000, job => job.resultChecksDue.size > 0)
+    expect(net.coordinator.jobs.get(ID)?.resultChecksDue.size).toBeGreaterThan(0)
+    net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: false })
+    net.run(60_000)
+    expect([net.coordinator.jobs.get(ID)?.record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+  })
+
   it('count as keys of their host once they are taken out, though they stay connected', () => {
     const keys = ['first', 'second']
     const net = network([])

@@ -10,8 +10,9 @@ import { chunksAt, type Found, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { DISMISSED } from '../tables.ts'
 import type { Turn } from '../turn.ts'
-import { onResultsStored } from '../verification/apply.ts'
+import { onResultsStored, reviewChunk } from '../verification/apply.ts'
 import { failEndlessChunk } from '../verification/failures.ts'
+import { recallUndecided } from '../verification/strikes.ts'
 import { noteUnable } from '../verification/unable-hosts.ts'
 import { endAwards } from '../workers.ts'
 import { endAttempt, exclude, findAttempt, noteNodeFailure } from './attempts.ts'
@@ -140,17 +141,19 @@ function recallLeases(turn: Turn, peer: string, why: Reason): void {
 
 /**
  * Ends attempts of workers that are trusted no more: their results would still be believed. Committed ones too: those
- * take no place at their worker, so it can keep any number of lies back. A late one would undo a decided chunk.
+ * take no place at their worker, so it can keep any number of lies back. A late one would undo a decided chunk,
+ * and a comparator would wait for the files of one that was shown.
  */
 export function recallTrust(turn: Turn, isLost: (attempt: Attempt, job: Job) => boolean): void {
   const why = reason('NOT_TRUSTED', "it was taken out of the owner's machines, or of the trusted ones")
   for (const job of turn.state.openJobs)
     for (const chunk of chunksAt(job, [...job.active, ...job.late])) {
       const lost = chunk.attempts.filter(attempt => isLost(attempt, job))
-      for (const attempt of lost)
-        if (attemptIsLive(attempt.state)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+      const wasShown = lost.some(({ state }) => state === 'REVEALED')
+      recallUndecided(turn, job, [chunk], attempt => lost.includes(attempt), why)
       // files of a trusted worker are never overdue: it could hold the job for a day, and then have its lies count
       const unavailableAt = lost.filter(({ state }) => state === 'VERIFIED').map(({ worker }) => worker)
+      if (wasShown && unavailableAt.length === 0) reviewChunk(turn, job, chunk)
       if (unavailableAt.length === 0) continue
       const about = { jobId: job.record.id, chunk: chunk.index, value: chunk.value ?? '' }
       onResultsStored(turn, job, { kind: 'results-stored', ...about, stored: false, unavailableAt })

@@ -287,7 +287,8 @@ function recallWhereBanned(turn: Turn, reputation: WorkerReputation): void {
   }
 }
 
-function recallUndecided(
+/** Ends attempts that run, or whose result does not count yet. */
+export function recallUndecided(
   turn: Turn,
   job: Job,
   chunks: readonly Chunk[],
