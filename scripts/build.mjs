@@ -6,6 +6,7 @@ import { join, relative, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { rolldown } from 'rolldown'
 import { buildDashboard } from './dashboard.mjs'
+import { fastSpreads } from './spreads.mjs'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const dist = join(root, 'dist')
@@ -57,6 +58,7 @@ async function build(input) {
     cwd: root,
     input,
     platform: 'node',
+    plugins: [fastSpreads],
     external: id => outside.some(name => id === name || id.startsWith(`${name}/`)),
     resolve: { alias: Object.fromEntries(UNUSED.map(name => [name, false])) }
   })
