@@ -110,9 +110,9 @@ export class TaskRunner {
   async run(key: string, task: LeasedTask, signal: AbortSignal): Promise<TaskResult> {
     const { admission, hook, blobs, log, onWait } = this.#services
     const content = new Awaited(wait => onWait(key, wait))
-    const pass = admission.prepare()
+    const pass = admission.prepare(signal)
     this.#passes.set(key, pass)
-    const until = AbortSignal.any([signal, pass.givesUp])
+    const until = pass.givesUp
     const times: { held?: Held } = {}
     const withTimes = (result: TaskResult): TaskResult => {
       pass.leave()
@@ -130,7 +130,7 @@ export class TaskRunner {
         if ('ok' in image) return givenBack(pass) ?? image
         try {
           // content that is here already comes whatever the signal says
-          pass.givesUp.throwIfAborted()
+          until.throwIfAborted()
           return checkFiles(
             await this.#runAdmitted({ ...bundle, key, task, input, secrets }, signal, times),
             bundle.spec
@@ -228,22 +228,21 @@ export class TaskRunner {
     const { gpus = 0 } = container ?? {}
     const hasGpus = (typeof gpus === 'number' ? gpus : gpus.length) > 0
     const memoryMiB = Math.max(LEAST_MEMORY_MIB, limits.memoryMiB)
-    const pass = admission.enter({ platform, memoryMiB, cores, hasGpus })
+    const pass = admission.enter({ platform, memoryMiB, cores, hasGpus }, signal)
     this.#passes.set(ready.key, pass)
-    const either = AbortSignal.any([signal, pass.givesUp])
     try {
-      await opened(pass.gate, either)
-      const result = await this.#runApp(ready, either, pass)
+      await opened(pass.gate, pass.givesUp)
+      const result = await this.#runApp(ready, pass)
       return result.ok ? result : { ...(givenBack(pass) ?? result), usage: result.usage }
     } catch (error) {
-      return givenBack(pass) ?? failureOutsideSandbox(error, either.aborted)
+      return givenBack(pass) ?? failureOutsideSandbox(error, pass.givesUp.aborted)
     } finally {
       pass.leave()
       times.held = pass.held()
     }
   }
 
-  async #runApp(ready: ReadyTask, signal: AbortSignal, { gate, cores, onCpu }: Pass): Promise<TaskResult> {
+  async #runApp(ready: ReadyTask, { gate, cores, onCpu, givesUp: signal }: Pass): Promise<TaskResult> {
     const { executors, random, hook, admission, bounds, isOwn, transport } = this.#services
     const { key, task, spec, files: bundle, ran, input, secrets } = ready
     const { jobId, chunk } = task.id

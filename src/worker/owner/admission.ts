@@ -2,7 +2,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
 import { CoreTime } from './core-time.ts'
-import { bothGates, PartTime } from './part-time.ts'
+import { BothGates, PartTime } from './part-time.ts'
 
 /** How many tasks may run, and how much memory they may take together. */
 export interface Admitted {
@@ -65,6 +65,8 @@ interface Entry extends RunGate {
   slotMs: number
   readonly listeners: Set<() => void>
   readonly givesUp: AbortController
+  /** to be called when it leaves */
+  readonly close: () => void
   why: Reason | undefined
   timer: NodeJS.Timeout | undefined
 }
@@ -128,15 +130,16 @@ export class Admission {
     return this.#partTime.share
   }
 
-  enter(needs: Needs): Pass {
-    const entry = this.#add(needs)
+  /** @param signal ends the task too, for no reason of the owner's */
+  enter(needs: Needs, signal?: AbortSignal): Pass {
+    const entry = this.#add(needs, signal)
     this.#decide()
-    const gate = bothGates(entry, this.#partTime)
+    const gate = new BothGates(entry, this.#partTime)
     const time = RUNNERS.includes(needs.platform) ? this.#runnerTime : this.#containerTime
     const meter = time.meter()
     return {
       // programs of the machine are the owner's own, and tell no time
-      gate: needs.platform === 'host' ? gate : bothGates(gate, time),
+      gate: needs.platform === 'host' ? gate : new BothGates(gate, time),
       cores: () => this.#coresOf(needs),
       onCpu: ms => {
         this.#noteRun(entry)
@@ -147,7 +150,7 @@ export class Admission {
       withdraw: why => this.#withdraw(entry, why),
       held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - entry.cameAtMs - entry.slotMs }),
       leave: () => {
-        clearTimeout(entry.timer)
+        entry.close()
         if (this.#entries.delete(entry)) this.#decide()
       }
     }
@@ -157,8 +160,10 @@ export class Admission {
    * For a task whose content is on its way: it takes nothing of the machine, and is given up while nothing may run for
    * long. Else a coordinator could go on sending as long as its owner wants the line.
    */
-  prepare(): Pick<Pass, 'givesUp' | 'why' | 'withdraw' | 'leave'> & { readonly idleMs: () => number } {
-    const entry = this.#add(undefined)
+  prepare(
+    signal?: AbortSignal
+  ): Pick<Pass, 'givesUp' | 'why' | 'withdraw' | 'leave'> & { readonly idleMs: () => number } {
+    const entry = this.#add(undefined, signal)
     this.#countSlotTime()
     this.#setOpen(entry, this.#takesContent)
     return {
@@ -167,14 +172,19 @@ export class Admission {
       withdraw: why => this.#withdraw(entry, why),
       idleMs: () => Math.min(LATE_MS, entry.slotMs),
       leave: () => {
-        clearTimeout(entry.timer)
+        entry.close()
         if (this.#entries.delete(entry)) this.#countSlotTime()
       }
     }
   }
 
-  #add(needs: Needs | undefined): Entry {
+  #add(needs: Needs | undefined, signal: AbortSignal | undefined): Entry {
     const listeners = new Set<() => void>()
+    const givesUp = new AbortController()
+    // not by `AbortSignal.any`, which takes thirty times as long
+    const follow = (): void => givesUp.abort(signal?.reason)
+    if (signal?.aborted === true) follow()
+    signal?.addEventListener('abort', follow)
     const entry: Entry = {
       needs,
       cameAtMs: performance.now(),
@@ -187,7 +197,11 @@ export class Admission {
       suspendedSinceMs: undefined,
       slotMs: 0,
       listeners,
-      givesUp: new AbortController(),
+      givesUp,
+      close: () => {
+        clearTimeout(entry.timer)
+        signal?.removeEventListener('abort', follow)
+      },
       why: undefined,
       timer: undefined,
       onChange: listener => {

@@ -51,16 +51,23 @@ export class PartTime implements RunGate {
 }
 
 /** Open while both are. */
-export function bothGates(one: RunGate, other: RunGate): RunGate {
-  return {
-    get isOpen() {
-      return one.isOpen && other.isOpen
-    },
-    onChange: listener => {
-      const leave = [one.onChange(listener), other.onChange(listener)]
-      return () => {
-        for (const it of leave) it()
-      }
+export class BothGates implements RunGate {
+  readonly #one: RunGate
+  readonly #other: RunGate
+
+  constructor(one: RunGate, other: RunGate) {
+    this.#one = one
+    this.#other = other
+  }
+
+  get isOpen(): boolean {
+    return this.#one.isOpen && this.#other.isOpen
+  }
+
+  onChange(listener: () => void): () => void {
+    const leave = [this.#one.onChange(listener), this.#other.onChange(listener)]
+    return () => {
+      for (const it of leave) it()
     }
   }
 }

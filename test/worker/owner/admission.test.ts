@@ -1,4 +1,4 @@
-import { once } from 'node:events'
+import { getEventListeners, once } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { cancelledFailure, withoutRun } from '../../../src/execution/failures.ts'
 import { reason } from '../../../src/model/reasons.ts'
@@ -14,6 +14,18 @@ describe('what an owner admits', () => {
     const pass = new Admission(4, ALL).prepare()
     pass.withdraw(reason('DISK_QUOTA', 'an image is here packed and unpacked'))
     expect(pass.givesUp.aborted).toBe(false)
+  })
+
+  it('ends a task with its own signal, which is no reason of the owner', () => {
+    const [admission, recall] = [new Admission(4, ALL), new AbortController()]
+    const passes = [admission.prepare(recall.signal), admission.enter(wasm(1), recall.signal)]
+    recall.abort('recalled')
+    passes.push(admission.enter(wasm(1), recall.signal))
+    for (const pass of passes) {
+      expect([pass.givesUp.reason, pass.why()]).toEqual(['recalled', undefined])
+      pass.leave()
+    }
+    expect(getEventListeners(recall.signal, 'abort')).toEqual([])
   })
 
   it('is decided by the sandboxes as long as they may use all their slots', () => {
@@ -275,7 +287,7 @@ it('counts a task with next to no memory as a usual one, as its interpreter can 
   onTestFinished(async () => await stores.close())
   const enter = vi.spyOn(stores.admission, 'enter')
   await stores.run(await stores.attempt(0, await stores.spec({}, { memoryMiB: 1 })))
-  expect(enter).toHaveBeenCalledWith(expect.objectContaining({ memoryMiB: 512 }))
+  expect(enter).toHaveBeenCalledWith(expect.objectContaining({ memoryMiB: 512 }), expect.anything())
 })
 
 describe('a worker whose owner paused it', () => {
