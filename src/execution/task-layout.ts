@@ -36,10 +36,13 @@ export function taskLayout(task: Task): TaskLayout {
   const inputDir = SANDBOX_DIRS[task.input.directory]
   const outputDir = SANDBOX_DIRS[task.output]
   const extraFolders = extraFoldersOf(task)
-  // not by spreading: that takes V8 ten times as long here
-  const env: Record<string, string> = Object.assign({}, SAME_EVERYWHERE, threadCounts(task), task.env)
-  env[task.input.directory] = inputDir
-  env[task.output] = outputDir
+  const env: Record<string, string> = {
+    ...SAME_EVERYWHERE,
+    ...(task.container === undefined ? ONE_THREAD : threadCounts(task.container.cores)),
+    ...task.env,
+    [task.input.directory]: inputDir,
+    [task.output]: outputDir
+  }
   for (const { name, value } of extraFolders) env[name] = value
   return { inputDir, outputDir, extraFolders, env }
 }
@@ -97,10 +100,12 @@ const THREADS = [
 ] as const
 
 /** One thread for each core that the app asked for, however many the machine has. */
-function threadCounts({ container }: Task): Record<string, string> {
-  const threads = String(Math.max(1, Math.floor(container?.cores ?? 1)))
+function threadCounts(cores = 1): Record<string, string> {
+  const threads = String(Math.max(1, Math.floor(cores)))
   return Object.fromEntries(THREADS.map(name => [name, threads]))
 }
+
+const ONE_THREAD = threadCounts()
 
 /** Programs to try, in order, by the extension of the entry script. */
 const INTERPRETERS: Readonly<Record<string, readonly string[]>> = {

@@ -98,8 +98,8 @@ export function ownMs(): number {
 export function cpuMsOf(stat: string, only?: 'children'): number {
   const times = stat
     .slice(stat.lastIndexOf(')') + 2)
-    .split(' ')
-    .slice(only === undefined ? 11 : 13, 15)
+    .split(' ', 15)
+    .slice(only === undefined ? 11 : 13)
   return times.reduce((ticks, field) => ticks + Number(field), 0) * TICK_MS
 }
 

@@ -49,6 +49,8 @@ export class RunnerProcess {
   #frozen = false
   #protocolError: string | undefined
   #sending: Promise<void> | undefined
+  /** what the system told during one read of frames: all tasks that end in these had ended before */
+  #procFiles: Map<string, string> | undefined
   /** resolves once the process and its descriptors are gone */
   readonly exited: Promise<RunnerExit>
   events: RunnerEvents
@@ -233,7 +235,9 @@ export class RunnerProcess {
   #proc(file: string): string | undefined {
     if (process.platform !== 'linux' || this.#pid === undefined) return undefined
     try {
-      return readFileSync(`/proc/${this.#pid}/${file}`, 'utf8')
+      const text = this.#procFiles?.get(file) ?? readFileSync(`/proc/${this.#pid}/${file}`, 'utf8')
+      this.#procFiles?.set(file, text)
+      return text
     } catch {
       return undefined
     }
@@ -243,6 +247,7 @@ export class RunnerProcess {
     const decoder = new FrameDecoder()
     this.#stdout.on('data', (chunk: Buffer) => {
       if (this.#killed) return
+      this.#procFiles = new Map()
       try {
         decoder.push(chunk, (kind, payload) => {
           if (!this.#killed) this.events.onFrame(kind, payload)
@@ -251,6 +256,7 @@ export class RunnerProcess {
         this.#protocolError = `The runner sent ${(error as Error).message}.`
         this.kill()
       }
+      this.#procFiles = undefined
     })
   }
 
