@@ -1,5 +1,5 @@
 import { chmod, chown, cp, mkdir, rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -32,6 +32,16 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     await cp(copy, dir, { recursive: true })
     await chown(dir, 65534, 65534)
   }
+
+  it('is noticed far above the one in use, also in a folder that was opened later', async () => {
+    await chmod(dirname(dir), 0o755)
+    await mkdir(join(dir, 'a/b'), { recursive: true })
+    const loss = lossOf(join(dir, 'a/b'))
+    await chmod(dirname(dir), 0o775)
+    expect(loss()).toBeUndefined()
+    await replace()
+    expect(loss()).toContain('was removed')
+  })
 
   it('gives a runner no programs', async () => {
     const command = await sandboxCommand({ kind: 'wasm-runner', isolation: 'process' })

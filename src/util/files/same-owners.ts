@@ -9,7 +9,8 @@ import { isShared } from './other-users.ts'
  * @returns what tells why it must not be used now; undefined while all on its way has the owners that it had
  */
 export function lossOf(folder: string): () => string | undefined {
-  const way = wayTo(folder)
+  // all but the root, which cannot be removed: any other may be opened to others later
+  const way = wayTo(folder).filter(at => at !== dirname(at))
   const owners = (): string => way.map(ownerOf).join()
   const first = owners()
   return () => (owners() === first ? undefined : `${folder} was removed: start the node again`)
