@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs'
 import { format } from 'node:util'
+import { setFlagsFromString } from 'node:v8'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { ContainerOptions } from '../../execution/containers/owner-settings.ts'
 import { errorMessage } from '../../model/errors.ts'
@@ -207,6 +208,8 @@ interface RunningNode {
 
 /** Keeps a node running until it is told to stop, or fails. */
 export async function serveUntilStopped(command: NodeCommand, node: RunningNode): Promise<void> {
+  // V8 counts on idle cores for its compiler, which took a third of a node's time in its first thousands of chunks
+  setFlagsFromString('--max-inlined-bytecode-size-cumulative=200')
   const hurry = new AbortController()
   outliveStrayErrors()
   // sandboxes do not get the signal, and would run on without their limits
