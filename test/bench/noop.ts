@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import type { Figure } from './figure.ts'
-import { runSmallChunks, type SmallChunks } from './small-chunks.ts'
+import { type ClusterShape, runSmallChunks, type SmallChunks } from './small-chunks.ts'
 
 const run = promisify(execFile)
 
@@ -28,20 +28,29 @@ export async function peerNoops(script: string): Promise<number | undefined> {
   return undefined
 }
 
-export async function ownNoops(): Promise<SmallChunks> {
-  const [, first, second] = await runSmallChunks([500, NOOP_CHUNKS, NOOP_CHUNKS])
+/** The better of two jobs, after a small one. */
+export async function noops(shape?: ClusterShape): Promise<SmallChunks> {
+  const [, first, second] = await runSmallChunks([500, NOOP_CHUNKS, NOOP_CHUNKS], shape)
   if (first === undefined || second === undefined) throw new Error('there are no figures')
   return first.perSecond > second.perSecond ? first : second
 }
 
 export async function benchNoop(): Promise<readonly Figure[]> {
-  const { coordinatorMs, workersMs } = await ownNoops()
+  const { coordinatorMs, workersMs } = await noops()
+  const { perSecond } = await noops({ areStrangers: true, coordinatorArgs: ['--opening-balance', '1000000'] })
   return [
     {
       name: 'processor time of a chunk that does nothing',
       value: `coordinator ${coordinatorMs.toFixed(2)} ms, workers ${workersMs.toFixed(2)} ms`,
       baseline: 'two thirds of a millisecond in all, for 3,000/s on two cores',
       ratio: 0.667 / (coordinatorMs + workersMs),
+      goal: 1
+    },
+    {
+      name: 'such chunks per second on two workers of strangers, all checks on',
+      value: `${perSecond.toFixed(0)}/s`,
+      baseline: 'goal 1,000/s',
+      ratio: perSecond / 1000,
       goal: 1
     }
   ]

@@ -25,11 +25,11 @@ export interface SmallJob {
 }
 
 /**
- * Runs jobs of chunks that do nothing, one after the other, on a coordinator and two own workers of one slot each.
+ * Runs jobs of chunks that do nothing, one after the other, on a coordinator and two workers of one slot each.
  * @param counts chunks of each job
  */
-export async function runSmallChunks(counts: readonly number[]): Promise<readonly SmallChunks[]> {
-  const cluster = await SmallCluster.start()
+export async function runSmallChunks(counts: readonly number[], shape?: ClusterShape): Promise<readonly SmallChunks[]> {
+  const cluster = await SmallCluster.start(shape)
   try {
     const found: SmallChunks[] = []
     for (const chunks of counts) found.push(await cluster.run({ chunks }))
@@ -39,9 +39,11 @@ export async function runSmallChunks(counts: readonly number[]): Promise<readonl
   }
 }
 
-interface ClusterShape {
-  /** own workers, each a process with one slot; default 2 */
+export interface ClusterShape {
+  /** each is a process with one slot; default 2 */
   readonly workers?: number
+  /** they are paid, and commit to each result and sign it; default: they are own machines */
+  readonly areStrangers?: boolean
   readonly coordinatorArgs?: readonly string[]
   readonly workerArgs?: readonly string[]
 }
@@ -53,13 +55,14 @@ interface Progress {
 
 const QUIET = ['--log-level', 'warn']
 
-/** A coordinator and own workers as processes, which end with this one. */
+/** A coordinator and workers as processes, which end with this one. */
 export class SmallCluster {
   readonly dir: string
   readonly coordinator: StartedNode
   readonly api: Api
   readonly #workers: StartedNode[] = []
   #noop: string | undefined
+  #areStrangers = false
 
   private constructor(dir: string, coordinator: StartedNode, api: Api) {
     this.dir = dir
@@ -67,10 +70,12 @@ export class SmallCluster {
     this.api = api
   }
 
-  static async start({ workers = 2, coordinatorArgs = [], workerArgs = [] }: ClusterShape = {}): Promise<SmallCluster> {
+  static async start(shape: ClusterShape = {}): Promise<SmallCluster> {
+    const { workers = 2, areStrangers = false, coordinatorArgs = [], workerArgs = [] } = shape
     const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
     const coordinator = await startNode('coordinator', join(dir, 'c'), [...coordinatorArgs, ...QUIET])
     const cluster = new SmallCluster(dir, coordinator, await Api.of(coordinator.dataDir))
+    cluster.#areStrangers = areStrangers
     try {
       for (let i = 1; i <= workers; i++) await cluster.#addWorker(`w${i}`, workerArgs)
       return cluster
@@ -98,7 +103,7 @@ export class SmallCluster {
       partitioner: 'replicate',
       assembler: 'passthrough',
       params: { partitioner: { n: chunks }, app: {}, assembler: {} },
-      config: { estimate: 0.002, budget: '1000' }
+      config: { estimate: 0.002, budget: '1000', ...(this.#areStrangers ? { replicas: 1 } : {}) }
     })) as { id: string }
     await api.waitFor(id, job => job.state !== 'SUBMITTED' && job.state !== 'PARTITIONING', 600_000)
     const start = await this.#reached(id, between?.[0] ?? 0)
@@ -133,7 +138,7 @@ export class SmallCluster {
     return { done: job.chunks.done, at: performance.now(), processorMs: await processorMs() }
   }
 
-  /** Starts a worker and takes it for one's own as soon as the coordinator knows it. */
+  /** Starts a worker and waits until the coordinator knows it. */
   async #addWorker(name: string, args: readonly string[]): Promise<void> {
     const { api, coordinator } = this
     const peers = coordinator.addresses.flatMap(address => ['--peer', address])
@@ -142,7 +147,7 @@ export class SmallCluster {
     for (let tries = 0; tries < 600; tries++) {
       const { machines } = (await api.call('GET', '/v1/computing/machines')) as { machines: { peer: string }[] }
       if (machines.some(machine => machine.peer === worker.peerId)) {
-        await api.call('PUT', `/v1/computing/machines/${worker.peerId}/own`)
+        if (!this.#areStrangers) await api.call('PUT', `/v1/computing/machines/${worker.peerId}/own`)
         return
       }
       await delay(100)

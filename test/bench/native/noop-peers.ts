@@ -1,9 +1,9 @@
-import { NOOP_PEERS, ownNoops, peerNoops } from '../noop.ts'
+import { NOOP_PEERS, noops, peerNoops } from '../noop.ts'
 import { atLeast, type Line } from './lines.ts'
 
 /** Chunks that do nothing, against the tasks of others that do nothing: two workers each, on the same cores. */
 export async function compareNoops(): Promise<readonly Line[]> {
-  const ours = (await ownNoops()).perSecond
+  const ours = (await noops()).perSecond
   const lines: Line[] = []
   for (const { name, script, goal } of NOOP_PEERS) {
     const what = `chunks a second that do nothing, by those of ${name}`
