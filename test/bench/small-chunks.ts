@@ -61,21 +61,21 @@ export class SmallCluster {
   readonly coordinator: StartedNode
   readonly api: Api
   readonly #workers: StartedNode[] = []
+  readonly #areStrangers: boolean
   #noop: string | undefined
-  #areStrangers = false
 
-  private constructor(dir: string, coordinator: StartedNode, api: Api) {
+  private constructor(dir: string, coordinator: StartedNode, api: Api, areStrangers: boolean) {
     this.dir = dir
     this.coordinator = coordinator
     this.api = api
+    this.#areStrangers = areStrangers
   }
 
   static async start(shape: ClusterShape = {}): Promise<SmallCluster> {
     const { workers = 2, areStrangers = false, coordinatorArgs = [], workerArgs = [] } = shape
     const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
     const coordinator = await startNode('coordinator', join(dir, 'c'), [...coordinatorArgs, ...QUIET])
-    const cluster = new SmallCluster(dir, coordinator, await Api.of(coordinator.dataDir))
-    cluster.#areStrangers = areStrangers
+    const cluster = new SmallCluster(dir, coordinator, await Api.of(coordinator.dataDir), areStrangers)
     try {
       for (let i = 1; i <= workers; i++) await cluster.#addWorker(`w${i}`, workerArgs)
       return cluster
