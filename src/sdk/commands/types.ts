@@ -1,0 +1,158 @@
+import type { NightshiftError } from '../../model/errors.ts'
+import type { JobView } from '../../model/job.ts'
+
+/** As the first word of a command, stands for the worker's shell: `[SHELL, '-c', line]`. */
+export const SHELL = '\0shell'
+
+/**
+ * How commands see the caller's files.
+ * - `transaction`: a copy-on-write view of the directory, on the user's own machines; changes are committed once.
+ * - `in-place`: the real directory, without a sandbox or retries.
+ * - `isolated`: an empty directory with the declared files only. For untrusted workers, images, remote coordinators
+ *   and coordinators without command tasks.
+ */
+export type CommandMode = 'transaction' | 'in-place' | 'isolated'
+
+/** A regular file of the caller that a command reads. */
+export interface LocalFile {
+  /** where an isolated command finds it, relative to its directory */
+  readonly path: string
+  /** absolute */
+  readonly hostPath: string
+  readonly size: number
+  readonly modifiedMs: number
+  readonly isExecutable: boolean
+  /** the directory that the user typed, where an input value supplied the rest of the name */
+  readonly root?: string
+}
+
+/** Bytes, or the range `[start, end)` of a file that stays unchanged during the run. */
+export type CommandStdin = Uint8Array | { readonly hostPath: string; readonly start: number; readonly end: number }
+
+/** One command, with its replacement strings filled in. */
+export interface Command {
+  /** position in the input, from 1; exported as `PARALLEL_SEQ` */
+  readonly seq: number
+  readonly words: readonly string[]
+  /** its input files; outside isolated mode, other paths in `words` are found without being listed */
+  readonly files: readonly LocalFile[]
+  /** the parts are concatenated; default: empty */
+  readonly stdin?: readonly CommandStdin[] | undefined
+}
+
+export interface CommandOptions {
+  /** an image name, or a directory (`./tools`) with an image recipe */
+  readonly image?: string | undefined
+  /** `open`, `verified`, `private` (the default) or `local` */
+  readonly trust?: string | undefined
+  readonly inPlace?: boolean | undefined
+  /** `implied`: on because every input is a URL, not because the user asked */
+  readonly network?: boolean | 'implied' | undefined
+  /** directories outside `cwd` that commands may write to */
+  readonly write?: readonly string[] | undefined
+  /** the caller's environment; default: `process.env` */
+  readonly env?: Readonly<Record<string, string | undefined>> | undefined
+  /** variables and exported functions that reach every worker, also in isolated mode */
+  readonly envNames?: readonly string[] | undefined
+  /** commands that run at once, on all machines together */
+  readonly jobs?: number | undefined
+  /** commands per batch; never changes a result */
+  readonly chunk?: number | undefined
+  /** runs of a failing command, including the first; default 2 */
+  readonly tries?: number | undefined
+  readonly timeoutS?: number | undefined
+  /** minimum time between two starts */
+  readonly delayS?: number | undefined
+  readonly cores?: number | undefined
+  readonly memoryGiB?: number | undefined
+  readonly priority?: number | undefined
+  /** replace and remove the user's files without keeping them as `.old` */
+  readonly overwrite?: boolean | undefined
+  /** skip commands that have `ended`, or only those that have `succeeded`, unless what they depend on changed */
+  readonly resume?: 'ended' | 'succeeded' | undefined
+}
+
+/** A list of commands to run in a directory. */
+export interface CommandRequest<C extends Command = Command> extends CommandOptions {
+  /** absolute */
+  readonly cwd: string
+  /** in input order */
+  readonly commands: readonly C[]
+  /** the command before replacement; with `cwd` and `image` it identifies the resume record */
+  readonly template: { readonly words: readonly string[]; readonly mark?: string | undefined }
+  /** of the job */
+  readonly name: string
+  /** files that every command reads */
+  readonly base?: readonly LocalFile[] | undefined
+  /** files that the input values came from; checked before values go to untrusted workers */
+  readonly lists?: readonly Pick<LocalFile, 'path' | 'hostPath'>[] | undefined
+  /** relative paths that an untrusted result may create outside `from-others/` */
+  readonly declaredOutputs?: ((command: C) => readonly string[]) | undefined
+}
+
+/** What a command wrote to stdout or stderr in its last attempt. */
+export interface CommandOutput {
+  readonly size: number
+  /** valid until the run has ended; may be called more than once */
+  readonly read: () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>
+}
+
+/** How a command ended. */
+export interface CommandOutcome<C extends Command = Command> {
+  readonly command: C
+  /** as a shell reports it: 128 + n for signal n, 124 for a timeout; 255 when there is no usable result */
+  readonly exitCode: number
+  /** cause and remedy, where the exit code does not tell: out of memory, a refused write, a lost result */
+  readonly problem?: string | undefined
+  readonly tries: number
+  /** milliseconds since the epoch */
+  readonly startedAt: number
+  readonly runMs: number
+  readonly machine?: string | undefined
+  /** an untrusted worker may have run it: escape its output before it reaches a terminal */
+  readonly isUntrusted: boolean
+  readonly stdout: CommandOutput
+  readonly stderr: CommandOutput
+}
+
+/** Output of a command that still runs. Its outcome repeats all of it. */
+export interface LiveOutput<C extends Command = Command> {
+  readonly command: C
+  /** changes when the command starts again */
+  readonly epoch: number
+  readonly stream: 'stdout' | 'stderr'
+  readonly text: string
+  readonly isUntrusted: boolean
+}
+
+export interface CommandEvents<C extends Command = Command> {
+  /** Aborts the job. Commands that have ended still reach `onOutcome`, and the run resolves with its summary. */
+  readonly signal?: AbortSignal | undefined
+  /** in completion order, as soon as the result is recorded: for progress, job logs and halting */
+  readonly onEnded?: ((outcome: CommandOutcome<C>) => void) | undefined
+  /**
+   * One call at a time, in `order`. An outcome whose call did not resolve is delivered again on resume. If it throws,
+   * the job is aborted and the run rejects with that error.
+   */
+  readonly onOutcome?: ((outcome: CommandOutcome<C>) => Promise<void> | void) | undefined
+  /** default: `input` */
+  readonly order?: 'input' | 'completion' | undefined
+  /** setting it turns live output on */
+  readonly onLiveOutput?: ((output: LiveOutput<C>) => void) | undefined
+  readonly onJob?: ((job: JobView) => void) | undefined
+  /** a line for the user */
+  readonly onNotice?: ((text: string) => void) | undefined
+  /** the coordinator went away; the run waits for it */
+  readonly onAway?: ((error: NightshiftError) => void) | undefined
+  /** replaces the silent pull or build of `image`; `name` is what the coordinator must know it by */
+  readonly provideImage?: ((name: string, recipeDir: string | undefined) => Promise<void>) | undefined
+}
+
+export interface CommandSummary<C extends Command = Command> {
+  readonly succeeded: number
+  /** in input order; includes results that were revoked after they were delivered */
+  readonly failed: readonly CommandOutcome<C>[]
+  readonly filesWritten: number
+  /** lines for the user: backups, conflicts, files left out, machines dropped */
+  readonly notices: readonly string[]
+}
