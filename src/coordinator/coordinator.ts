@@ -90,7 +90,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       failJob(turn, findJob(state, event.jobId), event.error)
       break
     case 'assembled':
-      takeOutputs(turn, findJob(state, event.jobId), event.outputs)
+      takeOutputs(turn, findJob(state, event.jobId), event.outputs, event.warnings)
       break
     case 'delivered':
       completeJob(turn, findJob(state, event.jobId))
@@ -105,7 +105,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       removeJob(turn, findJob(state, event.jobId))
       break
     case 'retry':
-      retryJob(turn, findJob(state, event.jobId), event.mended)
+      retryJob(turn, findJob(state, event.jobId), event.mended, event.assembly)
       break
 
     // results

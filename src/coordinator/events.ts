@@ -3,7 +3,7 @@ import type { EntryPlace } from '../ledger/journal-entry.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
-import type { JobError } from '../model/job.ts'
+import type { Assembly, JobError } from '../model/job.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { AttemptId, FailureClass } from '../model/task.ts'
@@ -38,6 +38,7 @@ export type CoordinatorEvent =
       readonly run: number
       readonly task: BlobRef
       readonly usualBytes?: number
+      readonly warnings?: readonly string[]
     }
   | { readonly kind: 'step-failed'; readonly jobId: string; readonly error: JobError }
   | { readonly kind: 'reference-done'; readonly attempt: AttemptId; readonly outcome: ReferenceOutcome }
@@ -45,14 +46,19 @@ export type CoordinatorEvent =
   | ResultsStored
   | ResultsChecked
   | { readonly kind: 'paid-read'; readonly jobId: string; readonly read: readonly Chunk[] }
-  | { readonly kind: 'assembled'; readonly jobId: string; readonly outputs: number }
+  | {
+      readonly kind: 'assembled'
+      readonly jobId: string
+      readonly outputs: number
+      readonly warnings?: readonly string[]
+    }
   /** the output is at the job's destination */
   | { readonly kind: 'delivered'; readonly jobId: string }
   /** the receipt of the job that ended then is stored */
   | { readonly kind: 'receipt-made'; readonly jobId: string; readonly endedAt: number; readonly receipt: BlobRef }
   | { readonly kind: 'abort'; readonly jobId: string }
   | { readonly kind: 'remove'; readonly jobId: string }
-  | { readonly kind: 'retry'; readonly jobId: string; readonly mended?: MendedApp }
+  | { readonly kind: 'retry'; readonly jobId: string; readonly mended?: MendedApp; readonly assembly?: Assembly }
   /** the owner says that a machine is theirs, or no longer; or it joined with a code, and says what it is called */
   | { readonly kind: 'own-machine'; readonly peer: string; readonly isOwn: boolean; readonly name?: string }
   /** the operator gives a machine no more work, or some again; `atOnce` takes away what it runs */

@@ -17,9 +17,10 @@ import { doubtUnaudited } from './verification/failures.ts'
 import { doubtWorker } from './verification/strikes.ts'
 
 /** The output is whole and listed. It stays here, and is copied to the job's destination where there is one. */
-export function takeOutputs(turn: Turn, job: Job, outputs: number): void {
+export function takeOutputs(turn: Turn, job: Job, outputs: number, warnings: readonly string[] = []): void {
   if (job.record.state !== 'ASSEMBLING') return
   job.record.outputs = outputs
+  if (warnings.length > 0) job.record.assemblerWarnings = warnings
   setState(turn, job, 'DELIVERING')
   if (job.record.spec.dataDestination === undefined) completeJob(turn, job)
   else turn.effect({ kind: 'deliver', jobId: job.record.id })

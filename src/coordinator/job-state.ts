@@ -170,6 +170,8 @@ export interface JobRecord {
   /** why it is stalled */
   reason?: Reason
   error?: JobError
+  partitionerWarnings?: readonly string[]
+  assemblerWarnings?: readonly string[]
 
   // money, in units
   /** set aside for the job */

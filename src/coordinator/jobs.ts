@@ -1,5 +1,6 @@
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
+import type { Assembly } from '../model/job.ts'
 import type { BlobRef } from '../model/services.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { Median } from '../util/median.ts'
@@ -7,6 +8,7 @@ import { TokenBucket } from '../util/token-bucket.ts'
 import { policyOf } from '../verification/worker-reputation.ts'
 import { attemptsIn, isPaid } from './attempt.ts'
 import { Awards } from './awards.ts'
+import type { CoordinatorEvent } from './events.ts'
 import { adoptApp, appTerms, type MendedApp, mendedSpec } from './job-app.ts'
 import { failJob, setState } from './job-end.ts'
 import { checkFunds } from './payment/funds.ts'
@@ -94,11 +96,12 @@ export function addChunks(
 export function startRunning(
   turn: Turn,
   job: Job,
-  { run, task, usualBytes }: { readonly run: number; readonly task: BlobRef; readonly usualBytes?: number }
+  { run, task, usualBytes, warnings = [] }: Extract<CoordinatorEvent, { kind: 'partitioned' }>
 ): void {
   if (job.record.state !== 'PARTITIONING' || run !== job.partitions) return
   job.task = { ref: task }
   if (usualBytes !== undefined) job.record.usualBytes = usualBytes
+  if (warnings.length > 0) job.record.partitionerWarnings = warnings
   turn.write(TASK_SPECS.put(job.record.id, task))
   expectHosts(turn, job)
   setState(turn, job, 'RUNNING')
@@ -133,17 +136,24 @@ export function advanceJob(turn: Turn, job: Job): void {
 /**
  * Runs the failed part of a failed job again: its failed chunks, or the step that failed.
  * @param mended runs what is left of the job instead of its app; chunks that are done are kept
+ * @param assembly replaces the job's assembler and its parameters
  * @throws NS_E_JOB_STATE for any other job
  */
-export function retryJob(turn: Turn, job: Job, mended?: MendedApp): void {
+export function retryJob(turn: Turn, job: Job, mended?: MendedApp, assembly?: Assembly): void {
   const { record } = job
   if (record.state !== 'FAILED') {
     throw new NightshiftError('NS_E_JOB_STATE', `only a failed job can be retried; ${record.id} is ${record.state}`)
   }
   const spec = mended === undefined ? undefined : mendedSpec(job, mended)
   if (spec !== undefined) adoptApp(turn, job, spec, mended?.task)
+  if (assembly !== undefined) {
+    const params = { ...record.spec.params, assembler: assembly.params }
+    record.spec = { ...record.spec, assembler: assembly.assembler, params }
+    turn.write(JOB_SPECS.put(record.id, record.spec))
+  }
   record.startedAt = turn.now
   delete record.error
+  delete record.assemblerWarnings
   delete record.endedAt
   delete record.receipt
   delete record.receiptDue

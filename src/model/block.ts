@@ -226,6 +226,8 @@ interface EngineContext {
   readonly signal: AbortSignal
   /** size of chunks where the submitter names none; default 1 MiB */
   readonly usualBytes?: number
+  /** reports a loss or a guess to the owner of the job */
+  readonly warn?: (text: string) => void
 }
 
 /** What a built-in engine is mostly used for. */

@@ -71,6 +71,20 @@ export type Submission = Static<typeof SubmissionSchema>
 /** An engine of a job: built in, or a block. */
 export type EngineChoice = { readonly builtin: string } | { readonly block: Block }
 
+/** An assembler with its validated parameters. */
+export interface Assembly {
+  readonly assembler: EngineChoice
+  readonly params: JobSpec['params']['assembler']
+}
+
+/** How a retry changes the way in which results are joined. */
+export interface AssemblyChange {
+  /** a built-in assembler that replaces the job's, and does not inherit its parameters */
+  readonly assembler?: string
+  /** merged into the job's parameters; null restores a default */
+  readonly params?: { readonly assembler?: JobSpec['params']['assembler'] }
+}
+
 /** An app that ran some chunks of a job before a mended one took its place. */
 export interface EarlierApp {
   readonly app: Block

@@ -3,7 +3,7 @@ import type { JobAccess } from '../coordinator/access/jobs.ts'
 import { inputNotUploaded, type RequireRight } from '../coordinator/io/submit.ts'
 import { kindOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
-import type { Submission } from '../model/job.ts'
+import type { AssemblyChange, Submission } from '../model/job.ts'
 import type { Clock, Random, Store } from '../model/services.ts'
 import { newJobId } from '../model/task.ts'
 import { notWritable } from '../sources/http.ts'
@@ -271,15 +271,23 @@ export class Orders {
     }
   }
 
-  /** Runs what failed or is missing of a job, with a mended app if one is named. */
-  async retry(user: User, id: string, app?: string, requireRight?: RequireRight): Promise<OrderedJob> {
+  /** Runs what failed or is missing of a job, optionally with another app or another assembly. */
+  async retry(
+    user: User,
+    id: string,
+    { app, ...change }: AssemblyChange & { readonly app?: string } = {},
+    requireRight?: RequireRight
+  ): Promise<OrderedJob> {
     const { order } = this.#list.get(user, id)
     const { jobs, catalog } = this.#context
-    if (app === undefined) await jobs.retry(order.id)
+    if ((app ?? change.assembler ?? change.params) === undefined) await jobs.retry(order.id)
     else {
-      this.#list.requireRoom(order)
-      await jobs.retry(order.id, await catalog.resolve(this.#userOf(order), app, 'app'), requireRight)
-      await this.#noteStart(order)
+      this.#list.requireRoom({ ...order, params: merged(order.params, change.params) })
+      const resolved = app === undefined ? undefined : await catalog.resolve(this.#userOf(order), app, 'app')
+      await jobs.retry(order.id, resolved, requireRight, change)
+      const { assembler } = jobs.submitted(order.id).spec.params
+      const params = (change.assembler ?? change.params) === undefined ? order.params : { ...order.params, assembler }
+      await this.#noteStart({ ...order, assembler: change.assembler ?? order.assembler, params })
     }
     return this.#list.get(user, id)
   }

@@ -17,6 +17,8 @@ export interface Cut {
 
 /** Runs the engines that are programs in a coordinator's sandbox, without the coordinator. */
 export class Sandbox {
+  /** of the last run */
+  warnings: string[] = []
   readonly #executors: ReadonlyMap<string, Executor>
 
   private constructor(executor: Executor) {
@@ -84,6 +86,7 @@ export class Sandbox {
       kind === 'partitioner' ? builtinEngines.partitioner(name, files.input.files) : builtinEngines.assembler(name)
     if (engine === undefined || !('program' in engine)) throw new Error(`no ${kind} ${name} is a program`)
     const collected = new Map<string, Buffer>()
+    this.warnings = []
     await runEngineProgram(
       { executors: this.#executors },
       {
@@ -92,6 +95,7 @@ export class Sandbox {
         env: { kind, params: await validateParams(engine, params), jobId: 'j-test', taskId: 't-test' },
         limits: engineLimits(120),
         signal: new AbortController().signal,
+        warn: text => this.warnings.push(text),
         ...files,
         collect: async ({ path, data }) => {
           collected.set(path, await bytesOf(data))

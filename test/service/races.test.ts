@@ -267,7 +267,7 @@ it('an app of an administrator does not get the secrets of a member whose job th
   await expect(orders.run(ada, order.id)).rejects.toMatchObject({ code: 'NS_E_FORBIDDEN' })
   const failed = jobId('f')
   opened.bench.io.state.jobs.set(failed, newJob({ ...simulatedJob(failed), user: 'zoe', state: 'FAILED' }))
-  await expect(orders.retry(ada, failed, app)).rejects.toMatchObject({ code: 'NS_E_FORBIDDEN' })
+  await expect(orders.retry(ada, failed, { app })).rejects.toMatchObject({ code: 'NS_E_FORBIDDEN' })
 })
 
 it('a job is changed by its user alone, as it has their secrets and rights', async () => {
@@ -363,7 +363,7 @@ it('a job that begins while it is changed has begun, and counts with what it has
   })
   const { jobBytes = 0, isStarted } = list.get(zoe, order.id).order
   expect([isStarted, jobBytes > 0]).toEqual([true, true])
-  const retried = await orders.retry(zoe, order.id, await push('a'.repeat(100_000)))
+  const retried = await orders.retry(zoe, order.id, { app: await push('a'.repeat(100_000)) })
   expect(retried.order.jobBytes).toBeGreaterThan(100_000)
 })
 

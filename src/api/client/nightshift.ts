@@ -8,7 +8,7 @@ import type { BlockKind } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
-import type { JobView } from '../../model/job.ts'
+import type { AssemblyChange, JobView } from '../../model/job.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from '../../model/task.ts'
 import { LIST_BYTES } from './answer-room.ts'
 import { ApiClient } from './api-client.ts'
@@ -179,9 +179,9 @@ class Jobs {
     return await this.get(id)
   }
 
-  /** Runs what failed or is missing, with a mended app if one is named. */
-  async retry(id: string, app?: string): Promise<JobView> {
-    return started(await this.#client.post<Reply>(pathOf(id, '/retry'), app === undefined ? {} : { app }))
+  /** Runs what failed or is missing, optionally with another app, assembler or assembler parameters. */
+  async retry(id: string, app?: string, change: AssemblyChange = {}): Promise<JobView> {
+    return started(await this.#client.post<Reply>(pathOf(id, '/retry'), { ...change, app }))
   }
 
   /** Removes a job that has ended, with its output. */

@@ -6,6 +6,7 @@ import { JobFeed } from '../job-feed.ts'
 import { readerGone, SHORT_BODY_BYTES, takeLongBodies } from '../server.ts'
 import { listText } from '../list-text.ts'
 import { ReadQueues } from '../user-queues.ts'
+import { ParamsSchema } from '../../model/block.ts'
 import type { OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import type { User } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
@@ -65,7 +66,14 @@ const NewName = Type.Object({
   jobName: Type.Optional(Type.String({ maxLength: 200 }))
 })
 const Retry = Type.Object({
-  app: Type.Optional(Type.String({ maxLength: 160, description: 'a mended app; chunks that are done are kept' }))
+  app: Type.Optional(Type.String({ maxLength: 160, description: 'a mended app; chunks that are done are kept' })),
+  assembler: Type.Optional(Type.String({ maxLength: 160, description: 'another built-in assembler' })),
+  params: Type.Optional(
+    Type.Object(
+      { assembler: Type.Optional(ParamsSchema) },
+      { description: "merged into the assembler's parameters; null restores a default" }
+    )
+  )
 })
 
 /** Jobs: to make, run, change and find them. */
@@ -219,7 +227,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     { schema: { summary: 'Run what failed or is missing', params: ById, body: Retry, response: JobReply } },
     async request => {
       const { user, keyId, params, body } = request
-      return reply(request, await orders.retry(user, params.id, body.app, people.rightOf({ user, keyId })))
+      return reply(request, await orders.retry(user, params.id, body, people.rightOf({ user, keyId })))
     }
   )
   server.delete(

@@ -4,6 +4,7 @@ import { validateParams } from '../../blocks/params.ts'
 import { chunkFiles } from '../../blocks/task-files.ts'
 import { checkProgram, engineLimits, runEngineProgram } from '../../coordinator/io/run-engine.ts'
 import { builtinEngines } from '../../engines/engines.ts'
+import { type Warn, Warnings } from '../../engines/warnings.ts'
 import { openEmbeddedExecutor } from '../../execution/executors.ts'
 import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import type { ProgramEngine, SourceFile } from '../../model/block.ts'
@@ -50,11 +51,12 @@ export async function testPartitioner(name: string, command: TestCommand): Promi
       await saveBelow({ path, data: measured() }, out)
       made.push({ path, size })
     }
-    if ('program' in engine) await cutByProgram(engine, params, files, command, signal, keep)
-    else
-      for await (const data of engine.partition(files, params, { signal })) await keep(`data_${made.length}.bin`, data)
+    const warnings = new Warnings(text => say(`warning: ${text}`))
+    const context = { signal, warn: warnings.warn }
+    if ('program' in engine) await cutByProgram(engine, params, files, command, context, keep)
+    else for await (const data of engine.partition(files, params, context)) await keep(`data_${made.length}.bin`, data)
     const chunks = chunkFiles(made)
-    if (command.output === 'json') printJson({ ok: true, files: chunks, out: out ?? null })
+    if (command.output === 'json') printJson({ ok: true, files: chunks, out: out ?? null, warnings: warnings.texts })
     else {
       print(`${name} makes ${counted(chunks.length, 'chunk')}`)
       for (const { path, size } of chunks.slice(0, MOST_LISTED)) print(`  ${path}  ${formatBytes(size)}`)
@@ -72,7 +74,7 @@ async function cutByProgram(
   params: Readonly<Record<string, unknown>>,
   files: readonly SourceFile[],
   { input = '', timeout = TIMEOUT_S, allowProcessIsolation }: TestCommand,
-  signal: AbortSignal,
+  context: { readonly signal: AbortSignal; readonly warn: Warn },
   keep: Keep
 ): Promise<void> {
   await requireConsent(engine.name, allowProcessIsolation === true)
@@ -94,7 +96,7 @@ async function cutByProgram(
         }))
       },
       limits: engineLimits(timeout),
-      signal,
+      ...context,
       collect: async ({ path, data }) => {
         // beside the chunks there are notes for the assembler
         if (path.endsWith('.bin')) await keep(path, data)

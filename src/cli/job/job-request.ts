@@ -173,6 +173,16 @@ function templateLine(template: Template, params: Params, options: JobOptions, f
   return parts.length === 0 ? undefined : `${parts.join(', ')}: from ${file}`
 }
 
+/** The `--param` values of `job retry`. Finished chunks depend on all parameters but the assembler's. */
+export function retryParams(given: readonly string[]): Pick<Params, 'assembler'> {
+  const other = given.find(text => !text.startsWith('assembler.'))
+  if (other !== undefined)
+    throw new NightshiftError('NS_E_USAGE', `a retry can only change assembler parameters, not "${other}"`, {
+      remedy: 'write --param assembler.NAME=VALUE, or submit a new job'
+    })
+  return { assembler: mergeParams({ partitioner: {}, app: {}, assembler: {} }, given).assembler }
+}
+
 /** Adds the parameters of the command line: `app.key=value`, with dots for nested keys. */
 function mergeParams(defaults: Params, given: readonly string[]): Params {
   // a copy: by `structuredClone` a stranger's template could take gigabytes

@@ -8,7 +8,17 @@ import type { JobView } from '../../model/job.ts'
 import { blockToSend, queryOf, sayAway } from '../connection.ts'
 import { findCoordinator } from '../../api/client/connect.ts'
 import { uploadBlock } from '../../api/client/uploads.ts'
-import { addCommand, anyWhole, later, numberIn, type Run, someTime, wholeIn, withCoordinator } from '../options.ts'
+import {
+  addCommand,
+  anyWhole,
+  later,
+  numberIn,
+  repeatable,
+  type Run,
+  someTime,
+  wholeIn,
+  withCoordinator
+} from '../options.ts'
 import {
   colours,
   type CommandOptions,
@@ -86,6 +96,8 @@ export function define(job: Command, run: Run): void {
     .action(run(later(async () => (await import('./job-remove.ts')).removeJobs)))
   command('retry <id>', 'run only what failed or is missing')
     .option('--app <dir|tag>', 'with this mended app; chunks that are done are kept')
+    .option('--assembler <name>', 'join the results with this built-in assembler')
+    .option('--param <assembler.key=value>', 'change an assembler parameter; null restores its default', repeatable)
     .option('--hidden', 'send its hidden files to machines of others too')
     .option('--out <dir>', 'then fetch its result')
     .option('--timeout <s>', 'stop waiting after this long; the job goes on', SECONDS)
@@ -255,16 +267,19 @@ async function abort(id: string, command: CommandOptions): Promise<void> {
 
 interface RetryCommand extends WaitCommand {
   readonly app?: string
+  readonly assembler?: string
+  readonly param?: readonly string[]
   readonly hidden?: boolean
   readonly detach?: boolean
 }
 
 /** Runs what is missing of a failed job, with a mended app if one is named. */
 async function retry(id: string, command: RetryCommand): Promise<number> {
-  const { app, data, output, detach } = command
+  const { app, assembler, param, data, output, detach } = command
+  const params = param === undefined ? undefined : (await import('./job-request.ts')).retryParams(param)
   const client = await findCoordinator(data)
   const mended = app === undefined ? undefined : await uploadApp(client, app, id, command)
-  const job = await client.jobs.retry(id, mended)
+  const job = await client.jobs.retry(id, mended, { assembler, params })
   const { total, done } = job.chunks
   const again = done < total ? `, ${total - done} run again with ${job.app}` : ''
   const text =

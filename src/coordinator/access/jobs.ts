@@ -3,7 +3,7 @@ import { Turns } from '../../util/waiting-line.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { Submission, JobSpec, JobView } from '../../model/job.ts'
+import type { AssemblyChange, Submission, JobSpec, JobView } from '../../model/job.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
 import { chunkTaskId } from '../../model/task.ts'
@@ -15,6 +15,7 @@ import type { LogLine } from '../io/job-logs.ts'
 import { countChunks } from '../io/partition.ts'
 import {
   requireUnusedId,
+  resolveAssembly,
   resolveJobRequest,
   resolveMendedApp,
   type RequireRight,
@@ -153,14 +154,15 @@ export class JobAccess {
   }
 
   /** @param app name of a mended app, which runs what is left of the job; chunks that are done are kept */
-  async retry(id: string, app?: string, requireRight?: RequireRight): Promise<JobView> {
+  async retry(id: string, app?: string, requireRight?: RequireRight, change: AssemblyChange = {}): Promise<JobView> {
     const job = this.#find(id)
     const mended = app === undefined ? undefined : await resolveMendedApp(this.#io, job, app)
+    const assembly = await resolveAssembly(this.#io, job.record, change)
     requireRight?.()
-    // all chunks that are left are written again, and the specification with a mended app
-    const written = mended === undefined ? {} : { ...job.record.spec, ...mended }
+    // all chunks that are left are written again, and the specification if it changes
+    const written = (mended ?? assembly) === undefined ? {} : { ...job.record.spec, ...mended, assembly }
     const bytes = job.record.chunkCount * CHUNK_BYTES + JSON.stringify(written).length
-    const retry = { kind: 'retry', jobId: job.record.id, ...(mended === undefined ? {} : { mended }) } as const
+    const retry = { kind: 'retry', jobId: job.record.id, mended, assembly } as const
     await this.#io.reserve.record(bytes, async () => await this.#io.request(retry))
     return this.#view(job)
   }

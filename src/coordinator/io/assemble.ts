@@ -1,6 +1,7 @@
 import { blobInputs, FILE_BYTES, layoutResults, resultsIndex, tooManyResults } from '../../blocks/task-files.ts'
 import { builtinEngines } from '../../engines/engines.ts'
 import { assemblerApart } from '../../engines/process/engine-process.ts'
+import { type Warn, Warnings } from '../../engines/warnings.ts'
 import type { Assembler, Block, ChunkResult, OutputSink, ProgramEngine, ResultSet } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { countFolders, type FileRef } from '../../model/files.ts'
@@ -17,11 +18,21 @@ import { noteShown } from './content/user-content.ts'
 import { processLimits, runEngine } from './run-engine.ts'
 import { takeTurn } from './user-turns.ts'
 
+interface Assembled {
+  /** number of output files */
+  readonly outputs: number
+  readonly warnings: readonly string[]
+}
+
+interface AssembleContext {
+  readonly signal: AbortSignal
+  readonly warn: Warn
+}
+
 /**
  * Fans the decided results in, and stores the job's output with its list. Failed chunks of a partial job have no files.
- * @returns how many files the output has
  */
-export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<number> {
+export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<Assembled> {
   const { id, user, spec } = job.record
   const results = resultSet(io, job)
   const engine = 'block' in spec.assembler ? spec.assembler.block : engineOf(spec.assembler.builtin)
@@ -30,19 +41,29 @@ export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSign
   const listsHere = !('assemble' in engine) || engine.name === 'passthrough'
   const leave = listsHere && listBytes > SHORT_LIST_BYTES ? await takeTurn(io, `list ${user}`, 1, signal) : undefined
   const outputs = new OutputCollector(io, id, signal)
+  const warnings = new Warnings()
+  const context = { signal, warn: warnings.warn }
   try {
-    if ('assemble' in engine) await assembleHere(io, job, engine, { ...results, bytes }, outputs, signal)
-    else await assembleInSandbox(io, job, engine, results, outputs, signal)
+    if ('assemble' in engine) await assembleHere(io, job, engine, { ...results, bytes }, outputs, context)
+    else await assembleInSandbox(io, job, engine, results, outputs, context)
     const files = outputs.files()
     // its user may be fetching results that are files of the output too
     await noteShown(io, job.record, 'kept', files)
     await io.blobs.sync()
     await writeOutputs(io, id, files, signal)
-    return files.length
+    return { outputs: files.length, warnings: warnings.texts }
+  } catch (error) {
+    throw withRetryHint(error, id)
   } finally {
     leave?.()
     outputs.end()
   }
+}
+
+function withRetryHint(error: unknown, jobId: string): unknown {
+  if (!(error instanceof NightshiftError) || error.code !== 'NS_E_ENGINE_FAILED') return error
+  const hint = `the results are kept: "nightshift job retry ${jobId} --param assembler.NAME=VALUE" assembles again`
+  return new NightshiftError(error.code, error.message, { remedy: `${error.remedy}; ${hint}` })
 }
 
 /** Jobs of one user with a longer list of result files take turns: each may need half a GiB for the names. */
@@ -66,13 +87,13 @@ async function assembleHere(
   engine: Assembler,
   results: ResultSet & { readonly bytes: number },
   outputs: OutputCollector,
-  signal: AbortSignal
+  context: AssembleContext
 ): Promise<void> {
   const step = io.steps.start(job.record.id, results.bytes)
   try {
     const counted = { ...results, open: (file: FileRef) => step.count(results.open(file)) }
     const assemble = assemblerApart(engine, processLimits(io, job.record.user))
-    await assemble(counted, outputs, job.record.spec.params.assembler, { signal })
+    await assemble(counted, outputs, job.record.spec.params.assembler, context)
   } finally {
     step.end()
   }
@@ -104,7 +125,7 @@ async function assembleInSandbox(
   engine: Block | ProgramEngine,
   results: ResultSet,
   outputs: OutputCollector,
-  signal: AbortSignal
+  context: AssembleContext
 ): Promise<void> {
   const { id, user, spec, chunkCount } = job.record
   const { input, index } = await resultFolder(io, results)
@@ -118,7 +139,7 @@ async function assembleInSandbox(
     input,
     ...told,
     extraFiles: { RESULTS_INDEX: index, ...told.extraFiles },
-    signal,
+    ...context,
     keepsLog: true,
     collect: async file => await outputs.write(file.path, file.data)
   })

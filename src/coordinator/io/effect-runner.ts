@@ -114,9 +114,9 @@ export class EffectRunner {
         break
       case 'assemble':
         this.#startInTurn(effect, async (job, signal) => {
-          const outputs = await assembleJob(io, job, signal)
+          const assembled = await assembleJob(io, job, signal)
           signal.throwIfAborted()
-          io.post({ kind: 'assembled', jobId: effect.jobId, outputs })
+          io.post({ kind: 'assembled', jobId: effect.jobId, ...assembled })
         })
         break
       case 'deliver':

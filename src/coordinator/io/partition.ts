@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { blobInputs, chunkFiles, noChunks } from '../../blocks/task-files.ts'
 import { builtinEngines } from '../../engines/engines.ts'
 import { partitionerApart } from '../../engines/process/engine-process.ts'
+import { type Warn, Warnings } from '../../engines/warnings.ts'
 import type { Block, ByteRange, ChunkData, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -33,6 +34,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
   const content = io.locks.openStep(record.id, io.blobs)
   try {
     const usualBytes = usualBytesOf(io, record.spec)
+    const warnings = new Warnings()
     let count = 0
     let pending: BlobRef[] = []
     const postPending = (): void => {
@@ -42,7 +44,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
       content.handOn(pending)
       pending = []
     }
-    for await (const chunk of storedChunks(io, job, content, { signal, usualBytes })) {
+    for await (const chunk of storedChunks(io, job, content, { signal, usualBytes, warn: warnings.warn })) {
       signal.throwIfAborted()
       pending.push(chunk)
       checkCount(++count)
@@ -56,7 +58,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
     })
     await io.blobs.sync()
     signal.throwIfAborted()
-    io.post({ kind: 'partitioned', jobId: record.id, run, task, usualBytes })
+    io.post({ kind: 'partitioned', jobId: record.id, run, task, usualBytes, warnings: warnings.texts })
     io.blobs.copyParts()
   } finally {
     content.close()
@@ -136,6 +138,7 @@ function checkCount(count: number): void {
 interface CutOptions {
   readonly signal: AbortSignal
   readonly usualBytes: number
+  readonly warn?: Warn
 }
 
 async function* storedChunks(
@@ -147,12 +150,12 @@ async function* storedChunks(
   const { signal } = options
   const { spec } = job.record
   if ('block' in spec.partitioner) {
-    yield* await partitionInSandbox(io, job, spec.partitioner.block, content, signal)
+    yield* await partitionInSandbox(io, job, spec.partitioner.block, content, options)
     return
   }
   const engine = builtinEngines.partitioner(spec.partitioner.builtin, spec.source)
   if (engine !== undefined && 'program' in engine) {
-    yield* await partitionInSandbox(io, job, engine, content, signal)
+    yield* await partitionInSandbox(io, job, engine, content, options)
     return
   }
   if (spec.partitioner.builtin === 'passthrough' && spec.source.length > 0) {
@@ -313,11 +316,11 @@ async function partitionInSandbox(
   job: Job,
   engine: Block | ProgramEngine,
   content: StepContent,
-  signal: AbortSignal
+  { signal, warn }: CutOptions
 ): Promise<readonly BlobRef[]> {
   const { id, user, spec } = job.record
   const made: FileRef[] = []
-  const cuts = await cutInSandbox(io, { engine, jobId: id, user, spec, signal, keepsLog: true }, async file => {
+  const cuts = await cutInSandbox(io, { engine, jobId: id, user, spec, signal, warn, keepsLog: true }, async file => {
     made.push({ path: file.path, ...(await content.put(file.data, { signal })) })
   })
   await io.store.batch([cuts === undefined ? CUTS.delete(id) : CUTS.put(id, cuts)])

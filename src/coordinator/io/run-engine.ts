@@ -4,6 +4,7 @@ import { builtinEngines } from '../../engines/engines.ts'
 import { checkPart, PROGRAM_ENTRY, programBundle, programOfEngine } from '../../engines/parts.ts'
 import { ENGINE_PROCESS, type ProcessLimits } from '../../engines/process/engine-process.ts'
 import { FAILURE_MARK } from '../../engines/programs/program.ts'
+import { forwardWarnings, type Warn } from '../../engines/warnings.ts'
 import type { Block, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
@@ -31,6 +32,7 @@ export interface EngineRun extends Pick<Task, 'input' | 'extraFiles' | 'extraInp
   readonly signal: AbortSignal
   /** whether the job keeps what the engine prints */
   readonly keepsLog: boolean
+  readonly warn?: Warn
 }
 
 /** `chunk` is the number that its log has in place of one. */
@@ -70,11 +72,11 @@ export async function runEngine(
     return
   }
   const outcome = await runBlock(io, { ...common, block: engine, output, images: spec.images })
+  forwardWarnings(outcome.logs.stderr, run.warn)
   if (outcome.ok) return
   run.signal.throwIfAborted()
-  const again = `; the results are kept: "nightshift job retry ${jobId}" assembles again`
   throw new NightshiftError('NS_E_ENGINE_FAILED', `the ${kind} ${engine.manifest.name} failed: ${outcome.message}`, {
-    remedy: `nightshift job logs ${jobId}${kind === 'assembler' ? again : ''}`
+    remedy: `nightshift job logs ${jobId}`
   })
 }
 
@@ -103,6 +105,7 @@ interface ProgramRun
   readonly user?: string
   readonly engine: ProgramEngine
   readonly env: EnvironmentInput
+  readonly warn?: Warn
 }
 
 /**
@@ -160,6 +163,7 @@ export async function runEngineProgram(io: Pick<CoordinatorIo, 'executors'>, run
     },
     { signal, collect: run.collect, ...(run.onLog === undefined ? {} : { onLog: run.onLog }) }
   )
+  forwardWarnings(outcome.logs.stderr, run.warn)
   if (outcome.ok) return outcome.usage
   signal.throwIfAborted()
   const told = failureIn(outcome.logs.stderr)

@@ -5,7 +5,7 @@ import { type Block, type BlockKind, secretsOf } from '../../model/block.ts'
 import { MOST_UNITS, parseByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
-import type { EngineChoice, Submission, JobSpec } from '../../model/job.ts'
+import type { Assembly, AssemblyChange, EngineChoice, Submission, JobSpec } from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { hex } from '../../util/hex.ts'
 import { compacted } from '../../util/json-memory.ts'
@@ -137,6 +137,28 @@ export async function resolveMendedApp(io: CoordinatorIo, job: Job, name: string
   } finally {
     content.close()
   }
+}
+
+/** Validates the assembler and parameters of a retry. Returns undefined when it changes neither. */
+export async function resolveAssembly(
+  io: CoordinatorIo,
+  { user, spec }: JobRecord,
+  { assembler: name, params: changed }: AssemblyChange
+): Promise<Assembly | undefined> {
+  if (name === undefined && changed?.assembler === undefined) return undefined
+  const isSame = name === undefined || ('builtin' in spec.assembler && spec.assembler.builtin === name)
+  if (!isSame) {
+    const engine = builtinEngines.assembler(name)
+    if (engine === undefined)
+      throw new NightshiftError('NS_E_BLOCK_UNKNOWN', `${name} is not a built-in assembler`, {
+        remedy: `a retry can switch to: ${builtinEngines.names('assembler').join(', ')}`
+      })
+    if ('program' in engine) await checkProgram(io, engine)
+  }
+  const assembler = isSame ? spec.assembler : { builtin: name }
+  const merged = Object.entries({ ...(isSame ? spec.params.assembler : {}), ...changed?.assembler })
+  const params = Object.fromEntries(merged.filter(([key]) => changed?.assembler?.[key] !== null))
+  return { assembler, params: await engineParams(assembler, 'assembler', params, user) }
 }
 
 function named(block: Block): { name: string; paramsSchema: Block['paramsSchema'] } {

@@ -64,7 +64,8 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
 
 /** Warnings for the owner of a job. */
 function warningsOf(record: JobRecord): readonly string[] {
-  return [...missingChunks(record), ...doubtsOf(record)]
+  const { partitionerWarnings = [], assemblerWarnings = [] } = record
+  return [...partitionerWarnings, ...assemblerWarnings, ...missingChunks(record), ...doubtsOf(record)]
 }
 
 function missingChunks({ state, failed, chunkCount }: JobRecord): readonly string[] {

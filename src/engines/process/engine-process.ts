@@ -32,8 +32,9 @@ export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
 /** The same partitioner, out of the way of its node. */
 export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Partitioner['partition'] {
   if (PLAIN.includes(engine.name)) return engine.partition
-  return async function* (source, params, { signal, ...options }) {
+  return async function* (source, params, { signal, warn, ...options }) {
     const { link, end } = await start(engine.name, limits, signal, {
+      warn: (text: string) => Promise.resolve(warn?.(text)),
       source: async function* (i: number, range?: ByteRange) {
         yield* source[i]?.open(range) ?? []
       }
@@ -70,8 +71,9 @@ function chunkFrom(items: AsyncIterator<Uint8Array | ChunkEnd>, isPlaced: boolea
 /** The same assembler, out of the way of its node. */
 export function assemblerApart(engine: Assembler, limits: ProcessLimits): Assembler['assemble'] {
   if (PLAIN.includes(engine.name)) return engine.assemble
-  return async (results, out, params, { signal }) => {
+  return async (results, out, params, { signal, warn }) => {
     const { link, end } = await start(engine.name, limits, signal, {
+      warn: (text: string) => Promise.resolve(warn?.(text)),
       results: () => listed(results),
       result: (file: FileRef) => results.open(file),
       write: async (path: string, id: number): Promise<void> => await out.write(path, link.stream('output', id))

@@ -2,6 +2,7 @@ import { Worker } from 'node:worker_threads'
 import type { Assembler, ChunkResult, Partitioner, ResultSet, SourceFile } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { builtinEngines } from '../engines.ts'
+import { Warnings } from '../warnings.ts'
 import type { ChunkEnd, ListedResult } from './engine-process.ts'
 import { ProcessLink, type LinkMessage } from './link.ts'
 
@@ -23,6 +24,9 @@ const link = new ProcessLink(message => process.send?.(message), {
   }
 })
 
+/** Messages keep their order, so the node has every warning before the engine's last reply. */
+const { warn } = new Warnings(text => void link.call('warn', text))
+
 async function* partition(
   name: string,
   files: readonly Pick<SourceFile, 'path' | 'size'>[],
@@ -31,7 +35,7 @@ async function* partition(
 ): AsyncGenerator<Uint8Array | ChunkEnd> {
   const source = files.map((file, i): SourceFile => ({ ...file, open: range => link.stream('source', i, range) }))
   const engine = builtinEngines.partitioner(name, source) as Partitioner
-  for await (const chunk of engine.partition(source, params, { ...options, signal })) {
+  for await (const chunk of engine.partition(source, params, { ...options, signal, warn })) {
     yield chunk.place === undefined ? 'chunk' : 'placed chunk'
     yield* chunk
     yield { place: chunk.place?.() }
@@ -51,7 +55,7 @@ async function assemble(name: string, chunkCount: number, params: Params): Promi
     outputs.set(id, data)
     await link.call('write', path, id).finally(() => outputs.delete(id))
   }
-  await (builtinEngines.assembler(name) as Assembler).assemble(results, { write }, params, { signal })
+  await (builtinEngines.assembler(name) as Assembler).assemble(results, { write }, params, { signal, warn })
 }
 
 /**

@@ -4,11 +4,15 @@ import { dirname, extname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
+import { WARNING_MARK, Warnings } from '../warnings.ts'
 
 // What the programs of engines have in common. They run in a sandbox, with the environment of every engine.
 
 /** How a program tells the coordinator why it failed: a line of stderr that begins with this, then JSON. */
 export const FAILURE_MARK = 'nightshift-failure '
+
+/** Reports a loss or a guess to the owner of the job. */
+export const { warn } = new Warnings(text => process.stderr.write(`${WARNING_MARK}${text}\n`))
 
 /** Something that people can put right: it ends the program, and the job's owner reads it. */
 export class ReportedFailure extends Error {
