@@ -14,7 +14,7 @@ import { withHeldFolder } from '../util/files/other-users.ts'
 import { checkExport } from './export-place.ts'
 import { requireTrustInTemplate, requireTrustToReplaceTemplate, showsName } from './consent.ts'
 import { forgetTrustIn, trustFolder } from './trusted-folders.ts'
-import { quoted } from './map/shell-line.ts'
+import { quoted } from '../sdk/template/shell-line.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
 

@@ -7,7 +7,7 @@ import { counted } from '../../model/words.ts'
 import { fileText } from '../../util/files/other-users.ts'
 import { warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
-import { quoted } from '../map/shell-line.ts'
+import { quoted } from '../../sdk/template/shell-line.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import {
   colours,

@@ -7,8 +7,8 @@ import { comparePaths } from '../../model/paths.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
 import { fileBytes, openChecked } from '../../util/files/other-users.ts'
 import type { LocalFile } from './files.ts'
-import { SHELL } from './replacement.ts'
-import { quoted } from './shell-line.ts'
+import { SHELL } from '../../sdk/template/replacement.ts'
+import { quoted } from '../../sdk/template/shell-line.ts'
 import { RUNNER } from './runner-script.ts'
 
 /** One run of the user's command. */

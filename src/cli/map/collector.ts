@@ -12,7 +12,7 @@ import type { OutputFiles } from './output-files.ts'
 import type { MappedCommand } from './prepare.ts'
 import type { EndedCommand, Printer } from './printing.ts'
 import type { CommandRecord, RecordedJob } from './record.ts'
-import { type Arguments, commandText } from './replacement.ts'
+import { type Arguments, commandText } from '../../sdk/template/replacement.ts'
 import { readEndings } from './result-log.ts'
 
 /** A command without success, and why. */

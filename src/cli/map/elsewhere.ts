@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import type { LocalFile } from './files.ts'
-import type { Value } from './replacement.ts'
+import type { Value } from '../../sdk/template/replacement.ts'
 
 /** Python cannot import from a folder of this name. */
 export const FROM_OUTSIDE = 'from-outside'

@@ -8,7 +8,7 @@ import { hidesByLink, isEnteredByHidingLink, leavesByLink, placeBehindLink } fro
 import { checkHardLinks } from '../../util/files/hard-links.ts'
 import { folderContains, OF_SHELL } from '../../util/files/other-users.ts'
 import { fileApart } from './elsewhere.ts'
-import type { Value } from './replacement.ts'
+import type { Value } from '../../sdk/template/replacement.ts'
 
 /** A file of this machine that a command gets. */
 export interface LocalFile {

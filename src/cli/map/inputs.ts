@@ -5,7 +5,7 @@ import { checkUtf8, delimiterOf, HEAD_BYTES, tableHead } from '../../engines/hea
 import { NightshiftError } from '../../model/errors.ts'
 import { fileBytes } from '../../util/files/other-users.ts'
 import { unreadable } from '../user-input.ts'
-import type { Value } from './replacement.ts'
+import type { Value } from '../../sdk/template/replacement.ts'
 
 /** Where arguments come from, in the words of the command line. */
 export type InputSource =

@@ -11,7 +11,7 @@ import { bringImage, pullImage } from '../image.ts'
 import type { LocalFile } from './files.ts'
 import type { MapCommand } from './options.ts'
 import type { PreparedMap } from './prepare.ts'
-import { commandText, SHELL } from './replacement.ts'
+import { commandText, SHELL } from '../../sdk/template/replacement.ts'
 
 /** The manifest of the app that runs these commands. */
 export async function mapManifest(prepared: PreparedMap, options: MapCommand): Promise<Manifest> {

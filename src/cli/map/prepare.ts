@@ -14,8 +14,8 @@ import {
   fillWord,
   isShellLine,
   type Value
-} from './replacement.ts'
-import { quoted } from './shell-line.ts'
+} from '../../sdk/template/replacement.ts'
+import { quoted } from '../../sdk/template/shell-line.ts'
 
 /** A command with its arguments, ready to be sent. */
 export interface MappedCommand {

@@ -5,7 +5,7 @@ import { openNew } from '../../util/files/replace-file.ts'
 import { folderBelow } from '../job/result-folder.ts'
 import { escapeControls } from '../output.ts'
 import type { CommandRun } from './chunks.ts'
-import type { Arguments } from './replacement.ts'
+import type { Arguments } from '../../sdk/template/replacement.ts'
 import { type Ending, PrintedReader, ShownLines } from './result-log.ts'
 
 /** A command with its arguments and what came of it. */

@@ -19,14 +19,14 @@ import { openJoblog } from './joblog.ts'
 import { isHalted, type MapCommand } from './options.ts'
 import { isInOthersImage, mapManifest, mayGoToOthers, programOf, provideImage } from './manifest.ts'
 import { MapJobs } from './jobs.ts'
-import { namedPaths } from './named-paths.ts'
+import { namedPaths } from '../../sdk/template/named-paths.ts'
 import { FROM_OTHERS, OutputFiles } from './output-files.ts'
 import { type MappedCommand, type MapWords, type PreparedMap, prepareMap } from './prepare.ts'
 import { Printer } from './printing.ts'
 import { MapProgress } from './progress.ts'
 import { commandKey, CommandRecord, PlacedFiles } from './record.ts'
-import { commandText } from './replacement.ts'
-import { quoted } from './shell-line.ts'
+import { commandText } from '../../sdk/template/replacement.ts'
+import { quoted } from '../../sdk/template/shell-line.ts'
 
 /** `nightshift map`: runs a command for each input, on all machines, and brings back what the commands leave. */
 export async function runMap(words: MapWords, options: MapCommand): Promise<number> {

@@ -8,7 +8,7 @@ import { createWriteStream } from 'node:fs'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type CommandRun, cutCommands, mapApp, readChunk, type RunSettings } from '../../../src/cli/map/chunks.ts'
 import { FileFinder } from '../../../src/cli/map/files.ts'
-import { fill } from '../../../src/cli/map/replacement.ts'
+import { fill } from '../../../src/sdk/template/replacement.ts'
 import { PrintedReader, readEndings } from '../../../src/cli/map/result-log.ts'
 import type { Manifest } from '../../../src/model/block.ts'
 

@@ -1,7 +1,7 @@
 import { resolve } from 'node:path'
 import { expect, it } from 'vitest'
 import { keptApart } from '../../../src/cli/map/elsewhere.ts'
-import { namedPaths } from '../../../src/cli/map/named-paths.ts'
+import { namedPaths } from '../../../src/sdk/template/named-paths.ts'
 
 const CWD = '/project'
 

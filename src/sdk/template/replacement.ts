@@ -1,5 +1,5 @@
 import { NightshiftError } from '../../model/errors.ts'
-import type { LocalFile } from './files.ts'
+import type { LocalFile } from '../commands/types.ts'
 import { quoted, shellLine } from './shell-line.ts'
 
 /** One argument of a command: text that the user gave, or the path of a file that travels with the command. */

@@ -1,7 +1,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { describe, expect, it } from 'vitest'
-import { type Arguments, commandText, completed, fill, type Value } from '../../../src/cli/map/replacement.ts'
-import { quoted } from '../../../src/cli/map/shell-line.ts'
+import { type Arguments, commandText, completed, fill, type Value } from '../../../src/sdk/template/replacement.ts'
+import { quoted } from '../../../src/sdk/template/shell-line.ts'
 
 const file = (path: string): Value => ({
   text: path,
