@@ -1,0 +1,194 @@
+import { type Static, Type } from '@sinclair/typebox'
+import { Choice, closed, Count } from './files.ts'
+
+// Paths and arguments may hold bytes that are not UTF-8: see util/os-string.ts.
+
+export const COMMAND_LIMITS = {
+  /** commands in one request */
+  batch: 5000,
+  /** bytes of one request */
+  requestBytes: 32 * 1024 * 1024,
+  /** commands of one job that run at a time */
+  parallel: 512,
+  writableDirectories: 64,
+  snapshotPaths: 100_000,
+  /** larger content travels as a blob */
+  inlineBytes: 64 * 1024
+} as const
+
+const Text = Type.String({ pattern: '^[^\\u0000]*$' })
+/** absolute, or relative to the job's directory */
+const Path = Type.String({ minLength: 1, maxLength: 4096, pattern: '^[^\\u0000]*$' })
+const AbsolutePath = Type.String({ maxLength: 4096, pattern: '^/[^\\u0000]*$' })
+
+/** What the commands of a job share. Nodes keep it in memory only, because the environment may hold secrets. */
+export const CommandJobSpecSchema = Type.Object(
+  {
+    name: Type.String({ minLength: 1, maxLength: 200 }),
+    /** the caller's directory, on the coordinator's machine */
+    cwd: AbsolutePath,
+    /** its inode number as the caller sees it; a coordinator that sees another directory there refuses the job */
+    cwdInode: Type.Optional(Type.String({ pattern: '^[0-9]{1,20}$' })),
+    env: Type.Record(Type.String(), Text),
+    /** variables that go to other machines even if they describe this one, such as PATH */
+    forwardEnv: Type.Optional(Type.Array(Text)),
+    /** default 0o022 */
+    umask: Type.Optional(Type.Integer({ minimum: 0, maximum: 0o777 })),
+    /** existing directories outside `cwd` whose changes are recorded too */
+    writable: Type.Optional(Type.Array(AbsolutePath, { maxItems: COMMAND_LIMITS.writableDirectories })),
+    network: Type.Optional(Type.Boolean()),
+    /** no sandbox, no change set, and no rerun after a machine is lost */
+    inPlace: Type.Optional(Type.Boolean()),
+    /** `local`: only the caller's machine. `remote`: only the others. Default: all own machines */
+    placement: Type.Optional(Choice(['local', 'remote'])),
+    /** commands at a time on all machines together; may exceed their slots. Default: one per slot */
+    parallel: Type.Optional(Type.Integer({ minimum: 1, maximum: COMMAND_LIMITS.parallel })),
+    /** a slot starts its next command only after the client has acknowledged the last result */
+    lockstep: Type.Optional(Type.Boolean()),
+    /** runs of a failing command; default 2, in place 1 */
+    tries: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
+    /** running time of one attempt, without pauses */
+    timeoutMs: Type.Optional(Type.Number({ exclusiveMinimum: 0 })),
+    /** minimum time between two starts */
+    delayMs: Type.Optional(Type.Number({ minimum: 0 })),
+    /** reservation and limit of one command. Default: a slot's share, raised on demand up to the machine */
+    memoryMiB: Type.Optional(Type.Number({ exclusiveMinimum: 0 })),
+    cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 })),
+    priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
+    /** text in `argv` that is replaced by the slot number */
+    slotToken: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
+    /** send `output` events while commands run */
+    liveOutput: Type.Optional(Type.Boolean())
+  },
+  closed
+)
+export type CommandJobSpec = Static<typeof CommandJobSpecSchema>
+
+/** Base64 `data`, or a byte range of a file on the caller's machine. */
+const StdinPartSchema = Type.Union([
+  Type.Object({ data: Type.String() }),
+  Type.Object({ path: Path, offset: Count, size: Count })
+])
+export type StdinPart = Static<typeof StdinPartSchema>
+
+export const CommandSchema = Type.Object(
+  {
+    /** unique in the job; the command sees it as PARALLEL_SEQ. A number that was submitted before is ignored */
+    seq: Count,
+    /** run without a shell; the program is looked up in PATH */
+    argv: Type.Array(Text, { minItems: 1 }),
+    env: Type.Optional(Type.Record(Type.String(), Text)),
+    /** inputs and named paths, for a machine that cannot see them. Directories travel whole; missing paths do not */
+    files: Type.Optional(Type.Array(Path)),
+    /** concatenated; default: empty */
+    stdin: Type.Optional(Type.Array(StdinPartSchema))
+  },
+  closed
+)
+export type Command = Static<typeof CommandSchema>
+
+/** Base64 `data`, or a byte range of a blob. The small files of one result share a blob; a large one has its own. */
+export type Content =
+  | { readonly size: number; readonly data: string }
+  | { readonly size: number; readonly blob: string; readonly offset: number }
+
+interface Attributes {
+  /** permission bits */
+  readonly mode: number
+  readonly mtimeMs: number
+}
+
+/**
+ * One step of a change set. `path` is relative inside the job's directory and absolute outside it. Steps apply in
+ * order: a directory is created before its entries and removed after them.
+ */
+export type Change = { readonly path: string } & (
+  | ({ readonly kind: 'file'; readonly content: Content } & Attributes)
+  /** the file's first `baseSize` bytes are unchanged, and `content` follows them */
+  | ({ readonly kind: 'append'; readonly baseSize: number; readonly content: Content } & Attributes)
+  /** a file with the same content as before */
+  | ({ readonly kind: 'attributes' } & Attributes)
+  /** a new directory, or one with a new mode */
+  | ({ readonly kind: 'directory' } & Attributes)
+  | { readonly kind: 'symlink'; readonly target: string }
+  /** a file, a symlink, or a directory that is empty by now */
+  | { readonly kind: 'remove' }
+)
+
+/** Why Nightshift ended a command, or could not run it. */
+export interface CommandFailure {
+  readonly code: 'TIMEOUT' | 'MEMORY_EXCEEDED' | 'DISK_FULL' | 'INPUT_UNAVAILABLE' | 'SANDBOX_CRASHED' | 'WORKER_LOST'
+  readonly message: string
+  readonly remedy: string
+}
+
+/** The attempt of a command that counts. It succeeded if `exitCode` is 0. */
+export interface CommandResult {
+  readonly seq: number
+  /** as a shell reports it: 128 + `signal` after a signal. Never 0 with a `failure` */
+  readonly exitCode: number
+  readonly signal?: number
+  readonly failure?: CommandFailure
+  readonly machine: string
+  /** from 1; unique among the job's running commands */
+  readonly slot: number
+  readonly attempts: number
+  readonly startedAt: number
+  /** without pauses */
+  readonly wallMs: number
+  readonly stdout: Content
+  readonly stderr: Content
+  /** empty in place, and with a `failure` */
+  readonly changes: readonly Change[]
+  /** what differed from a run in the shell, for the user */
+  readonly notes?: readonly string[]
+  /** the first paths that it left in its private temporary directory */
+  readonly discarded?: readonly string[]
+}
+
+export interface MachineSummary {
+  readonly name: string
+  readonly succeeded: number
+  /** attempts, including those that another machine made up for */
+  readonly failed: number
+  /** why it gets no commands of this job */
+  readonly dropped?: string
+}
+
+/** One line of a job's event stream. */
+export type CommandEvent =
+  | { readonly type: 'result'; readonly result: CommandResult }
+  /** base64 `data` at `offset` of that stream. The result still has all output of its attempt */
+  | {
+      readonly type: 'output'
+      readonly seq: number
+      readonly attempt: number
+      readonly stream: 'stdout' | 'stderr'
+      readonly offset: number
+      readonly data: string
+    }
+  /** another machine could help once the client has listed the project's files */
+  | { readonly type: 'snapshot-wanted' }
+  /** `waiting` says why nothing runs */
+  | { readonly type: 'status'; readonly running: number; readonly slots: number; readonly waiting?: string }
+  | { readonly type: 'notice'; readonly message: string }
+  | {
+      readonly type: 'end'
+      readonly state: 'COMPLETED' | 'FAILED' | 'CANCELLED'
+      readonly machines: readonly MachineSummary[]
+      /** set when commands were left without a result because no machine can run them */
+      readonly error?: { readonly code: string; readonly message: string; readonly remedy: string }
+    }
+
+export interface CreatedCommandJob {
+  readonly id: string
+  /** holds each blob under its name; a client on this machine may read or move it instead of downloading it */
+  readonly blobDir: string
+}
+
+/** The own machines that are connected. */
+export interface CommandCapacity {
+  readonly machines: readonly { readonly name: string; readonly slots: number }[]
+  /** those that cannot run command jobs, such as older releases */
+  readonly unsupported: readonly { readonly name: string; readonly reason: string }[]
+}
