@@ -1,13 +1,15 @@
+import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { chmod, mkdir, readdir, readFile, readlink, symlink, writeFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { ModelHub } from '../../src/images/recipes/model-hub.ts'
 import { folderState, placeModel } from '../../src/images/recipes/models.ts'
 import { completeRecipe } from '../../src/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
+import { FULL } from '../support/full.ts'
 
 const options = { signal: new AbortController().signal, tell: () => undefined }
 
@@ -15,7 +17,26 @@ afterEach(() => {
   vi.unstubAllEnvs()
 })
 
-describe('a model of the public hub', () => {
+it('follows the relative redirects of a renamed model and of a file kept in git', async () => {
+  const config = '{"hidden_size": 384}'
+  const etag = `"${execFileSync('git', ['hash-object', '--stdin'], { input: config }).toString().trim()}"`
+  const server = createServer(({ url = '' }, response) => {
+    const redirect = (headers: object) => response.writeHead(307, { ...headers, 'content-length': 5 }).end('moved')
+    if (url.startsWith('/api/models/'))
+      response.end(JSON.stringify({ sha: 'c'.repeat(40), siblings: [{ rfilename: 'config.json' }] }))
+    else if (url.startsWith('/me/old/')) redirect({ location: url.replace('old', 'new') })
+    else if (url.startsWith('/me/new/')) redirect({ location: '/api/resolve-cache/config.json', 'x-linked-etag': etag })
+    else response.writeHead(200, { 'content-length': config.length }).end(config)
+  })
+  await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve))
+  onTestFinished(() => server.close().closeAllConnections())
+  vi.stubEnv('HF_ENDPOINT', `http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  const dir = await folder()
+  await new ModelHub(options).fetch('me/old', undefined, dir)
+  expect(await readFile(join(dir, 'config.json'), 'utf8')).toBe(config)
+})
+
+describe.runIf(FULL)('a model of the public hub', () => {
   it('comes with its commit, and lies where libraries look for it by name', async () => {
     const root = await folder()
     const name = 'sentence-transformers/all-MiniLM-L6-v2'
@@ -57,7 +78,7 @@ describe('a hub that is not as it should be', () => {
         // as the hub answers for large files
         const hash = createHash('sha256').update(weights).digest('hex')
         const linked = { 'x-linked-etag': `"${hash}"`, 'x-linked-size': String(weights.length) }
-        response.writeHead(302, { location: 'http://192.0.2.1/elsewhere', ...linked }).end()
+        response.writeHead(302, { location: '/elsewhere', ...linked }).end()
       } else if (!url.startsWith('/me/mine/resolve/')) response.writeHead(404, { 'x-error-message': 'no such' }).end()
       else {
         const from = Number(/^bytes=(\d+)-/.exec(headers.range ?? '')?.[1] ?? 0)

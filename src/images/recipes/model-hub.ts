@@ -25,12 +25,12 @@ interface HubFile {
 const OTHER_WEIGHTS = /\.(bin|h5|msgpack|ot|pt|pth|ckpt|onnx|onnx_data|tflite)$|^(onnx|openvino|coreml)\//
 
 /** Longest description of a model, bytes. */
-const MOST_ABOUT_BYTES = 16 * 1024 * 1024
-const MOST_REDIRECTS = 5
+const MAX_ABOUT_BYTES = 16 * 1024 * 1024
+const MAX_REDIRECTS = 5
 /** Longest silence of the hub, seconds. */
 const SILENCE_S = 60
 /** What timers can count, seconds. */
-const MOST_SILENCE_S = 86_400
+const MAX_SILENCE_S = 86_400
 /** Where companies and systems keep the certificates that they trust. */
 const SYSTEM_CERTIFICATES = '/etc/ssl/certs/ca-certificates.crt'
 
@@ -85,7 +85,7 @@ export class ModelHub {
     try {
       for await (const part of bodyOf(response)) {
         size += part.length
-        if (size > MOST_ABOUT_BYTES) throw this.#nonsense(url)
+        if (size > MAX_ABOUT_BYTES) throw this.#nonsense(url)
         parts.push(part)
       }
       const about: unknown = JSON.parse(Buffer.concat(parts).toString('utf8'))
@@ -96,17 +96,22 @@ export class ModelHub {
     }
   }
 
-  /** Large files lie elsewhere; their size and hash are said by the answer that leads there. */
+  /**
+   * Size and hash of a file. The redirect to a large file states both. The redirect to a file kept in git states only
+   * the hash, and its Content-Length is that of the redirect's own body.
+   */
   async #file(base: string, path: string): Promise<HubFile> {
     const url = base + path.split('/').map(encodeURIComponent).join('/')
     let response = await this.#ask(url, 'HEAD')
-    for (let left = MOST_REDIRECTS; left > 0 && !response.headers.has('x-linked-etag'); left--) {
+    let linkedEtag = response.headers.get('x-linked-etag')
+    for (let left = MAX_REDIRECTS; !response.ok && !response.headers.has('x-linked-size'); left--) {
       const next = response.headers.get('location')
-      if (next === null) break
+      if (next === null || left === 0) throw this.#nonsense(url)
       response = await this.#ask(new URL(next, response.url || url).href, 'HEAD')
+      linkedEtag ??= response.headers.get('x-linked-etag')
     }
     const { headers } = response
-    const [hash] = /[0-9a-f]{40,64}/.exec(headers.get('x-linked-etag') ?? headers.get('etag') ?? '') ?? []
+    const [hash] = /[0-9a-f]{40,64}/.exec(linkedEtag ?? headers.get('etag') ?? '') ?? []
     const size = Number(headers.get('x-linked-size') ?? headers.get('content-length') ?? Number.NaN)
     if (hash === undefined || !Number.isSafeInteger(size)) throw this.#nonsense(url)
     return { url, path, size, hash }
@@ -218,7 +223,7 @@ function chosen(all: readonly string[], patterns: readonly string[] | undefined,
 /** Goes on where a connection broke, and through the proxy that the environment names. */
 async function dispatcher(): Promise<Dispatcher> {
   const wanted = Number(process.env['HF_HUB_DOWNLOAD_TIMEOUT'] ?? SILENCE_S)
-  const silenceMs = Math.min(wanted > 0 ? wanted : SILENCE_S, MOST_SILENCE_S) * 1000
+  const silenceMs = Math.min(wanted > 0 ? wanted : SILENCE_S, MAX_SILENCE_S) * 1000
   const ca = await certificates()
   return new RetryAgent(
     new EnvHttpProxyAgent({
