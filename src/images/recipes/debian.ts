@@ -1,4 +1,4 @@
-import { chmod, mkdir, readdir, rename, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { runOrThrow, runTool } from './programs.ts'
@@ -23,15 +23,6 @@ interface AptOptions {
 
 /** Packages that only matter where packages are installed by their own scripts. */
 const LEFT_OUT = /^(dpkg|debconf|cdebconf|init-system-helpers|perl-base|tar|libgl1-mesa-dri|libllvm.*)$/
-
-/** Folders that no app needs, or that only their package's scripts could complete. */
-const UNNEEDED = [
-  ...['doc', 'man', 'locale', 'info', 'lintian', 'icons', 'fonts/X11', 'bug'].map(name => `usr/share/${name}`),
-  'var'
-]
-const UNNEEDED_LIBRARIES = ['dri', 'gconv']
-/** Libraries that a package's script would link into their place. */
-const ALTERNATIVES = ['blas', 'lapack']
 
 /** Lists of packages that are older name versions that are gone, milliseconds. */
 const FRESH_MS = 24 * 3600 * 1000
@@ -151,37 +142,4 @@ async function folderBytes(dir: string): Promise<number> {
   const names = await readdir(dir).catch(() => [])
   const sizes = await Promise.all(names.map(async name => (await stat(join(dir, name)).catch(() => undefined))?.size))
   return sizes.reduce((sum: number, size) => sum + (size ?? 0), 0)
-}
-
-/** Folders of shared libraries below a root, one for each architecture. */
-export async function libraryFolders(root: string): Promise<readonly string[]> {
-  const found: string[] = []
-  for (const parent of ['lib', 'usr/lib'])
-    for (const name of await readdir(join(root, parent)).catch(() => []))
-      if (name.endsWith('-linux-gnu')) found.push(join(root, parent, name))
-  return found
-}
-
-/** Removes what no app needs, and does the few things that scripts of packages would have done. */
-export async function finishRoot(root: string, signal: AbortSignal): Promise<void> {
-  for (const path of UNNEEDED) await rm(join(root, path), { recursive: true, force: true })
-  for (const dir of await libraryFolders(root)) {
-    for (const name of UNNEEDED_LIBRARIES) await rm(join(dir, name), { recursive: true, force: true })
-    for (const name of ALTERNATIVES) {
-      const files = await readdir(join(dir, name)).catch(() => [])
-      for (const file of files) await rename(join(dir, name, file), join(dir, file))
-    }
-  }
-  for (const name of ['tmp', 'proc', 'dev', 'etc', 'bin']) await mkdir(join(root, name), { recursive: true })
-  // apps run as another user than root
-  await chmod(join(root, 'tmp'), 0o1777)
-  await writeFile(join(root, 'etc/passwd'), 'root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/tmp:/bin/sh\n')
-  // a shell and the usual small programs, where the packages brought none
-  const { stdout } = await runTool(join(root, 'bin/busybox'), ['--list'], { signal })
-  const there = new Set([
-    ...(await readdir(join(root, 'bin'))),
-    ...(await readdir(join(root, 'usr/bin')).catch(() => []))
-  ])
-  for (const name of stdout.split('\n').filter(name => name !== '' && !there.has(name)))
-    await symlink('busybox', join(root, 'bin', name))
 }

@@ -12,13 +12,14 @@ import { type Image, imageArchitecture, imageBytes, type ImagePart } from '../..
 import { workFolder } from '../../util/files/work-folder.ts'
 import { packArchive } from '../archive.ts'
 import { formatReference, parseReference } from '../references.ts'
-import { Apt, finishRoot, type Tell } from './debian.ts'
+import { Apt, type Tell } from './debian.ts'
 import { folderState, MODEL_VARIABLES, placeModel } from './models.ts'
 import { installNpm } from './npm.ts'
 import { placePackageFiles } from './package-files.ts'
 import { runOrThrow } from './programs.ts'
 import { RootPython } from './python.ts'
 import { keyOf, type PackageFile, type Recipe } from './recipe.ts'
+import { finishRoot, ROOT_LAYOUT_VERSION } from './root-filesystem.ts'
 
 interface BuilderOptions {
   /** everything here can be made again; all commands of a user share it */
@@ -134,7 +135,7 @@ export class ImageBuilder {
     const packages = [...new Set([...SHELL, ...(python === undefined ? [] : PYTHON), ...debian])].sort()
     const steps: Step[] = [
       {
-        key: keyOf('debian', system, packages),
+        key: keyOf('debian', ROOT_LAYOUT_VERSION, system, packages),
         make: async root => {
           await this.#apt.unpack(packages, root)
           await finishRoot(root, this.#options.signal)

@@ -1,8 +1,9 @@
 import { mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
-import { libraryFolders, type Tell } from './debian.ts'
+import type { Tell } from './debian.ts'
 import { runOrThrow } from './programs.ts'
+import { libraryFolders } from './root-filesystem.ts'
 
 /** Where Debian's Python looks for packages. */
 const SITE = 'usr/lib/python3/dist-packages'
