@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { type DialProtocolOptions, type DialTarget, serviceCapabilities, type Stream } from '@libp2p/interface'
 import type { PingComponents, Ping } from '@libp2p/ping'
-import { deadline } from '../util/deadline.ts'
+import { deadline, Watchdog } from '../util/deadline.ts'
 import { PeerFault } from './peer-faults.ts'
 import { finish, StreamReader, toError, write } from './stream-io.ts'
 
@@ -10,9 +10,11 @@ const PING_BYTES = 32
 const ANSWER_MS = 10_000
 const STREAMS_PER_PEER = 16
 const READ_AHEAD_BYTES = 1024
+/** Bounds the echoes that a peer can leave unread. */
+export const MAX_PINGS_PER_STREAM = 100
 
 /**
- * Sends and answers libp2p's pings, one on each stream. The library's own service keeps all that a peer sends and does
+ * Sends and answers libp2p's pings. The library's own service keeps all that a peer sends and does
  * not read back, and a wrong answer on a full connection ends the process.
  */
 export class Pings implements Ping {
@@ -60,13 +62,23 @@ export class Pings implements Ping {
   }
 }
 
+/** Echoes until the dialer closes the stream, as the protocol recommends. */
 async function answer(stream: Stream): Promise<void> {
-  const signal = deadline(ANSWER_MS)
+  const idle = new Watchdog(ANSWER_MS, () => new Error('the ping stream is idle'))
+  const { signal } = idle
   try {
-    const ping = await new StreamReader(stream, READ_AHEAD_BYTES).readExactly(PING_BYTES, signal)
-    await write(stream, ping, signal)
+    const reader = new StreamReader(stream, READ_AHEAD_BYTES)
+    for (let count = 0; count < MAX_PINGS_PER_STREAM; count++) {
+      const head = await reader.readSome(PING_BYTES, signal)
+      if (head === undefined) break
+      const rest = head.length < PING_BYTES ? [await reader.readExactly(PING_BYTES - head.length, signal)] : []
+      await write(stream, Buffer.concat([head, ...rest]), signal)
+      idle.progress()
+    }
     await finish(stream, signal)
   } catch (error) {
     stream.abort(toError(error))
+  } finally {
+    idle.close()
   }
 }

@@ -6,6 +6,7 @@ import * as varint from 'uint8-varint'
 import { describe, expect, it, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
+import { MAX_PINGS_PER_STREAM } from '../../src/network/pings.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { Frame, type Message } from '../../src/protocol/control.ts'
@@ -362,8 +363,8 @@ describe('strangers cannot fill the memory', () => {
     const connection = await peer.node.dial(a.node.getMultiaddrs())
     const [PING, MORE] = ['/ipfs/ping/1.0.0', 100_000]
     const stream = await connection.newStream(PING)
-    stream.send(new Uint8Array(32))
-    await new StreamReader(stream).readExactly(32)
+    stream.send(new Uint8Array(32 * MAX_PINGS_PER_STREAM))
+    await new StreamReader(stream).readExactly(32 * MAX_PINGS_PER_STREAM)
     await until(() => stream.remoteWriteStatus === 'closed')
     for (let i = 0; i < 2; i++) {
       stream.send(new Uint8Array(MORE))
