@@ -1,6 +1,5 @@
 import { once } from 'node:events'
 import { chmod, chown } from 'node:fs/promises'
-import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -8,7 +7,7 @@ import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { Demux } from '../../src/execution/containers/container.ts'
 import { ContainerExecutor, NO_ENGINE } from '../../src/execution/containers/container-executor.ts'
-import { connectEngine, type EngineInfo, socketCandidates } from '../../src/execution/containers/engine.ts'
+import { type EngineInfo, socketCandidates } from '../../src/execution/containers/engine.ts'
 import { type ContainerPlan, containerSpec } from '../../src/execution/containers/container-spec.ts'
 import { GpuPool } from '../../src/execution/containers/gpu-pool.ts'
 import type { ImageStore } from '../../src/execution/containers/image-store.ts'
@@ -18,6 +17,7 @@ import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import type { Task } from '../../src/model/task.ts'
 import { makeImage, tar } from '../containers/support/image.ts'
 import { folder } from '../support/folder.ts'
+import { engineThatReports } from './support/engine-info.ts'
 import { scratch } from './support/tasks.ts'
 
 const ENGINE: EngineInfo = {
@@ -27,6 +27,7 @@ const ENGINE: EngineInfo = {
   limitsMemory: true,
   rootless: false,
   remapped: false,
+  selinux: false,
   filters: true,
   copiesLayers: false,
   runtimes: ['runc', 'runsc'],
@@ -411,13 +412,10 @@ it.each([
   ['1', 'cgroupfs', {}, process.getuid?.() === 0]
 ])('an engine with control groups %s by %s and %j limits memory: %s', async (version, by, options, limits) => {
   const info = { MemoryLimit: true, CgroupVersion: version, CgroupDriver: by, ...options }
-  const answer = JSON.stringify(info)
-  const socket = join(tmpdir(), `nightshift-engine-${process.pid}.sock`)
-  const server = createServer((_, response) => response.setHeader('connection', 'close').end(answer)).listen(socket)
-  await once(server, 'listening')
-  try {
-    expect((await connectEngine(socket, new AbortController().signal)).info.limitsMemory).toBe(limits)
-  } finally {
-    await once(server.close(), 'close')
-  }
+  expect((await engineThatReports(info)).limitsMemory).toBe(limits)
+})
+
+it.each(['selinux', 'apparmor'])('disables container labels only under SELinux: %s', async name => {
+  const spec = containerSpec(PLAN, await engineThatReports({ SecurityOptions: [`name=${name}`] }))
+  expect((spec.HostConfig?.SecurityOpt as string[] | undefined)?.includes('label=disable')).toBe(name === 'selinux')
 })

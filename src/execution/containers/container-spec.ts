@@ -112,7 +112,13 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
       ReadonlyRootfs: true,
       Privileged: false,
       CapDrop: ['ALL'],
-      SecurityOpt: ['no-new-privileges', ...(plan.systemCalls === undefined ? [] : [`seccomp=${plan.systemCalls}`])],
+      SecurityOpt: [
+        'no-new-privileges',
+        // Bind mounts keep the host's labels, which a confined container may not read. Relabelling would change shared
+        // host files, so such containers get the same confinement as on systems without SELinux.
+        ...(engine.selinux ? ['label=disable'] : []),
+        ...(plan.systemCalls === undefined ? [] : [`seccomp=${plan.systemCalls}`])
+      ],
       Init: plan.init,
       IpcMode: 'private',
       ...(engine.cgroupVersion === 2 ? { CgroupnsMode: 'private' as const } : {}),

@@ -22,6 +22,8 @@ export interface EngineInfo {
   readonly rootless: boolean
   /** whether the engine maps users of containers to other users of the host */
   readonly remapped: boolean
+  /** whether containers are confined by SELinux labels */
+  readonly selinux: boolean
   /** whether it can filter the system calls of containers */
   readonly filters: boolean
   /** whether each layer that it keeps has a copy of all below it */
@@ -94,6 +96,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         limitsMemory: info.MemoryLimit === true && setsLimits && (info.CgroupVersion === '2' || isRoot),
         rootless,
         remapped: options.some(option => option.includes('userns')),
+        selinux: options.some(option => option.includes('selinux')),
         filters: podman || options.some(option => option.includes('seccomp')),
         copiesLayers: info.Driver === 'vfs' || info.Driver === 'native',
         // Podman lists others too, but takes its usual one whatever a container asks for
