@@ -163,6 +163,12 @@ async function blocksOf(dir: string): Promise<readonly BlockFolder[]> {
   return [app, ...(await Promise.all(engines.map(async name => await readBlock(join(dir, name ?? '')))))]
 }
 
+/** The example without its sample data, for a run on the user's input. A `prepare.mjs` needs the samples. */
+export function withoutSamples(example: Example): Example {
+  if (existsSync(join(example.dir, 'prepare.mjs'))) return example
+  return { ...example, files: example.files.filter(({ to }) => !/^(input|expected)\//.test(to)) }
+}
+
 /** Gets all that an example needs, and returns its whole folder. */
 export async function prepareExample(example: Example, signal: AbortSignal): Promise<string> {
   const { place, isThere } = await preparedFolder(example)

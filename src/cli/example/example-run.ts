@@ -15,7 +15,7 @@ import { warnOfApps } from '../consent.ts'
 import { type JobEnd, runToEnd } from '../job/job-run.ts'
 import { Leaving } from '../leaving.ts'
 import { type CommandOptions, EXIT, say } from '../output.ts'
-import { type Example, type ExampleCase, libraryOf, prepareExample } from './example-folder.ts'
+import { type Example, type ExampleCase, libraryOf, prepareExample, withoutSamples } from './example-folder.ts'
 import { checkResult, type ExampleVerdict } from './verdict.ts'
 
 interface RunOptions extends CommandOptions {
@@ -46,7 +46,7 @@ export async function runAndCheck(example: Example, options: RunOptions): Promis
   let dir = example.dir
   try {
     if (options.data === undefined && !(await coordinatorRuns())) await checkParts(example.chosen)
-    dir = await prepareExample(example, leaving.signal)
+    dir = await prepareExample(options.input === undefined ? example : withoutSamples(example), leaving.signal)
   } catch (error) {
     if (!leaving.signal.aborted) throw error
     say('you stopped the command before the example ran; parts that were finished are kept')
@@ -82,7 +82,8 @@ async function checkParts(chosen: ExampleCase | undefined): Promise<void> {
 async function runRounds(example: Example, dir: string, options: RunOptions): Promise<JobEnd> {
   const { rounds: { count, carry } = { count: 1, carry: {} }, chosen } = example
   const inputs = join(dir, 'input')
-  const hasInput = chosen === undefined ? existsSync(inputs) : chosen.input !== undefined
+  const hasSamples = existsSync(inputs) || example.files.some(({ to }) => to.startsWith('input/'))
+  const hasInput = chosen === undefined ? hasSamples : chosen.input !== undefined
   if (options.input !== undefined && !hasInput)
     throw new NightshiftError('NS_E_USAGE', `${example.name} takes no input`, {
       remedy: `its page says what can be changed: nightshift app new my-${example.name} --like ${example.name}`
