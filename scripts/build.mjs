@@ -1,11 +1,12 @@
 // Joins the program and the packages it uses into a few files in dist/, of which each command loads only what it needs:
 // a start reads a dozen files instead of a thousand. What package.json names under "dependencies" stays outside.
-import { chmod, copyFile, mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
+import { chmod, copyFile, mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
 import { isBuiltin } from 'node:module'
 import { join, relative, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { rolldown } from 'rolldown'
 import { buildDashboard } from './dashboard.mjs'
+import { writeNotices } from './notices.mjs'
 import { fastSpreads } from './spreads.mjs'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
@@ -44,13 +45,16 @@ const builds = [PROGRAM, ...Object.entries(PROCESSES).map(([name, file]) => ({ [
 const chunks = (await Promise.all(builds.map(build))).flat()
 const pageModules = await buildDashboard(root, dist)
 await copyPages()
-await writeFile(
-  join(dist, 'licenses.txt'),
-  await licenses([...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
-)
+await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
 await chmod(join(dist, 'cli/main.js'), 0o755)
 await removeOld(
-  new Set(['licenses.txt', 'dashboard.json', ...chunks.flatMap(({ fileName }) => [fileName, `${fileName}.map`])])
+  new Set([
+    'licenses.txt',
+    'sbom.cdx.json',
+    'index.d.ts',
+    'dashboard.json',
+    ...chunks.flatMap(({ fileName }) => [fileName, `${fileName}.map`])
+  ])
 )
 
 async function build(input) {
@@ -88,18 +92,6 @@ async function copyPages() {
   await mkdir(to, { recursive: true })
   for (const file of ['swagger-ui.css', 'swagger-ui-bundle.js', 'favicon-32x32.png'])
     await copyFile(join(root, 'node_modules/swagger-ui-dist', file), join(to, file))
-}
-
-/** The licences of all packages that are part of the build. */
-async function licenses(moduleIds) {
-  const folders = new Set(moduleIds.flatMap(id => /^\/.*\/node_modules\/(?:@[^/]+\/)?[^/]+/.exec(id) ?? []))
-  const texts = [...folders].sort().map(async folder => {
-    const { name, version, license } = JSON.parse(await readFile(join(folder, 'package.json'), 'utf8'))
-    const files = (await readdir(folder)).filter(file => /^(licen[sc]e|copying|notice)/i.test(file))
-    const texts = await Promise.all(files.map(file => readFile(join(folder, file), 'utf8')))
-    return [`${name} ${version}: ${license}`, ...texts].join('\n\n')
-  })
-  return (await Promise.all(texts)).join(`\n\n${'-'.repeat(80)}\n\n`)
 }
 
 /** Parts of earlier builds stay for a day: commands that run since then may still load them. */
