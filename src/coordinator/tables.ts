@@ -1,4 +1,5 @@
-import { type Codec, Collection, StoredValue, withBigints } from '../kernel/collection.ts'
+import { type Codec, withBigints } from '../kernel/collection.ts'
+import { stored } from '../kernel/stored.ts'
 import type { Block, ByteRange } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
 import type { JobSpec } from '../model/job.ts'
@@ -13,46 +14,52 @@ import type { Incident, KnownMachine } from './state.ts'
 // everything a coordinator keeps in its database, but for the ledger, which has keys of its own (ledger/ledger.ts)
 
 /** Counts the starts of this coordinator. */
-export const INCARNATION = new StoredValue<number>('incarnation')
+export const INCARNATION = stored('incarnation').value<number>()
 
 /** The changing part of a job. Its specification hardly ever changes, so it has a key of its own in `JOB_SPECS`. */
 type StoredJob = Omit<JobRecord, 'spec'>
+type JobJson = Omit<StoredJob, 'ownUncounted'> & {
+  readonly ownUncounted: readonly (readonly [worker: string, units: string])[]
+}
 const AMOUNTS: Codec<StoredJob> = withBigints('budget', 'maxPrice', 'spent', 'ownWork')
 
-export const JOBS = new Collection<StoredJob>('job', {
+export const JOBS = stored('job').collection<StoredJob, JobJson>({
   toJson: ({ ownUncounted, ...record }) => ({
     ...(AMOUNTS.toJson({ ...record, ownUncounted: {}, spec: undefined } as StoredJob) as object),
     ownUncounted: Object.entries(ownUncounted).map(([worker, units]) => [worker, String(units)])
   }),
-  fromJson: (stored: { readonly ownUncounted: readonly (readonly [worker: string, units: string])[] }) => ({
-    ...AMOUNTS.fromJson(stored as never),
-    ownUncounted: Object.fromEntries(stored.ownUncounted.map(([worker, units]) => [worker, BigInt(units)]))
+  fromJson: (json: JobJson) => ({
+    ...AMOUNTS.fromJson(json as never),
+    ownUncounted: Object.fromEntries(json.ownUncounted.map(([worker, units]) => [worker, BigInt(units)]))
   })
 })
-export const JOB_SPECS = new Collection<JobSpec>('spec')
+export const JOB_SPECS = stored('spec').collection<JobSpec>()
 /** what every task of a job is given, by job */
-export const TASK_SPECS = new Collection<BlobRef>('task')
+export const TASK_SPECS = stored('task').collection<BlobRef>()
 /** the output files of a job: the first ones by job, further ones by job and their place in the list */
-export const OUTPUTS = new Collection<readonly FileRef[]>('outputs')
+export const OUTPUTS = stored('outputs').collection<readonly FileRef[]>()
 
 /** what a built-in partitioner tells the assembler of a job: the places at which it cut each file */
-export const CUTS = new Collection<unknown>('cuts')
+export const CUTS = stored('cuts').collection<unknown>()
 
 /**
  * by id: jobs that were removed, and when. Workers know what they are paid for by the id of its job, so that none is
  * used again
  */
-export const REMOVED = new Collection<number>('removed')
+export const REMOVED = stored('removed').collection<number>()
 /** jobs that have ended, by id, whose pieces are still to be deleted */
-export const UNCLEANED = new Collection<true>('uncleaned')
+export const UNCLEANED = stored('uncleaned').collection<true>()
 /** by hash: content that nothing may need, as an upload that no job names, and when that was last seen */
-export const LOOSE = new Collection<number>('loose')
+export const LOOSE = stored('loose').collection<number>()
 /** by hash, user, and `sent` or `used`: when they last sent it, and until when what they sent has served its job */
-export const UPLOADS = new Collection<number>('upload')
+export const UPLOADS = stored('upload').collection<number>()
 /** by hash, user, job, and how long that has it: content that the job of a member made */
-export const SHOWN = new Collection<true>('shown')
+export const SHOWN = stored('shown').collection<true>()
 /** the same in lists, to delete it: by job, how long that has it, and the hash of the list */
-export const SHOWN_LISTS = new Collection<{ readonly user: string; readonly hashes: readonly string[] }>('shown-list')
+export const SHOWN_LISTS = stored('shown-list').collection<{
+  readonly user: string
+  readonly hashes: readonly string[]
+}>()
 
 /** A file of this machine that a command put into the folder for them, until it is copied or its job has ended. */
 export interface LentFile {
@@ -69,13 +76,13 @@ export type Borrowed =
   | LentFile
   | { readonly of: string; readonly size: number; readonly parts: readonly Required<ByteRange>[] }
 /** by hash */
-export const BORROWED = new Collection<Borrowed>('borrowed')
+export const BORROWED = stored('borrowed').collection<Borrowed>()
 
 /**
  * Lists of result files whose `listSize` is above `SHORT_LIST`, by job, index and epoch. A chunk is written again
  * whenever anything happens to it, and a list of 100,000 files takes half a second of the coordinator's time.
  */
-export const LONG_LISTS = new Collection<readonly FileRef[]>('list')
+export const LONG_LISTS = stored('list').collection<readonly FileRef[]>()
 export const SHORT_LIST = 256
 
 /** The files of a result, if they belong into `LONG_LISTS`. */
@@ -93,7 +100,7 @@ function attemptToJson(attempt: Attempt): unknown {
 }
 
 /** by job and index */
-export const CHUNKS = new Collection<Chunk>('chunk', {
+export const CHUNKS = stored('chunk').collection<Chunk>({
   // what is empty is left out: most chunks have little to tell
   toJson: ({ attempts, excluded, appFailures, nodeFailures, disputed, ...rest }) => ({
     ...rest,
@@ -104,17 +111,17 @@ export const CHUNKS = new Collection<Chunk>('chunk', {
     ...(disputed ? { disputed } : {})
   }),
   // in place: a million may be read at a time, and copies take four times as long
-  fromJson: (stored: Partial<Omit<Chunk, 'attempts'>> & { readonly attempts?: readonly never[] }) =>
-    Object.assign(stored as Omit<Chunk, 'attempts'>, {
-      attempts: (stored.attempts ?? NONE).map(PRICE.fromJson),
-      excluded: stored.excluded ?? NONE,
-      appFailures: stored.appFailures ?? NONE,
-      nodeFailures: stored.nodeFailures ?? NONE,
-      disputed: stored.disputed ?? false
+  fromJson: (json: Partial<Omit<Chunk, 'attempts'>> & { readonly attempts?: readonly never[] }) =>
+    Object.assign(json as Omit<Chunk, 'attempts'>, {
+      attempts: (json.attempts ?? NONE).map(PRICE.fromJson),
+      excluded: json.excluded ?? NONE,
+      appFailures: json.appFailures ?? NONE,
+      nodeFailures: json.nodeFailures ?? NONE,
+      disputed: json.disputed ?? false
     })
 })
 /** the files of the final result of a chunk, by job and index */
-export const RESULTS = new Collection<readonly FileRef[]>('result')
+export const RESULTS = stored('result').collection<readonly FileRef[]>()
 
 /** A batch of results that are audited together. Its open results are found among the attempts. */
 export interface StoredBatch {
@@ -124,18 +131,18 @@ export interface StoredBatch {
   readonly told?: true
 }
 /** by job and id */
-export const BATCHES = new Collection<StoredBatch>('batch')
+export const BATCHES = stored('batch').collection<StoredBatch>()
 
 /** by worker */
-export const REPUTATIONS = new Collection<WorkerReputation>('reputation')
+export const REPUTATIONS = stored('reputation').collection<WorkerReputation>()
 /** by peer: machines of this coordinator's owner, and since when */
-export const OWN_MACHINES = new Collection<{ readonly since: number }>('own')
+export const OWN_MACHINES = stored('own').collection<{ readonly since: number }>()
 /** by peer: machines that get no more work here, and since when */
-export const DISMISSED = new Collection<{ readonly since: number }>('dismissed')
+export const DISMISSED = stored('dismissed').collection<{ readonly since: number }>()
 /** by worker: the user who may spend here what it earns here */
-export const CONTRIBUTORS = new Collection<string>('contributor')
+export const CONTRIBUTORS = stored('contributor').collection<string>()
 /** by user */
-export const SPENDING = new Collection<Spending>('spending', {
+export const SPENDING = stored('spending').collection<Spending>({
   toJson: ({ limit, months }) => ({
     limit: limit?.toString(),
     months: Object.fromEntries(Object.entries(months).map(([month, units]) => [month, String(units)]))
@@ -146,20 +153,20 @@ export const SPENDING = new Collection<Spending>('spending', {
   })
 })
 /** by peer: what machines are called, and when they were last heard of */
-export const MACHINES = new Collection<KnownMachine>('machine')
+export const MACHINES = stored('machine').collection<KnownMachine>()
 /** by time, job, chunk and epoch */
-export const INCIDENTS = new Collection<Incident>('incident')
+export const INCIDENTS = stored('incident').collection<Incident>()
 
 /** by hash */
-export const BLOCKS = new Collection<Block>('block')
+export const BLOCKS = stored('block').collection<Block>()
 /** By hash, the blocks that only others than the owner have pushed. */
-export const GUEST_BLOCKS = new Collection<true>('guest-block')
+export const GUEST_BLOCKS = stored('guest-block').collection<true>()
 interface Registration {
   readonly hash: string
   readonly active: boolean
 }
 /** by tag, as `name@major.minor` */
-export const TAGS = new Collection<Registration>('tag')
+export const TAGS = stored('tag').collection<Registration>()
 
 interface StoredChannel {
   readonly seq: number
@@ -168,7 +175,7 @@ interface StoredChannel {
   readonly owed: readonly (readonly [holdId: string, amount: string])[]
 }
 /** by worker: which part of its account is in receipts */
-export const CHANNELS = new Collection<StoredChannel>('channel', withBigints('cumulative'))
+export const CHANNELS = stored('channel').collection<StoredChannel>(withBigints('cumulative'))
 
 export interface StoredReceipt {
   readonly body: string
@@ -176,10 +183,10 @@ export interface StoredReceipt {
   readonly countersignature?: string
 }
 /** receipts that their worker has not acknowledged, by worker and number */
-export const UNACKED_RECEIPTS = new Collection<StoredReceipt>('receipt')
+export const UNACKED_RECEIPTS = stored('receipt').collection<StoredReceipt>()
 /** the last receipt that a worker acknowledged */
-export const ACKED_RECEIPTS = new Collection<StoredReceipt>('acked')
+export const ACKED_RECEIPTS = stored('acked').collection<StoredReceipt>()
 /** receipts of this coordinator that its ledger does not know, by worker */
-export const UNKNOWN_RECEIPTS = new Collection<StoredReceipt>('ahead')
+export const UNKNOWN_RECEIPTS = stored('ahead').collection<StoredReceipt>()
 /** Set once the operator has had such receipts adopted. */
-export const HAS_ADOPTED = new StoredValue<boolean>('has-adopted')
+export const HAS_ADOPTED = stored('has-adopted').value<boolean>()

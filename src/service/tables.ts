@@ -1,4 +1,4 @@
-import { Collection, StoredValue } from '../kernel/collection.ts'
+import { stored } from '../kernel/stored.ts'
 import type { Coupon, ExchangeRate } from './coupons.ts'
 import type { Ownership } from './catalog.ts'
 import type { ApiKey, User } from './people.ts'
@@ -11,29 +11,29 @@ import type { Delivery, StoredWebhook } from './webhooks.ts'
 // what the service for people keeps in the coordinator's database, beside the coordinator's own tables
 
 /** by id */
-export const USERS = new Collection<User>('user')
+export const USERS = stored('user').collection<User>()
 /** by id */
-export const API_KEYS = new Collection<ApiKey>('api-key')
+export const API_KEYS = stored('api-key').collection<ApiKey>()
 /** access tokens that were signed out before their end, by id, with that end */
-export const ENDED_TOKENS = new Collection<number>('ended-token')
+export const ENDED_TOKENS = stored('ended-token').collection<number>()
 /** browsers that are signed in, by the hash of their cookie */
-export const SESSIONS = new Collection<Session>('session')
+export const SESSIONS = stored('session').collection<Session>()
 /** by user, type and id */
-export const SECRETS = new Collection<StoredSecret>('secret')
+export const SECRETS = stored('secret').collection<StoredSecret>()
 /** by user and id */
-export const TEMPLATES = new Collection<StoredTemplate>('template')
+export const TEMPLATES = stored('template').collection<StoredTemplate>()
 /** by job id */
-export const ORDERS = new Collection<Order>('order')
+export const ORDERS = stored('order').collection<Order>()
 /** by tag */
-export const BLOCK_OWNERS = new Collection<Ownership>('block-owner')
+export const BLOCK_OWNERS = stored('block-owner').collection<Ownership>()
 /** who has pushed a block that is given secrets, by its hash and the user */
-export const BLOCK_PUSHERS = new Collection<true>('block-pusher')
+export const BLOCK_PUSHERS = stored('block-pusher').collection<true>()
 /** by id */
-export const COUPONS = new Collection<Coupon>('coupon')
-export const EXCHANGE_RATE = new StoredValue<ExchangeRate>('exchange-rate')
+export const COUPONS = stored('coupon').collection<Coupon>()
+export const EXCHANGE_RATE = stored('exchange-rate').value<ExchangeRate>()
 /** by id */
-export const WEBHOOKS = new Collection<StoredWebhook>('webhook')
+export const WEBHOOKS = stored('webhook').collection<StoredWebhook>()
 /** what webhooks were not told yet, by webhook and number */
-export const DELIVERIES = new Collection<Delivery>('delivery')
+export const DELIVERIES = stored('delivery').collection<Delivery>()
 /** the last state of each job that its user's webhooks know, by job id */
-export const TOLD_STATES = new Collection<string>('told-state')
+export const TOLD_STATES = stored('told-state').collection<string>()

@@ -1,4 +1,5 @@
-import { Collection, withBigints } from '../kernel/collection.ts'
+import { withBigints } from '../kernel/collection.ts'
+import { stored } from '../kernel/stored.ts'
 import type { FileRef } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { BlobRef } from '../model/services.ts'
@@ -113,7 +114,7 @@ export function isBrief({ wallMs }: Usage): boolean {
 }
 
 /** Finished attempts, by the same keys as in `WorkerState.attempts`. */
-export const ATTEMPTS = new Collection<FinishedAttempt>('attempt', withBigints('price'))
+export const ATTEMPTS = stored('attempt').collection<FinishedAttempt>(withBigints('price'))
 
 /** The key of an attempt here. Two coordinators may use the same ids, so the coordinator is part of it. */
 export function localKey(coordinator: string, id: AttemptId): string {

@@ -1,4 +1,4 @@
-import { StoredValue } from '../kernel/collection.ts'
+import { stored } from '../kernel/stored.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import { countsOf } from '../util/counts.ts'
 import {
@@ -27,7 +27,7 @@ import {
 import type { Machine, OwnerNews, WorkerState, WorkerTurn } from './state.ts'
 
 /** What the owner said by hand. */
-export const OWNER_COMMAND = new StoredValue<OwnerCommand>('owner-command')
+export const OWNER_COMMAND = stored('owner-command').value<OwnerCommand>()
 
 /** The owner changed the rules or gave a command, or the use of the machine has changed. */
 export function onOwnerNews(turn: WorkerTurn, { rules, seen, command }: OwnerNews): void {

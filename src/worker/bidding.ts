@@ -1,4 +1,4 @@
-import { StoredValue } from '../kernel/collection.ts'
+import { stored } from '../kernel/stored.ts'
 import { priceTooHigh, ROUND_MS } from '../market/auction.ts'
 import { equalShares } from '../market/fair-share.ts'
 import { priceFor } from '../market/pricing.ts'
@@ -202,7 +202,7 @@ export const OFFER_TTL_MS = 180_000
 /** The least time between two offers to a coordinator that differ only in its share. */
 const SHARE_OFFER_MS = 1000
 
-export const LAST_OFFER_SEQ = new StoredValue<number>('last-offer-seq')
+export const LAST_OFFER_SEQ = stored('last-offer-seq').value<number>()
 
 /** Sends a coordinator what this machine has. Offers are numbered, so that a late one never replaces a newer one. */
 export function sendOffer(turn: WorkerTurn, peer: string): void {

@@ -1,4 +1,5 @@
-import { Collection, withBigints } from '../kernel/collection.ts'
+import { withBigints } from '../kernel/collection.ts'
+import { stored } from '../kernel/stored.ts'
 import type { Incarnation } from '../ledger/incarnation.ts'
 import { BASE_CREDIT, coversOf, newPayeeChannel, type PayeeChannel } from '../ledger/payment-channel.ts'
 import { type EquivocationProof, openReceipt } from '../ledger/payment-receipt.ts'
@@ -32,13 +33,17 @@ interface StoredRecord {
   readonly proof?: EquivocationProof
 }
 
-const RECORDS = new Collection<StoredRecord>('coordinator', withBigints('unpaidLoss', 'owedInSum'))
+const RECORDS = stored('coordinator').collection<StoredRecord>(withBigints('unpaidLoss', 'owedInSum'))
 /** what came of the work for each */
-export const EARNINGS = new Collection<Earnings>('earnings', withBigints('amount'))
+export const EARNINGS = stored('earnings').collection<Earnings>(withBigints('amount'))
 /** the latest receipts, by coordinator and number */
-const RECEIPTS = new Collection<{ readonly body: string; readonly signature: string }>('receipt')
+const RECEIPTS = stored('receipt').collection<{
+  readonly body: string
+  readonly signature: string
+  readonly countersignature?: never
+}>()
 /** the results that each of these receipts pays for, by the same keys */
-export const PAID_WORK = new Collection<readonly PaidWork[]>('paid-work')
+export const PAID_WORK = stored('paid-work').collection<readonly PaidWork[]>()
 
 export type PaidWork = Work & {
   readonly jobId: string
@@ -95,9 +100,9 @@ export function saveRecord(turn: WorkerTurn, coordinator: string, change: Partia
   const before = recordOf(turn.state, coordinator)
   const after = { ...before, ...change }
   turn.state.records.set(coordinator, after)
-  const { channel, rejectedUntilMs: _, ...stored } = after
+  const { channel, rejectedUntilMs: _, ...fields } = after
   // a proof in it can be hundreds of times as long as a receipt, and strangers send any number of those
-  if (Object.keys(change).join() !== 'channel') turn.write(RECORDS.put(coordinator, stored))
+  if (Object.keys(change).join() !== 'channel') turn.write(RECORDS.put(coordinator, fields))
   for (const dropped of before.channel.kept) {
     if (channel.kept.includes(dropped)) continue
     turn.write(...forgetReceipt(coordinator, dropped.receipt.seq))
@@ -176,8 +181,8 @@ export async function loadRecords(
   store: Pick<Store, 'range'>
 ): Promise<Map<string, CoordinatorRecord>> {
   const records = new Map<string, CoordinatorRecord>()
-  for await (const [coordinator, stored] of RECORDS.entries(store))
-    records.set(coordinator, { ...newRecord(coordinator, self), ...stored })
+  for await (const [coordinator, fields] of RECORDS.entries(store))
+    records.set(coordinator, { ...newRecord(coordinator, self), ...fields })
   for await (const { body, signature } of RECEIPTS.values(store)) {
     const signed = openReceipt(body, signature, signer)
     const { payer, seq, cumulative } = signed.receipt

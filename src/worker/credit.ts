@@ -1,4 +1,5 @@
-import { Collection, withBigints } from '../kernel/collection.ts'
+import { withBigints } from '../kernel/collection.ts'
+import { stored } from '../kernel/stored.ts'
 import { beyondCredit, coversOf, creditLimit } from '../ledger/payment-channel.ts'
 import { type AgreedPay, payFor } from '../market/pricing.ts'
 import { formatByc } from '../model/bytechip.ts'
@@ -296,7 +297,7 @@ export interface Earnings {
 }
 
 /** by date, in UTC; a little over a year */
-export const DAYS = new Collection<Earnings>('day', withBigints('amount'))
+export const DAYS = stored('day').collection<Earnings>(withBigints('amount'))
 
 const NOTHING: Earnings = { amount: 0n, accepted: 0, rejected: 0, ranMs: 0 }
 const MOST_DAYS = 400

@@ -1,0 +1,86 @@
+import {
+  block,
+  boolean,
+  dictionary,
+  image,
+  list,
+  number,
+  object,
+  oneOf,
+  optional,
+  paymentReceipt,
+  present,
+  reason,
+  text,
+  tuple,
+  union,
+  units,
+  workHashes
+} from './fields.ts'
+
+const accusation = object({ user: text, times: number })
+const calibration = object({ kappa: number, pace: number, samples: number, at: number })
+const attested = object({ worker: text, epoch: number, resultHash: text, exitCode: number, signature: text })
+const evidence = object({
+  jobId: text,
+  chunk: number,
+  coordinator: text,
+  ...workHashes,
+  accused: attested,
+  witness: attested
+})
+
+/** What a coordinator stores besides jobs. */
+export const COORDINATOR_SCHEMAS = {
+  incarnation: number,
+
+  // content
+  loose: number,
+  upload: number,
+  shown: present,
+  'shown-list': object({ user: text, hashes: list(text) }),
+  borrowed: union([
+    object({ name: text, size: number, path: text, changed: text }),
+    object({ of: text, size: number, parts: list(object({ start: number, end: number })) })
+  ]),
+  block,
+  'guest-block': present,
+  tag: object({ hash: text, active: boolean }),
+  image: object({ image, origin: oneOf('registry', 'engine', 'import'), usedAt: number }),
+
+  // workers
+  reputation: object({
+    peer: text,
+    strikes: list(number),
+    struckBy: optional(accusation),
+    alsoBy: optional(list(accusation)),
+    passes: number,
+    attempts: number,
+    successes: number,
+    failedJobs: list(text),
+    apps: dictionary(object({ passes: number, at: number })),
+    nodeFailedAt: optional(number),
+    calibration: optional(object({ all: calibration, apps: dictionary(calibration) }))
+  }),
+  own: object({ since: number }),
+  dismissed: object({ since: number }),
+  contributor: text,
+  machine: object({ name: text, seenAt: number }),
+  incident: object({
+    at: number,
+    worker: text,
+    jobId: text,
+    chunk: number,
+    epoch: number,
+    reason,
+    evidence: optional(evidence)
+  }),
+
+  // payments
+  spending: object({ limit: optional(units), months: dictionary(units) }),
+  channel: object({ seq: number, cumulative: units, hash: text, owed: list(tuple([text, units])) }),
+  receipt: paymentReceipt,
+  acked: paymentReceipt,
+  ahead: paymentReceipt,
+  'has-adopted': boolean
+}

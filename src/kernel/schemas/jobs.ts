@@ -1,0 +1,224 @@
+import {
+  blob,
+  block,
+  boolean,
+  dictionary,
+  files,
+  flag,
+  image,
+  list,
+  number,
+  object,
+  oneOf,
+  opaque,
+  optional,
+  params,
+  present,
+  reason,
+  text,
+  tuple,
+  union,
+  units,
+  usage
+} from './fields.ts'
+
+const error = object({ code: text, message: text, remedy: optional(text) })
+
+const job = object({
+  id: text,
+  user: text,
+  createdAt: number,
+  startedAt: number,
+  endedAt: optional(number),
+  seed: text,
+  state: oneOf(
+    'SUBMITTED',
+    'PARTITIONING',
+    'RUNNING',
+    'STALLED',
+    'SETTLING',
+    'ASSEMBLING',
+    'DELIVERING',
+    'COMPLETED',
+    'FAILED',
+    'CANCELLED'
+  ),
+  stateSince: number,
+  /** milliseconds by state */
+  times: opaque,
+  reason: optional(reason),
+  error: optional(error),
+  budget: units,
+  maxPrice: units,
+  spent: units,
+  ownWork: units,
+  ownUncounted: list(tuple([text, units])),
+  chunkCount: number,
+  usualBytes: optional(number),
+  partitionerWarnings: optional(list(text)),
+  assemblerWarnings: optional(list(text)),
+  failed: number,
+  verified: number,
+  decided: number,
+  runMs: list(number),
+  executions: number,
+  referenceRuns: number,
+  disputes: number,
+  strikes: number,
+  strangers: number,
+  checks: object({
+    batches: number,
+    audits: number,
+    revoked: number,
+    comparisons: number,
+    disagreements: number,
+    ownDiffered: optional(number)
+  }),
+  risk: number,
+  doubted: optional(list(text)),
+  areLotsKnown: flag,
+  mostHosts: optional(number),
+  leftManyOut: flag,
+  outputs: number,
+  receiptDue: optional(boolean),
+  receipt: optional(blob)
+})
+
+const engine = union([object({ builtin: text }), object({ block })])
+const images = optional(dictionary(image))
+
+const spec = object({
+  name: text,
+  description: text,
+  app: block,
+  partitioner: engine,
+  assembler: engine,
+  params,
+  source: files,
+  dataSource: optional(opaque),
+  dataDestination: optional(opaque),
+  config: object({
+    taskTimeout: number,
+    jobTimeout: number,
+    retries: number,
+    replicas: optional(number),
+    confidence: number,
+    trust: oneOf('open', 'verified', 'private', 'local'),
+    allowWasm: boolean,
+    allowPartial: boolean,
+    budget: optional(text),
+    maxPrice: optional(text),
+    estimate: optional(number),
+    priority: optional(number),
+    parallel: optional(number),
+    isolation: oneOf('container', 'namespaces', 'process'),
+    isTestJob: boolean
+  }),
+  images,
+  earlier: optional(list(object({ app: block, params: opaque, images })))
+})
+
+const auditor = optional(oneOf('any', 'trusted'))
+
+const attempt = object({
+  epoch: number,
+  worker: text,
+  state: oneOf(
+    'LEASED',
+    'RUNNING',
+    'COMMITTED',
+    'REVEALED',
+    'VERIFIED',
+    'SETTLED',
+    'DECLINED',
+    'EXPIRED',
+    'FAILED',
+    'REJECTED',
+    'RECALLED',
+    'REVOKED'
+  ),
+  network: optional(text),
+  numericClass: optional(text),
+  trusted: boolean,
+  price: units,
+  mostMs: optional(number),
+  own: flag,
+  showsAtOnce: flag,
+  isCheck: flag,
+  ofNewcomer: flag,
+  isDoubted: flag,
+  isExtra: flag,
+  isPaid: flag,
+  holdId: text,
+  leasedAt: number,
+  ahead: number,
+  expectedMs: optional(number),
+  expiresAt: number,
+  usage: optional(usage),
+  commitment: optional(
+    object({
+      hash: text,
+      at: number,
+      slotFreeAt: optional(number),
+      batch: optional(object({ id: text, place: number })),
+      auditBy: auditor
+    })
+  ),
+  reveal: optional(
+    object({ askedAt: optional(number), since: optional(number), isComing: optional(boolean), lost: number })
+  ),
+  result: optional(
+    object({ value: text, sameAs: optional(text), files: optional(files), isLong: flag, attestation: text })
+  ),
+  reason: optional(reason),
+  retryAtMs: optional(number)
+})
+
+const peers = optional(list(text))
+const hosts = optional(list(object({ host: text, wasCheck: boolean })))
+
+const chunk = object({
+  index: number,
+  input: blob,
+  app: optional(number),
+  state: oneOf('PENDING', 'ACTIVE', 'VERIFIED', 'DECIDED', 'FAILED'),
+  epoch: number,
+  attempts: optional(list(attempt)),
+  value: optional(text),
+  risk: optional(number),
+  storedAt: optional(number),
+  quorum: number,
+  disputed: optional(boolean),
+  audit: auditor,
+  drawn: peers,
+  wasDrawnAmongFew: flag,
+  leftOutShare: optional(number),
+  verdicts: optional(dictionary(oneOf('yes', 'no', 'failed'))),
+  excluded: peers,
+  unable: hosts,
+  missed: hosts,
+  failedAtTrusted: flag,
+  appFailures: peers,
+  nodeFailures: peers,
+  retryAtMs: optional(number),
+  error: optional(error)
+})
+
+/** A coordinator's jobs. */
+export const JOB_SCHEMAS = {
+  job,
+  spec,
+  chunk,
+  task: blob,
+  outputs: files,
+  list: files,
+  result: files,
+  cuts: opaque,
+  removed: number,
+  uncleaned: present,
+  batch: object({
+    worker: text,
+    draw: object({ results: list(tuple([number, number, text])), drawn: list(number), passes: number }),
+    told: flag
+  })
+}

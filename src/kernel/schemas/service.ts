@@ -1,0 +1,108 @@
+import { Type } from '@sinclair/typebox'
+import {
+  boolean,
+  dictionary,
+  files,
+  flag,
+  list,
+  number,
+  object,
+  oneOf,
+  opaque,
+  optional,
+  params,
+  present,
+  text
+} from './fields.ts'
+
+const pipeline = {
+  description: text,
+  app: text,
+  partitioner: text,
+  assembler: text,
+  params,
+  dataSource: optional(opaque),
+  dataDestination: optional(opaque),
+  config: opaque
+}
+const ownership = { owner: text, isPublic: boolean, createdAt: number, updatedAt: number }
+
+/** Users and what belongs to them, in a coordinator's database. */
+export const SERVICE_SCHEMAS = {
+  user: object({
+    id: text,
+    name: text,
+    email: text,
+    role: oneOf('admin', 'member'),
+    createdAt: number,
+    lastLogin: optional(number),
+    disabled: flag,
+    profile: optional(opaque)
+  }),
+  'api-key': object({
+    id: text,
+    name: text,
+    userId: text,
+    hash: text,
+    issuedAt: number,
+    expiresAt: optional(number),
+    revoked: flag
+  }),
+  'ended-token': number,
+  session: object({ id: text, proof: text, userId: text, keyId: optional(text), endsAt: number }),
+  secret: object({
+    id: text,
+    name: text,
+    secretType: text,
+    accessKey: text,
+    params: dictionary(text),
+    expiresAt: optional(number),
+    createdAt: number,
+    sealed: text
+  }),
+  // open, because a template keeps any other fields of its author
+  template: Type.Object({ id: text, ...pipeline, ...ownership, cameWith: optional(text), publicSince: number }),
+  order: object({
+    id: text,
+    user: text,
+    createdAt: number,
+    name: text,
+    templateId: text,
+    ...pipeline,
+    files: optional(files),
+    isStarted: flag,
+    jobBytes: optional(number)
+  }),
+  'block-owner': object({ ...ownership, hash: optional(text) }),
+  'block-pusher': present,
+  coupon: object({
+    id: text,
+    hash: text,
+    amount: text,
+    createdAt: number,
+    expiresAt: optional(number),
+    redeemedBy: optional(text),
+    redeemedAt: optional(number),
+    isPaid: flag
+  }),
+  'exchange-rate': object({ currency: text, price: number }),
+  webhook: object({
+    id: text,
+    userId: text,
+    url: text,
+    events: list(oneOf('job.running', 'job.stalled', 'job.completed', 'job.failed', 'job.aborted')),
+    createdAt: number,
+    lastError: optional(text),
+    sealed: text
+  }),
+  delivery: object({
+    id: text,
+    webhookId: text,
+    seq: number,
+    body: text,
+    madeAt: number,
+    failures: number,
+    nextAt: number
+  }),
+  'told-state': text
+}
