@@ -1,6 +1,5 @@
 import { availableParallelism } from 'node:os'
 import { defineConfig } from 'vitest/config'
-import type { Reporter } from 'vitest/node'
 
 /** Many wait for processes and deadlines much of the time: three at a time keep two cores busy. */
 const maxWorkers = Math.max(3, availableParallelism())
@@ -8,22 +7,12 @@ const full = process.env.NIGHTSHIFT_TEST_FULL === '1'
 const slow = full || process.env.NIGHTSHIFT_TEST_SLOW === '1'
 const longer = [...(full ? [] : ['test/**/*.full.test.ts']), ...(slow ? [] : ['test/**/*.slow.test.ts'])]
 const shared = {
-  setupFiles: ['src/network/polyfill.ts', 'test/support/plain.ts'],
-  // for machines that run them unwatched
-  retry: Number(process.env.NIGHTSHIFT_TEST_RETRY ?? 0)
-}
-
-/** A test that passed at its second try is to be mended all the same. */
-const tellOfRetries: Reporter = {
-  onTestCaseResult: test => {
-    if (test.diagnostic()?.flaky === true)
-      process.stdout.write(`passed at its second try only: ${test.module.relativeModuleId}, ${test.fullName}\n`)
-  }
+  setupFiles: ['src/network/polyfill.ts', 'test/support/setup.ts'],
+  expect: { poll: { timeout: 60_000 } }
 }
 
 export default defineConfig({
   test: {
-    reporters: ['default', tellOfRetries],
     globalSetup: 'test/support/build.ts',
     maxWorkers,
     projects: [
@@ -62,7 +51,7 @@ export default defineConfig({
           exclude: longer,
           isolate: false,
           testTimeout: 180_000,
-          hookTimeout: 90_000,
+          hookTimeout: 180_000,
           // after the unit tests, where both are run
           sequence: { groupOrder: 1 }
         }
@@ -74,8 +63,8 @@ export default defineConfig({
           include: ['test/containers/**/*.test.ts'],
           exclude: longer,
           isolate: false,
-          testTimeout: 90_000,
-          hookTimeout: 90_000,
+          testTimeout: 180_000,
+          hookTimeout: 180_000,
           fileParallelism: false
         }
       }

@@ -6,7 +6,7 @@ import { FULL } from './full.ts'
 
 const PROGRAM = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/google-chrome'].find(existsSync)
 
-/** False where `scripts/browser` could not install one. */
+/** False where `scripts/prerequisites` could not install one. */
 export const hasBrowser = PROGRAM !== undefined
 
 export async function openBrowser(): Promise<Browser> {

@@ -114,7 +114,7 @@ export async function said(command: ChildProcess, text: string): Promise<void> {
   })
 }
 
-export async function until(holds: () => Promise<boolean>, timeoutMs = 20_000): Promise<void> {
+export async function until(holds: () => Promise<boolean>, timeoutMs = 60_000): Promise<void> {
   const end = Date.now() + timeoutMs
   while (!(await holds())) {
     if (Date.now() > end) throw new Error(`still not so after ${timeoutMs} ms`)

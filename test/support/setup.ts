@@ -1,0 +1,36 @@
+// Runs before each test file. Files share a process, because loading the program again would take as long as the tests.
+import { tmpdir } from 'node:os'
+import fc from 'fast-check'
+import { afterAll, beforeEach, vi } from 'vitest'
+import { removeFolders } from './folder.ts'
+import { FULL } from './full.ts'
+import './wait-timeout.ts'
+
+// What a test starts writes to pipes that the test reads; a CI that forces colours means its own log.
+delete process.env.FORCE_COLOR
+
+// tests write their own apps, and have no terminal to approve them at
+process.env.NIGHTSHIFT_TRUSTED_FOLDERS = tmpdir()
+
+// only the full tier explores new cases
+if (!FULL) fc.configureGlobal({ seed: 1 })
+
+// Commands and nodes set the umask of their process.
+process.umask(0o022)
+beforeEach(() => {
+  const umask = process.umask(0o077)
+  process.umask(umask)
+  return () => void process.umask(umask)
+})
+
+const initial = { cwd: process.cwd(), env: { ...process.env } }
+afterAll(async () => {
+  vi.useRealTimers()
+  vi.restoreAllMocks()
+  vi.unstubAllGlobals()
+  vi.unstubAllEnvs()
+  for (const name of Object.keys(process.env)) if (!(name in initial.env)) delete process.env[name]
+  Object.assign(process.env, initial.env)
+  process.chdir(initial.cwd)
+  await removeFolders()
+})
