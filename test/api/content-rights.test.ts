@@ -32,7 +32,7 @@ describe('content by its hash', () => {
     ada = await add('ada', 'member')
     admin = await add('max', 'admin')
     app = await pushPython(eve, 'app', SHOUT)
-  }, 60_000)
+  })
   afterAll(async () => await network.close())
 
   /** What all requests that name it answer. */
@@ -65,7 +65,7 @@ describe('content by its hash', () => {
     expect(await ada.call('GET', pathOf(SHOUT))).toBe(SHOUT)
     await ada.call('POST', '/v1/computing/jobs/plan', { app, files: [{ path: 'next', ...refOf('SALARY') }] })
     for (const text of ['salary', 'SALARY']) expect((await eve.request('HEAD', pathOf(text))).status).toBe(404)
-  }, 60_000)
+  })
 
   it('gives the files of an app to those who see it', async () => {
     await pushPython(ada, 'app', 'print(1)', { register: true })

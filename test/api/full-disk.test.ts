@@ -63,7 +63,7 @@ it('a token that is signed out on a full disk works no more', async () => {
   // its user is told, as it would work again after a restart
   await expect(api.as(token).call('POST', '/v1/auth/signout', {})).rejects.toThrow('no space')
   await expect(api.as(token).call('GET', '/v1/auth/user')).rejects.toThrow('no valid access token')
-}, 60_000)
+})
 
 it('content leaves a disk its last files too, without which nobody could be shut out', async () => {
   disk.files = 15_000
@@ -77,4 +77,4 @@ it('content leaves a disk its last files too, without which nobody could be shut
   const request = { method: 'PUT', headers, body: Buffer.alloc(20_000) }
   expect((await fetch(`${coordinator.apiUrl}/v1/computing/content`, request)).status).toBe(507)
   await api.call('POST', `/v1/auth/api_keys/${id}/revoke`, {})
-}, 60_000)
+})

@@ -33,7 +33,7 @@ beforeAll(async () => {
   files = [{ path: 'main.py', ...(await network.api.upload(Buffer.from('pass'))) }]
   await network.api.call('POST', '/v1/dev/blocks', { manifest: MANIFEST, files })
   await network.api.call('POST', '/v1/computing/jobs', { jobId: ID, app: 'tool' })
-}, 60_000)
+})
 afterAll(async () => await network.close())
 
 async function archive(): Promise<object> {
@@ -85,4 +85,4 @@ it('the import of an image ends with its key, also when all has come: a small ar
     'fetch failed'
   )
   await vi.waitFor(() => expect(stopped).toHaveBeenCalled(), 20_000)
-}, 60_000)
+})

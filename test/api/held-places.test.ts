@@ -10,7 +10,7 @@ let network: LocalNetwork
 
 beforeAll(async () => {
   network = await localNetwork(0, '1000', undefined, { allowInnerSources: true })
-}, 60_000)
+})
 afterAll(async () => await network.close())
 
 /** A member with a key that a thief has. `revoke` ends it, and gives them a new one. */

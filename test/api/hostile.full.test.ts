@@ -35,7 +35,7 @@ it('one key cannot fill the memory of the coordinator with jobs', async () => {
   for (let i = 0; i < 43; i++) statuses.push((await ask('/computing/jobs', eve, long)).status)
   expect(statuses).toEqual([...Array<number>(42).fill(200), 413])
   expect((await ask('/computing/jobs', zoe, { app: 'a' })).status).toBe(200)
-}, 120_000)
+})
 
 it('one key cannot take all connections to the API', async () => {
   const { network, ask, eve, zoe } = await coordinatorOfTwo()
@@ -50,7 +50,7 @@ it('one key cannot take all connections to the API', async () => {
   await vi.waitFor(() => expect(taken.filter(socket => socket.destroyed).length).toBeGreaterThan(200), 60_000)
   for (let i = 0; i < 5; i++) expect((await ask('/computing/jobs/runningTasks', zoe, {})).status).toBe(200)
   for (const socket of taken) socket.destroy()
-}, 120_000)
+})
 
 it('a bucket cannot send pages of nothing without end', async () => {
   let pages = 0
@@ -69,4 +69,4 @@ it('a bucket cannot send pages of nothing without end', async () => {
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
   await expect(store.list(new AbortController().signal)).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
   expect(pages).toBeLessThan(2000)
-}, 60_000)
+})

@@ -39,4 +39,4 @@ it("the owner's plan of a member's app asks no inner registry, whose image the m
   for (const key of [owner, member]) await ask('/dev/blocks', key, { ...block, register: false })
   await plan()
   expect(asked).toBeGreaterThan(0)
-}, 60_000)
+})

@@ -34,7 +34,7 @@ it('a template in an archive takes no room for each time that it has a name', as
     return await api.call('POST', '/v1/dev/apps', await archiveOf(MANIFEST, template))
   }
   expect(await bytesOfEach(3, push)).toBeLessThan(3_000_000)
-}, 120_000)
+})
 
 it.each([
   ['draft', false],

@@ -47,7 +47,7 @@ it("an administrator who makes a job is not given a member's that runs under its
   const job = { jobId: JOB.jobId, app, run: true }
   expect(await post('/computing/jobs', keys.member, job)).toContain('"owner":"eve"')
   expect(await post('/computing/jobs', keys.owner, job)).toContain('NS_E_FORBIDDEN')
-}, 60_000)
+})
 
 it('a link ends with the key that asked for it: its thief could still change the input of a job', async () => {
   const { post, keys } = await coordinator()
@@ -61,7 +61,7 @@ it('a link ends with the key that asked for it: its thief could still change the
   expect(await sendTo(link)).toBe(401)
   expect(await sendTo(link.replace(/&keyId=[^&]+/, ''))).toBe(401)
   expect(await sendTo(own)).toBe(200)
-}, 60_000)
+})
 
 it.each([
   ['her key has ended', 'POST', '/api_keys/ID/revoke', {}],

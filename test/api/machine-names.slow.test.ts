@@ -10,11 +10,11 @@ it('a worker is sent away by its id, also when another has taken that as its nam
   const client = await findCoordinator(`${network.dir}/coordinator`)
   await vi.waitFor(async () => {
     expect(await client.get('/v1/computing/status')).toMatchObject({ workers: 2 })
-  }, 20_000)
+  })
   expect(await client.put(`/v1/computing/machines/${peerId}/dismissed`)).toMatchObject({
     machine: { peer: peerId, dismissed: true }
   })
-}, 60_000)
+})
 
 it('no stranger becomes a machine of the owner by its name, or stands in for one that is taken out', async () => {
   const network = await localNetwork(0)
@@ -34,4 +34,4 @@ it('no stranger becomes a machine of the owner by its name, or stands in for one
   expect(await client.put(own(peer.slice(-8)))).toMatchObject({ machine: { peer, own: true } })
   await client.delete(own('attic'))
   expect(await client.get(`/v1/computing/machines/${peer}`)).toMatchObject({ machine: { own: false } })
-}, 60_000)
+})

@@ -52,5 +52,5 @@ describe('requests that are sent without waiting for an answer', () => {
     const broken = 'PUT / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n'
     socket.write(`${USUAL.replace('/', '/slow')}${broken}4e20\r\n${'a'.repeat(20_000)}\r\nzz`)
     await once(taken, 'close')
-  }, 20_000)
+  })
 })

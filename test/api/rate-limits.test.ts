@@ -25,7 +25,7 @@ beforeAll(async () => {
   const made = await post('/v1/auth/api_key', owner, { name: 'hers', userId: 'ada' })
   apiKey = ((await made.json()) as { apiKey: string }).apiKey
   url = network.coordinator.remoteApiUrl ?? ''
-}, 60_000)
+})
 afterAll(async () => {
   await network.close()
 })

@@ -20,4 +20,4 @@ it('keeps sources and webhooks from the public address of the router, which show
     const { webhook } = await api.call('POST', '/v1/computing/webhooks', { url })
     await expect(api.call('POST', `/v1/computing/webhooks/${webhook.id}/test`, {})).rejects.toThrow(/own network/)
   }
-}, 60_000)
+})

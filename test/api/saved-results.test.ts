@@ -83,4 +83,4 @@ it('the archive of all results, which the page offers, has no repository', async
   await job.wait()
   const { archive } = await client.get<{ archive: string }>(`/v1/computing/jobs/${job.id}/results`)
   expect(await (await fetch(archive)).text()).toContain('.git.off/config')
-}, 120_000)
+})

@@ -148,7 +148,7 @@ describe('the port of the API', () => {
   beforeAll(async () => {
     network = await localNetwork(0)
     url = new URL(network.coordinator.apiUrl)
-  }, 60_000)
+  })
   afterAll(async () => {
     await network.close()
   })

@@ -83,7 +83,7 @@ describe('the published API', () => {
     client.token = signedIn.body.token
     const pushed = await client.call('POST', '/dev/apps', { data: await appArchive() })
     expect(pushed.body).toMatchObject({ name: 'upper', version: '0.1', status: 'active' })
-  }, 120_000)
+  })
   afterAll(async () => {
     await network.close()
   })
@@ -269,7 +269,7 @@ describe('the published API', () => {
     expect(told.events).toMatch(/^event: job\ndata: \{"result":/m)
     expect(told.events).toMatch(/event: task\ndata: /)
     expect(told.stranger).toBe(': still here\n\n')
-  }, 90_000)
+  })
 
   it('tells open pages how each chunk of a job goes on, also one that is opened later, and that lists have changed', async () => {
     const end = new AbortController()
@@ -335,7 +335,7 @@ describe('the published API', () => {
     await changeLists('DELETE', `/computing/jobs/${draft}`)
     end.abort()
     await Promise.allSettled([first.done, second.done])
-  }, 90_000)
+  })
 
   it('lists built-in engines among the others, with what they take', async () => {
     const { engines } = (await client.call<{ engines: object[] }>('GET', '/dev/engines?limit=1000')).body

@@ -14,7 +14,7 @@ describe('signing in to the page', () => {
     network = await localNetwork(0)
     url = network.coordinator.apiUrl
     token = (await readEndpoint(`${network.dir}/coordinator`))?.token ?? ''
-  }, 60_000)
+  })
   afterAll(async () => {
     await network.close()
   })
@@ -66,7 +66,7 @@ describe('signing in to the page', () => {
     expect(news.status).toBe(200)
     await ask('DELETE', '/v1/auth/session', own)
     await expect(news.text()).rejects.toThrow(/terminated/)
-  }, 20_000)
+  })
 
   it.each(['', 'the link of '])('ends a session with %sthe API key that began it', async by => {
     const made = await ask('POST', '/v1/auth/api_key', { authorization: token }, { name: 'page' })

@@ -21,4 +21,4 @@ it('a token that was signed out keeps no stream of events', async () => {
   const events = await fetch(`${apiUrl}/v1/computing/live`, { headers, signal: deadline(30_000) })
   await post('signout', token, {})
   await expect(events.text()).rejects.toThrow('terminated')
-}, 60_000)
+})

@@ -131,7 +131,7 @@ it('requests of clients that have gone do not pile up without end', async () => 
   const { url, askAndGo } = await slowServer()
   for (let i = 0; i < 300; i++) await askAndGo()
   expect(await (await fetch(url, { method: 'POST' })).text()).toContain('NS_E_TOO_OFTEN')
-}, 20_000)
+})
 
 it('no command begins whose client goes between its body and the last look at its token', async () => {
   const server = fastify({ forceCloseConnections: true })

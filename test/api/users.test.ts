@@ -9,4 +9,4 @@ it('unknown fields of a user are ignored: by them an administrator could shut th
   expect(await api.call('GET', '/v1/auth/users')).toMatchObject({
     users: [{ email: 'a@example.org' }, { displayName: 'Ada', lastLogin: null }]
   })
-}, 60_000)
+})

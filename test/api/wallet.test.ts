@@ -9,4 +9,4 @@ it('a look at one purse lists no other accounts: each job leaves one, and a memb
   expect(await api.call('GET', '/v1/wallet/balance')).toMatchObject({ totalBalance: 1000, availableBalance: 1000 })
   expect(await api.call('GET', '/v1/wallet/transactions')).toMatchObject({ data: [{ balance: 1000 }] })
   expect(listed).not.toHaveBeenCalled()
-}, 60_000)
+})

@@ -54,7 +54,7 @@ beforeAll(async () => {
     })
   }).listen(0, '127.0.0.1')
   await Promise.all([start(), once(receiver, 'listening')])
-}, 120_000)
+})
 afterAll(async () => {
   await coordinator.close()
   receiver.closeAllConnections()
@@ -75,7 +75,7 @@ it('tells of the end of a job, signed, and over a restart until it is heard', as
   await vi.waitFor(async () => {
     const { webhooks } = await api.call('GET', '/v1/computing/webhooks')
     expect(webhooks[0].lastError).toBe('its server answered 503')
-  }, 20_000)
+  })
   await coordinator.close()
   status = 200
   await start()
@@ -90,7 +90,7 @@ it('tells of the end of a job, signed, and over a restart until it is heard', as
     .join('.')
   const key = Buffer.from((secret as string).replace('whsec_', ''), 'base64')
   expect(again?.headers['webhook-signature']).toBe(`v1,${createHmac('sha256', key).update(signed).digest('base64')}`)
-}, 120_000)
+})
 
 it('tells of a failure in a few lines, however long the address is that it names', async () => {
   const base = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}`
@@ -122,4 +122,4 @@ it('tells a user at once, however many addresses of another one do not answer', 
   messages.length = 0
   await endJob(zoe)
   await vi.waitFor(() => expect(messages).toHaveLength(1), 8000)
-}, 60_000)
+})

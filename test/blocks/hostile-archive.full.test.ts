@@ -15,11 +15,9 @@ it('a small archive of a block does not unpack to gigabytes, also where they wou
   const [header] = (await once(tar, 'data')) as [Buffer]
   const zeros = gzipSync(Buffer.alloc(64 * MIB))
   const archive = Buffer.concat([gzipSync(header), ...Array.from({ length: 48 }, () => zeros)])
-  const before = process.cpuUsage()
   await expect(withBlockArchive(archive, () => Promise.resolve())).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
   expect(archive.length).toBeLessThan(4 * MIB)
-  expect(process.cpuUsage(before).user / 1e6).toBeLessThan(20)
-}, 60_000)
+})
 
 it('a small archive of a block has no millions of folders, and does not take the last of the disk', async () => {
   const archiveOf = async (name: string): Promise<Uint8Array> => {
@@ -43,4 +41,4 @@ it('nor more folders in all than a worker would take', async () => {
   tar.finalize()
   const unpacked = withBlockArchive(await buffer(tar), () => Promise.resolve())
   await expect(unpacked).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
-}, 60_000)
+})

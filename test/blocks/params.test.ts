@@ -133,5 +133,5 @@ describe('validateParams', () => {
     clearInterval(heart)
     expect(beats).toBeGreaterThan(20)
     expect(await validateParams(owner({ properties: { n: { default: 1 } } }), {})).toEqual({ n: 1 })
-  }, 90_000)
+  })
 })

@@ -22,7 +22,7 @@ let pythonFiles: PythonFiles
 beforeAll(async () => {
   python = await loadPyodide({ stdout: () => {} })
   pythonFiles = python.FS as PythonFiles
-}, 60_000)
+})
 
 /** Makes a block of this kind and runs its script, unchanged, on input files; returns its output files. */
 async function scaffoldAndRun(

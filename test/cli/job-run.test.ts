@@ -81,5 +81,5 @@ describe('a job whose coordinator goes away', () => {
     })
     // submitted again it would be paid twice
     expect(told).toContain(`nightshift job wait ${JOB.id} --out job-${JOB.id}/outputs --data ${dir}`)
-  }, 90_000)
+  })
 })

@@ -35,7 +35,7 @@ it('opens the page apart from the lasting port, where an open tab may have met a
   expect((await fetch(`${origin}/v1/auth/session`, { method: 'POST', headers, body })).status).toBe(200)
   await close()
   await expect(fetch(origin)).rejects.toThrow('fetch failed')
-}, 60_000)
+})
 
 it('says how to reach a link on loopback by ssh, to a user who came so', () => {
   const env = { SSH_CONNECTION: '192.0.2.1 50000 192.0.2.2 2222', USER: 'ana' }

@@ -43,7 +43,7 @@ describe('people on the command line', () => {
     network = await localNetwork(1, '1000', undefined, { remoteApi, allowInnerSources: true, trusted: [FRIEND] })
     files = createServer((_, response) => response.end('one\ntwo\n')).listen(0, '127.0.0.1')
     await once(files, 'listening')
-  }, 120_000)
+  })
   afterAll(async () => {
     files.close()
     await network.close()
@@ -220,5 +220,5 @@ open(os.path.join(os.environ['TASK_RESULTS_DIR'], 'upper.txt'), 'w').write(text.
     expect(await command('user', 'list')).toMatchObject({ out: { error: { code: 'NS_E_FORBIDDEN' } } })
     await run('logout')
     expect(await command('job', 'list')).toMatchObject({ out: { error: { code: 'NS_E_NO_COORDINATOR' } } })
-  }, 120_000)
+  })
 })

@@ -16,7 +16,7 @@ let said = ''
 beforeAll(async () => {
   network = await localNetwork(0)
   client = await findCoordinator(join(network.dir, 'coordinator'))
-}, 60_000)
+})
 afterAll(async () => await network.close())
 beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_CONFIG', await folder())

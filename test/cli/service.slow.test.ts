@@ -216,7 +216,7 @@ exit 0
     const options = { env: { ...process.env, ...env, NIGHTSHIFT_TEAM_FOLDERS: '' } }
     await expect(run(node, [MAIN, 'service', 'install', 'worker'], options)).rejects.toThrow('NS_E_PATH_UNSAFE')
     expect(existsSync(join(dir, 'systemd'))).toBe(false)
-  }, 120_000)
+  })
 
   it('does not start a service whose data folder another node uses, and says which', async () => {
     const { dir, env } = await systemdThatSays('inactive dead 0 0')
@@ -236,7 +236,7 @@ exit 0
     })
     expect(await readFile(join(dir, 'told'), 'utf8')).not.toMatch(/restart/)
     other.close()
-  }, 120_000)
+  })
 
   it('makes no folder that a group may write to, whatever the umask', async () => {
     const { dir, env } = await systemdThatSays('failed failed 0 0')
@@ -283,7 +283,7 @@ exit 0
     await writeFile(join(dir, 'systemctl'), '#!/bin/sh\nexit 1\n')
     await expect(leave(join(dir, 'worker'))).rejects.toThrow('no systemd session')
     expect(existsSync(cluster)).toBe(true)
-  }, 120_000)
+  })
 
   it('installs once, installs again what changed, and is gone after uninstall', async () => {
     // systemd's part is played by a script that notes what it is told: there is no session to install into
@@ -320,5 +320,5 @@ exit 0
     expect(await told()).toMatch(/disable --now nightshift-worker\.service\n[^]*daemon-reload/)
     expect(existsSync(unit)).toBe(false)
     expect((await nightshift(env, 'uninstall', 'worker')).stdout).toContain('no worker is installed')
-  }, 120_000)
+  })
 })

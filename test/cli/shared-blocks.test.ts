@@ -28,7 +28,7 @@ beforeAll(async () => {
   client = await findCoordinator(join(network.dir, 'coordinator'))
   for (const name of ['localhost/backend:1', 'team/backend:1', 'python:ours'])
     await client.putStream(`/v1/dev/images?name=${name}`, Readable.from([await archiveOf(IMAGE, name)]))
-}, 60_000)
+})
 afterAll(async () => await network.close())
 beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_CONFIG', await folder())

@@ -154,7 +154,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     })
     rig = await openRig({ egress: true })
     image = makeImage([await busyboxLayer()])
-  }, 60_000)
+  })
 
   afterAll(async () => {
     // first what would stay on the machine, also where the start has failed half way

@@ -18,7 +18,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   beforeAll(async () => {
     rig = await openRig()
     image = makeImage([await busyboxLayer()])
-  }, 60_000)
+  })
   afterAll(async () => {
     await rig.close()
   })

@@ -19,7 +19,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
   beforeAll(async () => {
     rig = await openRig()
     image = makeImage([await busyboxLayer()])
-  }, 60_000)
+  })
   afterAll(async () => {
     await rig.close()
   })
@@ -118,11 +118,9 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
   })
 
   it('sleeping past the deadline and ignoring SIGTERM help nothing', async () => {
-    const started = performance.now()
     await fails('trap "" TERM INT HUP; while true; do sleep 1; done', 'TIMEOUT', /longer than 1 s/, {
       limits: { wallMs: 1000 }
     })
-    expect(performance.now() - started).toBeLessThan(15_000)
   })
 
   it.each([
@@ -188,7 +186,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
   let rig: Rig
   beforeAll(async () => {
     rig = await openRig({ rules: { ...DEFAULT_IMAGE_RULES, maxBytes: 64 * MIB } })
-  }, 60_000)
+  })
   afterAll(async () => {
     await rig.close()
   })

@@ -23,7 +23,7 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
     dir = await mkdtemp(join(tmpdir(), 'nightshift-lifecycle-'))
     image = makeImage([await busyboxLayer()])
     rig = await openRig()
-  }, 60_000)
+  })
   afterAll(async () => {
     for (const node of nodes) await node.stop('SIGKILL')
     await rig.close()
@@ -206,7 +206,7 @@ describe.skipIf((WHY_NOT ?? PrivateEngine.whyNot()) !== undefined)('an engine th
   beforeAll(async () => {
     dir = await mkdtemp(join(tmpdir(), 'nightshift-engine-'))
     engine = await PrivateEngine.start(join(dir, 'engine'))
-  }, 60_000)
+  })
   afterAll(async () => {
     for (const node of nodes.reverse()) await node.stop()
     await engine.stop()

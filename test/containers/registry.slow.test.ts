@@ -33,7 +33,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
     })
     await network.addWorker()
     await network.addWorker({ containers: { ...CONTAINERS, rules: { ...CONTAINERS.rules, registries: [] } } })
-  }, 90_000)
+  })
 
   afterAll(async () => {
     await network.close()
@@ -89,7 +89,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
     expect(await run(app)).toMatchObject({ state: 'COMPLETED', mark: 'first' })
     await open.push(await marked('second'), 'team/marked', 'latest')
     expect(await run(app)).toMatchObject({ state: 'COMPLETED', mark: 'second' })
-  }, 120_000)
+  })
 
   it('a digest stays what it is, whatever the tag says now', async () => {
     const digest = await open.push(await marked('pinned'), 'team/pinned', 'latest')
@@ -98,7 +98,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
       state: 'COMPLETED',
       mark: 'pinned'
     })
-  }, 120_000)
+  })
 
   it('a worker that cannot reach the registry gets the image from the coordinator', async () => {
     await open.push(await marked('delivered'), 'team/away', '1')
@@ -112,7 +112,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
     } finally {
       await open.resume()
     }
-  }, 120_000)
+  })
 
   it('what is not there is refused at submission, with the name', async () => {
     const app = await push(`${open.host}/team/nothing:1`)
@@ -137,7 +137,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
     expect(statSync(holders[0] ?? '').mode & 0o077).toBe(0)
     for (const path of ['/v1/dev/apps', '/v1/computing/jobs', '/v1/dev/images'])
       expect(JSON.stringify(await network.api.call('GET', path))).not.toContain(SECRET)
-  }, 120_000)
+  })
 
   it('a registry that answers a digest with something else is not believed', async () => {
     const liar = createServer((_, answer) => {
@@ -170,7 +170,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
     const { images } = await client(network).get<{ images: { name: string; id: string }[] }>('/v1/dev/images')
     expect(images.find(image => image.name === name)?.id).toBe(copy.id)
     expect(await run(await push('copy:2'))).toMatchObject({ state: 'COMPLETED', mark: 'archived' })
-  }, 120_000)
+  })
 
   it.each([
     [

@@ -54,7 +54,7 @@ describe.runIf(CAN_FENCE)('the public address of a router', () => {
       servers.push(server)
       await once(server.stdout, 'data')
     }
-  }, 60_000)
+  })
 
   afterAll(() => {
     for (const server of servers) server.kill('SIGKILL')
@@ -76,7 +76,7 @@ describe.runIf(CAN_FENCE)('the public address of a router', () => {
     named = []
     const next = await rig.run(image, [ROUTER, MODEM, SERVER].map(call).join(' 2>/dev/null\n'), options)
     expect(next.log).toBe('server\n')
-  }, 120_000)
+  })
 
   it('is tested although liars keep naming others before it', async () => {
     let lie = 20

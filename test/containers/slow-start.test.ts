@@ -10,7 +10,7 @@ describe.skipIf(WHY_NOT !== undefined || !HAS_ENGINE)('an engine that starts a c
   let rig: Rig
   beforeAll(async () => {
     rig = await openRig()
-  }, 60_000)
+  })
   afterAll(async () => {
     await rig.close()
   })

@@ -68,7 +68,7 @@ it('the files of a result are fetched, and kept, only while it may still count',
     bench.now += 3_600_000
     await tidyContent(bench.io, new AbortController().signal)
     expect(await bench.has(junk)).toBe(false)
-  }, 10_000)
+  })
   expect(bench.posted).toEqual([])
 })
 

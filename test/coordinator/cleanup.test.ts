@@ -223,7 +223,7 @@ describe('cleaning up after a job', () => {
       vi.useRealTimers()
     }
     expect(bench.posted).toMatchObject([{ kind: 'results-stored', stored: true, unavailableAt: [] }])
-  }, 10_000)
+  })
 
   it.each([
     ['at once', Buffer.from('the same')],

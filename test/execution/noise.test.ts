@@ -44,7 +44,7 @@ describe('what tasks see alike on every machine', () => {
       (python = await createPythonWasmExecutor({ cacheDir, slots: 1 })),
       (wasm = await createWasmExecutor({ slots: 1 }))
     )
-  }, 120_000)
+  })
   afterAll(async () => {
     for (const executor of opened) await executor.close()
   })

@@ -128,7 +128,7 @@ describe.skipIf(process.platform !== 'linux')('containers of an engine', () => {
       engine.close()
       await rm(dir, { recursive: true })
     }
-  }, 30_000)
+  })
 })
 
 describe.runIf(isolations.length > 1)('a sandbox that ends while it is made', () => {

@@ -35,7 +35,7 @@ describe('a task that is paused', () => {
   beforeAll(async () => {
     executor = await createPythonWasmExecutor({ cacheDir, slots: 1 })
     await executor.selfTest(new AbortController().signal)
-  }, 120_000)
+  })
   afterAll(() => executor.close())
 
   it('stands still, runs out of no time, and goes on where it was', async () => {
@@ -303,7 +303,7 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
     } finally {
       await executor.close()
     }
-  }, 60_000)
+  })
 })
 
 describe.runIf(process.platform === 'linux')('an executor that expects a task', () => {
@@ -338,7 +338,7 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
     onTestFinished(async () => await executor.close())
     for (let i = 0; i < 3; i++) await executor.expectTask?.(`app ${i}`)
     await vi.waitFor(() => expect(interpreters()).toHaveLength(1), 20_000)
-  }, 60_000)
+  })
 })
 
 describe('an executor that rests', () => {

@@ -13,7 +13,7 @@ describe('the contract of a Python task', () => {
   beforeAll(async () => {
     executor = await createPythonWasmExecutor({ cacheDir, slots: 2 })
     await executor.selfTest(new AbortController().signal)
-  }, 120_000)
+  })
   afterAll(() => executor.close())
 
   it('runs main.py like python main.py', async () => {

@@ -203,7 +203,7 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     process.env['NIGHTSHIFT_TEST_SECRET'] = 'a-secret-of-the-node'
     executor = await createPythonWasmExecutor({ cacheDir, slots: 2, isolation })
     await executor.selfTest(new AbortController().signal)
-  }, 120_000)
+  })
   afterAll(async () => {
     delete process.env['NIGHTSHIFT_TEST_SECRET']
     await executor.close()

@@ -30,7 +30,7 @@ describe('limits of a Python task', () => {
       }
     })
     await executor.selfTest(new AbortController().signal)
-  }, 120_000)
+  })
   afterAll(() => executor.close())
 
   const CASES: ReadonlyArray<readonly [string, string, Parameters<typeof pythonTask>[1], object]> = [

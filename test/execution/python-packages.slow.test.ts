@@ -67,7 +67,7 @@ describe.runIf(hasPip)('the packages that an app names', () => {
     } finally {
       await executor.close()
     }
-  }, 120_000)
+  })
 
   test('run nothing that came with the app', async () => {
     const [evil, ran, before] = [join(dir, 'greeter/evil'), join(dir, 'ran'), process.cwd()]

@@ -49,13 +49,13 @@ describe.runIf(FULL)('a model of the public hub', () => {
     const commit = await readFile(join(kept, 'refs/main'), 'utf8')
     expect(commit).toMatch(/^[0-9a-f]{40}$/)
     expect(await readFile(join(kept, 'snapshots', commit, 'config.json'), 'utf8')).toBe(config)
-  }, 60_000)
+  })
 
   it('that does not exist is refused with its name', async () => {
     await expect(new ModelHub(options).fetch('nightshift/no-such-model', undefined, await folder())).rejects.toThrow(
       'nightshift/no-such-model'
     )
-  }, 60_000)
+  })
 })
 
 describe('a hub that is not as it should be', () => {
@@ -130,7 +130,7 @@ describe('a hub that is not as it should be', () => {
     })
     vi.stubEnv('HF_HUB_OFFLINE', '1')
     await expect(new ModelHub(options).fetch('me/mine', undefined, await folder())).rejects.toThrow('HF_HUB_OFFLINE')
-  }, 60_000)
+  })
 })
 
 describe('a model of a folder', () => {

@@ -39,7 +39,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     const { root } = await unpacked(image, join(dir, 'made'))
     expect(await readFile(join(root, 'data/example.log'), 'latin1')).toMatch(/" 200 \d+/)
     expect(await readdir(join(root, 'bin'))).toEqual(expect.arrayContaining(['sh', 'ls', 'unzip']))
-  }, 120_000)
+  })
 
   it('has what a script made of a model, and not the model; libraries do not ask for others', async () => {
     const dir = await folder()
@@ -54,7 +54,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     expect(await readFile(join(root, 'light'), 'utf8')).toBe('heavy')
     expect(await readdir(join(root, 'models/me/tuned'))).toEqual([])
     expect(config).toContain('HF_HUB_OFFLINE=1')
-  }, 120_000)
+  })
 
   it('is not that of another folder whose requirements name a file of the same name', async () => {
     const recipeWith = async (more: string): Promise<Recipe> =>
@@ -62,7 +62,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     const builder = builderIn(join(dir, 'cache'))
     await builder.build(await recipeWith('# none'))
     expect(await builder.isBuilt(await recipeWith('six'))).toBe(false)
-  }, 120_000)
+  })
 
   it('is refused with the name of a package that does not exist, and leaves nothing behind', async () => {
     const recipe = await completeRecipe(dir, { debian: ['no-such-package-1'] })
@@ -72,7 +72,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
       message: expect.stringContaining('no-such-package-1') as string
     })
     expect(await readdir(join(cacheDir, 'images/unfinished'))).toEqual([])
-  }, 120_000)
+  })
 })
 
 /** The root folder that a coordinator would make of an image, with the text of its config. */

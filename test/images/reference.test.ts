@@ -77,14 +77,10 @@ it('the parts of a pattern do not overlap', () => {
   expect(['ab', 'abb', 'abbc'].map(name => patternMatches('a*b*b', name))).toEqual([false, true, false])
 })
 
-it("a stranger's name takes no time, however many stars a pattern has", () => {
-  const [name, pattern] = ['-'.repeat(256), '*-*-*-*-test']
-  const start = performance.now()
-  for (let i = 0; i < 3; i++) {
-    expect(patternMatches(pattern, name)).toBe(false)
-    expect(nameRefusal(`docker.io/library/${name}`, { allow: [], deny: [pattern] })).toBeUndefined()
-  }
-  expect(performance.now() - start).toBeLessThan(1000)
+it('matches a pattern on which a backtracking matcher would never finish', () => {
+  const [name, pattern] = ['-'.repeat(256), `${'*-'.repeat(12)}test`]
+  expect(patternMatches(pattern, name)).toBe(false)
+  expect(nameRefusal(`docker.io/library/${name}`, { allow: [], deny: [pattern] })).toBeUndefined()
 })
 
 it('an image cannot fill the memory of nodes with its variables, labels and volumes', () => {

@@ -29,7 +29,7 @@ describe('the directory', () => {
     await vi.waitFor(() => {
       expect(worker.ups.slice(before).map(({ peer }) => peer)).toContain(moved.transport.self)
     }, FOUND)
-  }, 70_000)
+  })
 
   it('is searched however often a stranger comes and goes as a coordinator', async () => {
     const node = await bareNode({ dht: true })

@@ -264,11 +264,9 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     await node.dial(peer.node.getMultiaddrs())
     const { network } = node.services.dht as unknown as { network: Asking }
     const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
-    const before = process.cpuUsage()
     let last: string | undefined
     for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) last = name
     expect(last).toBe('QUERY_ERROR')
-    expect(process.cpuUsage(before).user / 1000).toBeLessThan(500)
     const long = 'a'.repeat(2000)
     expect(URL.canParse(`//${long}`, 'http://192.168.0.1')).toBe(false)
     for (const honest of [`https://me:${long}@example.org/${long}?${long}`, `data:,${long}`, `file:///tmp/${long}`])

@@ -184,7 +184,7 @@ describe('strangers cannot keep others out', () => {
     await enter(friend)
     await until(() => a.transport.peers().includes(friend.peerId))
     expect(a.transport.peers()).toHaveLength(17)
-  }, 60_000)
+  })
 
   const countOf = ({ frames }: TestNode): number => frames.reduce((sum, { messages }) => sum + messages.length, 0)
 

@@ -63,7 +63,7 @@ describe('a coordinator gets its place at the relay that its owner named', () =>
     await looked(() => strangers.every(({ transport }) => isAt(coordinator, transport.self)))
     named.retarget(portOf(relay.address))
     await looked(() => isAt(coordinator, relay.transport.self))
-  }, 60_000)
+  })
 
   it('when three strangers say that it can be dialled', async () => {
     const [looked, named, relay] = [fastLooks(), await linkTo(), await rawPeer({ serveRelay: true })]
@@ -79,7 +79,7 @@ describe('a coordinator gets its place at the relay that its owner named', () =>
     await looked(() => asked.size === 3)
     named.retarget(portOf(addressOf(relay)))
     await looked(() => isAt(coordinator, relay.peerId))
-  }, 60_000)
+  })
 
   it('when that has come through the relay of a stranger first', async () => {
     const [looked, named] = [fastLooks(), await linkTo()]
@@ -97,7 +97,7 @@ describe('a coordinator gets its place at the relay that its owner named', () =>
     await until(() => coordinator.transport.peers().includes(self))
     named.retarget(portOf(relay.address))
     await looked(() => isAt(coordinator, self))
-  }, 60_000)
+  })
 })
 
 // a stranger can have the other one opened, pass it on, and then let nothing through
@@ -126,7 +126,7 @@ it('a worker goes back to the relay in the address that its owner named', async 
   named.retarget(portOf(addressOf(relay)))
   await looked(() => passedOn?.status !== 'open')
   await until(() => far.node.getConnections().length === 2)
-}, 60_000)
+})
 
 describe('strangers that a node dials through a relay', () => {
   it('leave it room there for its own place, and for what its owner named', async () => {
@@ -142,7 +142,7 @@ describe('strangers that a node dials through a relay', () => {
     expect(open).toHaveLength(4)
     for (const connection of open) connection.abort(new Error('others may come'))
     await vi.waitFor(async () => await Promise.all(strangers.slice(-4).map(dial)), 5000)
-  }, 60_000)
+  })
 
   it('leave it questions that the relay answers', () => {
     const [policy, relay] = [new DialPolicy(false), new HostRates(RELAY_LIMITS.asked).of('11.22.33.1', 0)]

@@ -37,7 +37,7 @@ describe('peers', () => {
     await vi.waitFor(() => {
       expect(worker.ups.map(({ peer }) => peer)).toContain(second.transport.self)
     }, SOON)
-  }, 30_000)
+  })
 
   it('tell nobody of a coordinator that keeps out of the directory', async () => {
     const [teller, listed, unlisted] = [await rawPeer(), await rawPeer({ dht: true }), await rawPeer()]

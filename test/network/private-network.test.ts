@@ -39,7 +39,7 @@ describe('a private network', () => {
     await vi.waitFor(() => {
       expect(other.ups.map(({ peer }) => peer)).toContain(coordinator.transport.self)
     }, SOON)
-  }, 60_000)
+  })
 
   it('tells one with another key, and one with none, what may be wrong', async () => {
     const inside = await startNode({ networkKey: await newKey(), role: 'coordinator' })
@@ -55,7 +55,7 @@ describe('a private network', () => {
       expect(node.ups).toEqual([])
     }
     expect(inside.ups).toEqual([])
-  }, 60_000)
+  })
 
   it('does not talk to a stranger who repeats what a node has said to them', async () => {
     const networkKey = await newKey()
@@ -77,7 +77,7 @@ describe('a private network', () => {
     socket.write(Buffer.concat(heard))
     await until(() => socket.closed)
     expect(answered).toBeLessThanOrEqual(NONCE_BYTES)
-  }, 60_000)
+  })
 
   // one in 256 begins as a length without end, which libp2p would read byte by byte while nothing else runs
   it('lets libp2p read nothing of a stranger', async () => {
@@ -113,7 +113,7 @@ describe('a private network', () => {
     )
     expect(why).toContain('another node answers')
     expect(why).not.toContain('private network')
-  }, 60_000)
+  })
 
   it('has a key that only its owner can read, that is never overwritten, and that is in no log', async () => {
     const file = await newKey()

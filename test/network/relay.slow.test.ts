@@ -84,7 +84,7 @@ describe('a relay', () => {
     await vi.waitFor(() => {
       expect(coordinator.frames.flatMap(({ messages }) => messages).some(({ drain }) => drain !== undefined)).toBe(true)
     }, RELAYED)
-  }, 60_000)
+  })
 
   it('gives a reservation again after it was away, and the two nodes meet again', async () => {
     const first = await startNode({ serveRelay: true })
@@ -111,7 +111,7 @@ describe('a relay', () => {
       },
       { timeout: 40_000 }
     )
-  }, 90_000)
+  })
 
   it('is one of several, so that none alone can keep others from a node', async () => {
     const relays = [await startNode({ serveRelay: true }), await startNode({ serveRelay: true })] as const
@@ -132,7 +132,7 @@ describe('a relay', () => {
       expect(atBoth()).toBe(false)
     }, RELAYED)
     await placeAt(coordinator, relays[1])
-  }, 60_000)
+  })
 
   it('is kept where a peer says falsely that the node can be dialled', async () => {
     const [relay, liar] = [await rawPeer({ serveRelay: true }), await rawPeer()]
@@ -153,7 +153,7 @@ describe('a relay', () => {
       expect(new Set(asked).size).toBe(2)
       expect(coordinator.transport.reachability()).toMatchObject({ dialable: true, relay: { peer: relay.peerId } })
     }, RELAYED)
-  }, 30_000)
+  })
 
   it('is where it was reached, not where a peer behind it says', async () => {
     const relay = await startNode({ serveRelay: true })
@@ -207,7 +207,7 @@ describe('a relay', () => {
       { timeout: 20_000, interval: 200 }
     )
     expect(last - before).toBeLessThan(16 * MIB)
-  }, 30_000)
+  })
 
   it('ends connections of the site that takes most when those of all take too much memory', async () => {
     const relay = await rawPeer({ serveRelay: true })
@@ -225,7 +225,7 @@ describe('a relay', () => {
       expect(streams.filter(({ status }) => status === 'open')).toHaveLength(3)
     }, RELAYED)
     expect(streams[0]?.status).toBe('open')
-  }, 30_000)
+  })
 
   it('gives no reservation to a node that can be dialled, or that did not ask for one', async () => {
     const relay = await startNode({ serveRelay: true })

@@ -24,4 +24,4 @@ it('a worker dials again when somebody in between passes on the handshake and no
   const worker = await startNode({ peers: [`/ip4/127.0.0.1/tcp/${port}/p2p/${coordinator.transport.self}`] })
   await until(() => worker.ups.length === 1, 35_000)
   expect(dials).toBe(2)
-}, 60_000)
+})

@@ -20,7 +20,7 @@ describe('content goes to those it concerns', () => {
   let network: LocalNetwork
   beforeAll(async () => {
     network = await localNetwork(1)
-  }, 60_000)
+  })
   afterAll(async () => {
     await network.close()
   })
@@ -35,7 +35,7 @@ describe('content goes to those it concerns', () => {
   it('brings input, app and results to a worker and back', async () => {
     const job = await network.api.waitFor(await submit(COPY, randomBytes(BYTES)), ended, 60_000)
     expect(job).toMatchObject({ state: 'COMPLETED', executions: 1 })
-  }, 90_000)
+  })
 
   it('tells other users of a job nothing by which they could read it', async () => {
     const { api } = network
@@ -57,7 +57,7 @@ describe('content goes to those it concerns', () => {
     const honest = `/v1/computing/machines/${network.workers[0]?.peerId}`
     expect(JSON.stringify(await api.call('GET', honest))).toContain('test-app')
     expect(JSON.stringify(await ben.call('GET', honest))).not.toContain('test-app')
-  }, 90_000)
+  })
 
   it('refuses a stranger the input and the app of a job, at the coordinator and at its worker', async () => {
     const input = randomBytes(BYTES)
@@ -82,5 +82,5 @@ describe('content goes to those it concerns', () => {
       expect(answers, `asked as a ${role}`).toEqual(Array(3).fill('NS_E_UNAUTHORIZED'))
     }
     await network.api.call('POST', `/v1/computing/jobs/${id}/abort`, {})
-  }, 90_000)
+  })
 })

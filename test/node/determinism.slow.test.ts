@@ -29,7 +29,7 @@ describe('apps whose results differ from run to run', () => {
   beforeAll(async () => {
     network = await localNetwork(2)
     await network.addWorker({ hook: slots => faultyWorker({ lie: true }, systemRandom, slots) })
-  }, 60_000)
+  })
   afterAll(async () => {
     await network.close()
   })
@@ -97,7 +97,7 @@ describe('apps whose results differ from run to run', () => {
       HALVES.replace('random.SystemRandom().random()', 'random.random()')
     )
     expect(job).toMatchObject({ state: 'COMPLETED', chunks: { done: 1 } })
-  }, 100_000)
+  })
 
   it.runIf(FULL)(
     "a comparator that crashes is the app's own fault, and says so in the logs",

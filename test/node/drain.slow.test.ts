@@ -13,7 +13,7 @@ describe('a worker that is asked to stop', () => {
   let network: LocalNetwork
   beforeAll(async () => {
     network = await localNetwork(0)
-  }, 60_000)
+  })
   afterAll(async () => {
     await network.close()
   })
@@ -26,7 +26,7 @@ describe('a worker that is asked to stop', () => {
     await expect.poll(() => worker.running(), { timeout: 30_000 }).toBe(1)
     await worker.close({ drain: true })
     expect(await api.waitFor(id, ended, 1000)).toMatchObject({ state: 'COMPLETED', executions: 1, chunks: { done: 1 } })
-  }, 60_000)
+  })
 
   it('gives back what its owner has it hold, instead of waiting for it', async () => {
     const { api } = network
@@ -42,5 +42,5 @@ describe('a worker that is asked to stop', () => {
     expect(tasks).toMatchObject([{ worker: worker.peerId, state: 'DECLINED', reason: { code: 'OWNER_PAUSED' } }])
     expect(await api.call('GET', '/v1/computing/incidents')).toEqual({ incidents: [] })
     await api.call('POST', `/v1/computing/jobs/${id}/abort`, {})
-  }, 60_000)
+  })
 })

@@ -24,7 +24,7 @@ beforeAll(async () => {
   await network.addWorker({ beside })
   input = join(network.dir, 'rows.txt')
   await writeFile(input, 'sixteen letters\n'.repeat(ROWS))
-}, 60_000)
+})
 afterAll(async () => {
   await network.close()
 })
@@ -46,7 +46,7 @@ it('runs a job on a large file of its user without a copy of the whole', async (
   expect(typeof result === 'string' ? JSON.parse(result) : result).toEqual({ rows: ROWS })
   const stored = join(network.dir, 'coordinator/blobs/large')
   expect((await readdir(stored, { recursive: true })).filter(path => path.endsWith(sha256))).toEqual([])
-}, 90_000)
+})
 
 it.each([randomUUID(), '../api.json', '/etc/passwd'])('gives no file by its name alone: %s', async name => {
   const file = { name, path: '/etc/passwd', sha256: 'a'.repeat(64), size: 1, changed: '1' }

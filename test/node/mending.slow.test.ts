@@ -38,7 +38,7 @@ describe('a job that fails on one chunk', () => {
       config: { replicas: 1 }
     })
     id = job.id as string
-  }, 60_000)
+  })
   afterAll(async () => {
     await network.close()
   })

@@ -63,4 +63,4 @@ test('what the disk loses counts while its measuring is drawn out', async () => 
   const diskBytes = await watchedDisk(dataDir, 0)
   free.mockResolvedValue(80e9)
   await vi.waitFor(() => expect(diskBytes()).toBe(21e9), 20_000)
-}, 30_000)
+})

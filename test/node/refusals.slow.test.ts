@@ -12,7 +12,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
   let network: LocalNetwork
   beforeAll(async () => {
     network = await localNetwork(2, '200')
-  }, 60_000)
+  })
   afterAll(async () => {
     await network.close()
   })
@@ -184,7 +184,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
     const app = await pushPython(network.api, 'app', FINE)
     const job = await endOf({ app, config: { replicas: 1, maxPrice: '999999999999' } })
     expect(job).toMatchObject({ state: 'COMPLETED' })
-  }, 90_000)
+  })
 
   it('still runs the next job, with a ledger that balances', async () => {
     const app = await pushPython(network.api, 'app', FINE)

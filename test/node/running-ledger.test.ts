@@ -54,5 +54,5 @@ describe('the ledger of a running coordinator', () => {
     const store = await openNodeStore(dir, await loadIdentity(dir), log)
     expect(await store.get(LEDGER_KEYS.account + user.id)).toBe(encodeAccount(user))
     await store.close()
-  }, 60_000)
+  })
 })

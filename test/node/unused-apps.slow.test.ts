@@ -23,4 +23,4 @@ it('an unused app goes where the disk has no room left for the next task', async
   // a byte less than its owner gives, so the worker takes work as before
   await replaceFile(simulate, JSON.stringify({ diskBytes: 10 * 1024 ** 3 - 1 }))
   await expect.poll(() => existsSync(kept), { timeout: 20_000 }).toBe(false)
-}, 60_000)
+})

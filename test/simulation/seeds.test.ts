@@ -46,7 +46,7 @@ describe('whole networks under faults and attacks', () => {
   it('strikes no honest worker that crashed, or stood against a coalition in a job that is content with little', async () => {
     for (const seed of [137, 436])
       expect([...(await runSeed(seed)).stats.counts.keys()].filter(what => /^strike .* honest$/.test(what))).toEqual([])
-  }, 120_000)
+  })
 
   it.runIf(SLOW)('replays a seed to the same trace, whatever ran before, and in another process', async () => {
     const once = await runSeed(7)

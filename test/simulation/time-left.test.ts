@@ -46,7 +46,7 @@ describe('the time left', () => {
     }
     const rises = known.filter(({ said = 0 }, i) => said > (known[i - 1]?.said ?? Infinity))
     expect(rises).toEqual([])
-  }, 120_000)
+  })
 
   it('counts the jobs that come first', () => {
     const network = networkOfFive()

@@ -188,7 +188,7 @@ it('many blobs that come slowly are on the disk, and not in memory', async () =>
   await vi.waitFor(async () => {
     const files = await Promise.all((await readdir(incoming)).map(async name => await stat(join(incoming, name))))
     expect(files.reduce((sum, { size }) => sum + size, 0)).toBeGreaterThan(200 * 500_000)
-  }, 20_000)
+  })
   stop.abort()
   await ended
 })

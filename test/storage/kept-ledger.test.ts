@@ -138,7 +138,7 @@ describe('the ledger of a coordinator, archived and vouched for', () => {
     expect(ledger.state.ledger.pruned.seq).toBe(160)
     await ledger.close()
     expect((await checkArchive(archiveFolders(good))).files).toBeGreaterThan(2)
-  }, 60_000)
+  })
   afterEach(async () => {
     await rm(dir, { recursive: true, force: true })
   })
@@ -315,5 +315,5 @@ describe('the ledger of a coordinator, archived and vouched for', () => {
     await again.keep()
     expect(await again.told()).toMatchObject({ from: 1, entries: ENTRIES + 100 })
     await again.close()
-  }, 60_000)
+  })
 })

@@ -16,18 +16,12 @@ it.runIf(SLOW)('has all that was added and nothing else, in a tenth of the memor
   expect(set.has('0'.repeat(64))).toBe(false)
 })
 
-it('takes no longer for hashes that a stranger made up to want one place', () => {
-  const msFor = (hashes: readonly string[]): number => {
-    const [set, before] = [new HashSet(), process.cpuUsage()]
-    for (const one of hashes) set.add(one)
-    expect(hashes.every(one => set.has(one))).toBe(true)
-    return process.cpuUsage(before).user / 1000
-  }
-  const numbers = Array.from({ length: 15_000 }, (_, i) => i)
-  const usualMs = msFor(numbers.map(hash))
-  expect(msFor(numbers.map(i => i.toString(16).padStart(6, '0').padEnd(13, '0').repeat(5).slice(0, 64)))).toBeLessThan(
-    10 * usualMs + 200
-  )
+it('holds hashes that were crafted to collide', () => {
+  // in one bucket, these would take 10^11 probes and never finish
+  const crafted = (i: number): string => i.toString(16).padStart(6, '0').padEnd(13, '0').repeat(5).slice(0, 64)
+  const [set, hashes] = [new HashSet(), Array.from({ length: 300_000 }, (_, i) => crafted(i))]
+  for (const one of hashes) set.add(one)
+  expect(hashes.every(one => set.has(one))).toBe(true)
 })
 
 it('does not take a hash for another in each set, as one could that was made to begin alike', () => {

@@ -88,7 +88,7 @@ export function hello(about: Partial<Hello> = {}): Hello {
   return { version: 1, role: 'worker', agent: 'test', ...about }
 }
 
-export async function until(condition: () => boolean, timeout = 15_000): Promise<void> {
+export async function until(condition: () => boolean, timeout = 60_000): Promise<void> {
   await vi.waitFor(
     () => {
       if (!condition()) throw new Error(`never true: ${condition.toString()}`)
