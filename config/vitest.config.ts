@@ -60,6 +60,7 @@ export default defineConfig({
         test: {
           ...shared,
           name: 'containers',
+          setupFiles: [...shared.setupFiles, 'test/containers/support/setup.ts'],
           include: ['test/containers/**/*.test.ts'],
           exclude: longer,
           isolate: false,

@@ -21,7 +21,7 @@ const PAGES = 100
 
 /** The page of a coordinator in a real browser, and what open pages cost the coordinator, while a large job runs. */
 export async function benchPage(): Promise<readonly Figure[]> {
-  if (!hasBrowser) throw new Error('no browser is installed: scripts/browser does that')
+  if (!hasBrowser) throw new Error('no browser is installed: scripts/prerequisites does that')
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
   const coordinator = await startNode('coordinator', join(dir, 'c'))
   const worker = await startNode('worker', join(dir, 'w'), ['--peer', coordinator.addresses[0] ?? ''])

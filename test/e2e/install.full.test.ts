@@ -44,7 +44,7 @@ it('a packed release installs without compiler and registry, runs a job, and has
 
   const installed = join(folder, 'prefix/lib/node_modules/nightshift')
   const files = await readdir(installed)
-  expect(files.sort()).toEqual(['README.md', 'dist', 'docs', 'examples', 'node_modules', 'package.json'])
+  expect(files.sort()).toEqual(['LICENSE', 'README.md', 'dist', 'docs', 'examples', 'node_modules', 'package.json'])
 
   await writeFile(join(folder, 'input.txt'), 'a\nb\n')
   const script = `set -e

@@ -28,8 +28,6 @@ export const WHY_NOT =
 if (WHY_NOT !== undefined) console.warn(`container tests are skipped: ${WHY_NOT}`)
 
 const MIB = 1024 * 1024
-// as nodes do
-process.umask(0o077)
 const LIMITS: Limits = { wallMs: 20_000, memoryMiB: 64, outputBytes: 8 * MIB, outputFiles: 100, logBytes: 64 * 1024 }
 
 interface Ran {

@@ -1,0 +1,2 @@
+// as nodes do
+process.umask(0o077)
