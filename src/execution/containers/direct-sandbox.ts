@@ -1,7 +1,14 @@
 import type { Limits } from '../../model/task.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
-import { bubblewrapArgs, bubblewrapFor, DEV_ARGS, PROC_ARGS } from '../sandbox/bubblewrap.ts'
+import {
+  bubblewrapArgs,
+  bubblewrapFeatures,
+  bubblewrapFor,
+  DEV_ARGS,
+  PROC_ARGS,
+  tmpfsArgs
+} from '../sandbox/bubblewrap.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { TaskFolders } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
@@ -34,10 +41,8 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
   const memory = limits.memoryMiB * MIB
   const tmp = Math.max(16 * MIB, Math.min(MAX_TMP_BYTES, Math.floor(memory / 2)))
   const env = { PATH: DEFAULT_PATH, ...image.env, ...folders.env }
-  const memoryFolder = (path: string, bytes: number): readonly string[] => [
-    ...['--perms', '1777', '--size', String(bytes)],
-    ...['--tmpfs', path]
-  ]
+  const features = await bubblewrapFeatures()
+  const memoryFolder = (path: string, bytes: number): readonly string[] => tmpfsArgs(features, path, bytes)
   const [file = '', ...args] = [
     ...(process.getuid?.() === 0 ? [...AS_NOBODY, ...bubblewrapFor(Number(NOBODY))] : bubblewrapFor()),
     ...(await bubblewrapArgs(FILTER)),

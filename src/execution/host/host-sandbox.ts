@@ -2,7 +2,14 @@ import { existsSync, lstatSync, readlinkSync, realpathSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { HostTask } from '../../model/task.ts'
-import { bubblewrapArgs, bubblewrapFor, DEV_ARGS, PROC_ARGS } from '../sandbox/bubblewrap.ts'
+import {
+  bubblewrapArgs,
+  bubblewrapFeatures,
+  bubblewrapFor,
+  DEV_ARGS,
+  PROC_ARGS,
+  tmpfsArgs
+} from '../sandbox/bubblewrap.ts'
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { Mount, TaskFolders } from '../task-folders.ts'
@@ -121,7 +128,8 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
       ...PROC_ARGS,
       ...DEV_ARGS,
       ...['--bind', tmp, '/tmp'],
-      ...['--perms', '1777', '--size', String(memoryMiB * 512 * 1024), '--tmpfs', '/dev/shm', '--remount-ro', '/dev'],
+      ...tmpfsArgs(await bubblewrapFeatures(), '/dev/shm', memoryMiB * 512 * 1024),
+      ...['--remount-ro', '/dev'],
       ...shownAndHidden,
       ...folders.mounts.flatMap(({ host: from, target, writable }) => [
         writable ? '--bind' : '--ro-bind',

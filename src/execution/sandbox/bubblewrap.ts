@@ -20,7 +20,7 @@ export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<re
   return [
     '--unshare-user',
     '--unshare-all',
-    ...((await canForbidNesting()) ? ['--disable-userns'] : []),
+    ...((await bubblewrapFeatures()).disableUserns ? ['--disable-userns'] : []),
     '--die-with-parent',
     '--clearenv',
     ...['--uid', NOBODY, '--gid', NOBODY, '--cap-drop', 'ALL', '--hostname', HOSTNAME],
@@ -108,19 +108,35 @@ export function withDescriptors(count: number, command: readonly string[]): read
   return [...CLOSING_SHELL, '-c', CLOSE_OTHERS, 'sh', String(count), ...command]
 }
 
-let forbidsNesting: Promise<boolean> | undefined
+/** Options that bubblewrap 0.6, the oldest supported version, lacks. */
+export interface BubblewrapFeatures {
+  /** `--size`, since 0.7 */
+  readonly tmpfsSize: boolean
+  /** `--disable-userns`, since 0.8. Without it only the seccomp filter denies nested user namespaces. */
+  readonly disableUserns: boolean
+}
 
-/**
- * Whether bubblewrap can keep a sandbox from making user namespaces, in which it would have every right to try holes of
- * the kernel. Versions before 0.8 leave that to the filter alone.
- */
-function canForbidNesting(): Promise<boolean> {
-  const trial = ['--unshare-user', '--disable-userns', '--ro-bind', '/', '/', '--', 'bwrap', '--version']
-  forbidsNesting ??= run('bwrap', trial, { timeout: 10_000 }).then(
+let features: Promise<BubblewrapFeatures> | undefined
+
+/** Probes each option once per process. The version does not tell: a setuid bubblewrap rejects both. */
+export function bubblewrapFeatures(): Promise<BubblewrapFeatures> {
+  features ??= Promise.all([accepts(['--size', '4096', '--tmpfs', '/dev']), accepts(['--disable-userns'])]).then(
+    ([tmpfsSize, disableUserns]) => ({ tmpfsSize, disableUserns })
+  )
+  return features
+}
+
+async function accepts(options: readonly string[]): Promise<boolean> {
+  const args = ['--unshare-user', '--ro-bind', '/', '/', ...options, '--', '/bin/sh', '-c', ':']
+  return await run('bwrap', args, { cwd: '/', timeout: 10_000 }).then(
     () => true,
     () => false
   )
-  return forbidsNesting
+}
+
+/** Mounts a world-writable tmpfs. Without `--size` only the task's cgroup, if it has one, bounds its content. */
+export function tmpfsArgs({ tmpfsSize }: BubblewrapFeatures, path: string, bytes: number): readonly string[] {
+  return ['--perms', '1777', ...(tmpfsSize ? ['--size', String(bytes)] : []), '--tmpfs', path]
 }
 
 /**

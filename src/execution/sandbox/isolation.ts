@@ -4,7 +4,10 @@ import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { Writable } from 'node:stream'
 import { promisify } from 'node:util'
+import { errorMessage } from '../../model/errors.ts'
+import { deadline } from '../../util/deadline.ts'
 import { bubblewrapArgs } from './bubblewrap.ts'
+import { diagnoseSandbox, NO_SANDBOX_ON_PLATFORM, type SandboxProblem } from './diagnosis.ts'
 import { macSandbox } from './mac.ts'
 import { type RunnerKind, type Runtime, runtimeOf } from './runtime.ts'
 import { seccompFilter } from './seccomp.ts'
@@ -27,38 +30,46 @@ export interface SandboxedOptions {
 }
 
 /** kept because a machine does not change while the node runs */
-let detected: Promise<RunnerIsolation> | undefined
+let probed: Promise<SandboxProblem | undefined> | undefined
 
 /** The strongest isolation on this machine: `namespaces` where bubblewrap works, `process` otherwise. */
-export function detectIsolation(): Promise<RunnerIsolation> {
-  detected ??= probe()
-  return detected
+export async function detectIsolation(): Promise<RunnerIsolation> {
+  return (await sandboxProblem()) === undefined ? 'namespaces' : 'process'
 }
 
-async function probe(): Promise<RunnerIsolation> {
-  if (process.platform !== 'linux') return 'process'
+/** Why bubblewrap does not work here; undefined when it does. */
+export function sandboxProblem(): Promise<SandboxProblem | undefined> {
+  probed ??= probe()
+  return probed
+}
+
+async function probe(): Promise<SandboxProblem | undefined> {
+  if (process.platform !== 'linux') return NO_SANDBOX_ON_PLATFORM
   const args = [...(await namespaceArgs()), '--', `${ROOT}/node`, '--version']
   const child = spawn('bwrap', args, {
-    stdio: ['ignore', 'ignore', 'ignore', 'ignore', 'pipe'],
+    stdio: ['ignore', 'ignore', 'pipe', 'ignore', 'pipe'],
     env: { PATH: process.env['PATH'] ?? '' },
     // as for runners: an empty PATH names the current folder
     cwd: '/'
   })
-  const timer = setTimeout(() => child.kill('SIGKILL'), PROBE_MS)
-  const ended = once(child, 'exit').then(
-    ([code]) => code === 0,
-    () => false
-  )
-  const filterPipe = child.stdio[4]
-  sendFilter(filterPipe)
-  const works = await ended
-  clearTimeout(timer)
-  // it stays open when there is no bubblewrap to read it, and would keep this process alive
-  filterPipe?.destroy()
-  return works ? 'namespaces' : 'process'
+  let stderr = ''
+  child.stderr?.setEncoding('utf8').on('data', (text: string) => (stderr += text))
+  sendFilter(child.stdio[4])
+  try {
+    const [code, signal] = (await once(child, 'close', { signal: deadline(PROBE_MS) })) as [number | null, string]
+    return code === 0 ? undefined : diagnoseSandbox(stderr.trim() || `bwrap exited with ${code ?? signal}`)
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException
+    if (code === 'ENOENT') return diagnoseSandbox(undefined)
+    return diagnoseSandbox(code === 'ABORT_ERR' ? 'bwrap timed out' : errorMessage(error))
+  } finally {
+    if (child.pid !== undefined) child.kill('SIGKILL')
+    // an unread pipe would keep this process alive
+    for (const pipe of child.stdio) pipe?.destroy()
+  }
 }
 
-const PROBE_MS = 10_000
+const PROBE_MS = 30_000
 const FILTER = seccompFilter('runner')
 
 /** Gives a sandbox that is starting the filter of its system calls. */

@@ -1,0 +1,71 @@
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { PROGRAM_FOLDER } from '../../util/program-files.ts'
+
+/** Why this machine has no sandbox, and how to get one. */
+export interface SandboxProblem {
+  readonly kind: 'platform' | 'missing' | 'outdated' | 'apparmor' | 'sysctl' | 'container' | 'other'
+  readonly cause: string
+  readonly remedy: string
+}
+
+export const NO_SANDBOX_ON_PLATFORM: SandboxProblem = {
+  kind: 'platform',
+  cause: 'bubblewrap exists only on Linux',
+  remedy: 'run Nightshift in a Linux VM, or install Docker for container apps'
+}
+
+export const APPARMOR_PROFILE = join(PROGRAM_FOLDER, 'docs', 'nightshift-bwrap.apparmor')
+
+/** Settings that disable user namespaces when they are 0, each with a value that enables them. */
+const NAMESPACE_SYSCTLS = { 'kernel.unprivileged_userns_clone': 1, 'user.max_user_namespaces': 15_000 }
+const CONTAINER_MARKERS = ['.dockerenv', 'run/.containerenv', 'run/secrets/kubernetes.io']
+
+/**
+ * @param error what bubblewrap printed; undefined when it is not installed
+ * @param root the directory that contains /proc
+ */
+export function diagnoseSandbox(error: string | undefined, root = '/'): SandboxProblem {
+  if (error === undefined)
+    return { kind: 'missing', cause: 'there is no bwrap in PATH', remedy: 'install the package "bubblewrap"' }
+  const cause = error.replace(/\s*\n\s*/g, '; ').slice(0, 500)
+  if (/Unknown option/.test(error)) return { kind: 'outdated', cause, remedy: 'install bubblewrap 0.6 or later' }
+  // AppArmor lets bubblewrap create the namespace, then denies it the capabilities to set it up
+  if (/setting up [ug]id map: Permission denied|RTM_NEW(ADDR|LINK): Operation not permitted/.test(error))
+    return { kind: 'apparmor', cause, remedy: appArmorRemedy() }
+  for (const [name, value] of Object.entries(NAMESPACE_SYSCTLS))
+    if (sysctl(root, name) === '0')
+      return {
+        kind: 'sysctl',
+        cause,
+        remedy: `enable user namespaces with "sudo sysctl -w ${name}=${value}", and keep that in /etc/sysctl.d`
+      }
+  if (CONTAINER_MARKERS.some(path => existsSync(join(root, path))))
+    return {
+      kind: 'container',
+      cause,
+      remedy:
+        'let this container create namespaces; in Docker: --security-opt seccomp=unconfined ' +
+        '--security-opt apparmor=unconfined --security-opt systempaths=unconfined'
+    }
+  if (sysctl(root, 'kernel.apparmor_restrict_unprivileged_userns') === '1')
+    return { kind: 'apparmor', cause, remedy: appArmorRemedy() }
+  return { kind: 'other', cause, remedy: `see "Sandbox" in ${join(PROGRAM_FOLDER, 'docs', 'platforms.md')}` }
+}
+
+function appArmorRemedy(): string {
+  const source = `'${APPARMOR_PROFILE.replaceAll("'", `'\\''`)}'`
+  const target = '/etc/apparmor.d/nightshift-bwrap'
+  return (
+    'install the AppArmor profile that lets bubblewrap create user namespaces: ' +
+    `"sudo install -m 644 ${source} ${target} && sudo apparmor_parser -r ${target}"`
+  )
+}
+
+function sysctl(root: string, name: string): string | undefined {
+  try {
+    return readFileSync(join(root, 'proc/sys', ...name.split('.')), 'utf8').trim()
+  } catch {
+    return undefined
+  }
+}
