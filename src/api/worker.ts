@@ -85,6 +85,8 @@ export interface ServedWorkerStatus extends WorkerStatus {
   readonly uptimeMs: number
   readonly addresses: readonly string[]
   readonly unreached: readonly UnreachedPeer[]
+  /** error messages by platform; absent in nodes of earlier releases */
+  readonly failedSelfTests?: Readonly<Record<string, string>>
 }
 
 /** What the owner of a machine sees of its worker, and says to it. */
@@ -96,6 +98,7 @@ function workerRoutes(server: FastifyInstance, node: WorkerNode): void {
     uptimeMs: Date.now() - startedAt,
     addresses: node.addresses(),
     unreached: node.unreached(),
+    failedSelfTests: node.failedSelfTests(),
     ...node.status()
   })
   server.get('/v1/computing/status', async () => status())

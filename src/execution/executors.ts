@@ -5,6 +5,7 @@ import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { cacheFolder } from '../util/paths.ts'
 import { createHostExecutor, type HostExecutorOptions } from './host/host-executor.ts'
+import { LazyExecutor } from './lazy-executor.ts'
 import { pyodideVersion } from './python/memory-snapshot.ts'
 import { createPythonWasmExecutor, type PythonExecutorOptions } from './python/python-executor.ts'
 import { endLeftSandboxes } from './sandbox/bubblewrap.ts'
@@ -27,15 +28,18 @@ interface PlatformSupport {
   readonly open: (options: ExecutorOptions) => Promise<Executor>
   /** Version of what runs the apps. With another one, results may differ in their last bits. */
   readonly version?: () => string
+  /** Starting its runtime is expensive, so that waits for the first job. */
+  readonly isLazy?: true
 }
 
 /** Every platform that is built in. A new one is a folder beside this file and an entry here. */
 const PLATFORMS: Readonly<Record<EmbeddedPlatform, PlatformSupport>> = {
   'python-wasm': {
     open: options => createPythonWasmExecutor({ cacheDir: cacheFolder(), ...options }),
-    version: () => `pyodide-${pyodideVersion()} ${nodeVersion()}`
+    version: () => `pyodide-${pyodideVersion()} ${nodeVersion()}`,
+    isLazy: true
   },
-  wasm: { open: createWasmExecutor, version: nodeVersion },
+  wasm: { open: createWasmExecutor, version: nodeVersion, isLazy: true },
   host: { open: createHostExecutor }
 }
 
@@ -47,38 +51,66 @@ export async function openEmbeddedExecutor(platform: EmbeddedPlatform, options: 
 /** A platform that has not proved within this time that it works is not offered, milliseconds. */
 export const SELF_TEST_MS = 60_000
 
-/** The executors that work on this machine: each has passed its self-test. */
-export async function openExecutors({
-  signal,
-  log,
-  ...options
-}: Omit<ExecutorOptions, 'log'> & {
+/** Receives the result of each self-test; `failure` is undefined when it passed. */
+export type SelfTestListener = (platform: Platform, failure: string | undefined) => void
+
+interface OpenOptions extends Omit<ExecutorOptions, 'log'> {
   /** ends the self-tests that still run; their platforms are left out */
   readonly signal?: AbortSignal
+  readonly onSelfTest?: SelfTestListener
   readonly log: Logger
-}): Promise<ReadonlyMap<string, Executor>> {
-  const left = options.isolation === 'namespaces' ? await endLeftSandboxes() : 0
+}
+
+/** The executors of this machine. Lazy ones are self-tested before their first task; the others have passed. */
+export async function openExecutors(options: OpenOptions): Promise<ReadonlyMap<string, Executor>> {
+  const { isolation, log, signal = new AbortController().signal } = options
+  const left = isolation === 'namespaces' ? await endLeftSandboxes() : 0
   if (left > 0) log.info({ left }, 'ended sandboxes that a killed node left half made')
-  const working = new Map<string, Executor>()
-  const open = async (platform: EmbeddedPlatform): Promise<void> => {
-    const executor = await openEmbeddedExecutor(platform, { ...options, log: message => log.info({}, message) })
+  const executors = new Map<string, Executor>()
+  for (const platform of Object.keys(PLATFORMS) as EmbeddedPlatform[]) {
+    const open = async (until: AbortSignal): Promise<Executor> => await openTested(platform, options, until)
+    const onSelfTest = (why: string | undefined): void => {
+      if (why !== undefined) log.warn({ platform, why }, 'a platform is not offered: its self-test failed')
+      options.onSelfTest?.(platform, why)
+    }
+    if (PLATFORMS[platform].isLazy === true) {
+      executors.set(platform, new LazyExecutor({ platform, isolation, open, onSelfTest }))
+      continue
+    }
     try {
-      // most nodes wait for their first task for long
-      await executor.setResting?.(true)
-      await executor.selfTest(deadline(SELF_TEST_MS, ...(signal === undefined ? [] : [signal])))
-      // the test may leave a sandbox
-      await executor.setResting?.(true)
-      const onError = (error: unknown): void =>
-        log.warn({ platform, why: errorMessage(error) }, 'a sandbox could not be put to rest')
-      working.set(platform, executor.setResting === undefined ? executor : new RestingExecutor(executor, onError))
+      executors.set(platform, await open(signal))
+      onSelfTest(undefined)
     } catch (error) {
-      if (signal?.aborted !== true)
-        log.warn({ platform, why: errorMessage(error) }, 'a platform is not offered: its self-test failed')
-      await executor.close()
+      if (!signal.aborted) onSelfTest(errorMessage(error))
     }
   }
-  await Promise.all(Object.keys(PLATFORMS).map(platform => open(platform as EmbeddedPlatform)))
-  return working
+  return executors
+}
+
+async function openTested(
+  platform: EmbeddedPlatform,
+  { log, ...options }: OpenOptions,
+  signal: AbortSignal
+): Promise<Executor> {
+  const executor = await openEmbeddedExecutor(platform, { ...options, log: message => log.info({}, message) })
+  // only closing interrupts the first start of Python, which takes seconds
+  const interrupt = (): void => void executor.close().catch(() => undefined)
+  signal.addEventListener('abort', interrupt)
+  try {
+    signal.throwIfAborted()
+    // at rest, so that the test neither fills the pool of sandboxes nor leaves one
+    await executor.setResting?.(true)
+    await executor.selfTest(deadline(SELF_TEST_MS, signal))
+    await executor.setResting?.(true)
+  } catch (error) {
+    await executor.close()
+    throw error
+  } finally {
+    signal.removeEventListener('abort', interrupt)
+  }
+  const onError = (error: unknown): void =>
+    log.warn({ platform, why: errorMessage(error) }, 'a sandbox could not be put to rest')
+  return executor.setResting === undefined ? executor : new RestingExecutor(executor, onError)
 }
 
 export async function closeExecutors(executors: ReadonlyMap<string, Executor>): Promise<void> {

@@ -60,6 +60,7 @@ import { fetchBeside } from './fetch-beside.ts'
 import { LedgerRounds } from './ledger-rounds.ts'
 import { ownNumericClass, ToolsWatch } from './machine-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
+import { SelfTests } from './self-tests.ts'
 
 const TICK_MS = 250
 /** The disk is looked at this often, milliseconds. */
@@ -136,7 +137,8 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
     holdPrograms()
     // tried while the ledger is read back; a failure is thrown where it is awaited
     const giveUp = new AbortController()
-    const machine = tryMachine(options, giveUp.signal)
+    const selfTests = new SelfTests()
+    const machine = tryMachine(options, selfTests, giveUp.signal)
     opened.onClose('executors', async () => {
       giveUp.abort()
       const found = await machine.catch(() => undefined)
@@ -202,6 +204,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
     const memoryMiB = Math.floor(hardware.memoryMiB * MEMORY_SHARE)
     const { gpus } = hardware
     Object.assign(config, { platforms: [...executors.keys()], gpus, memoryMiB, containers: containers.features })
+    selfTests.onChange = () => (config.platforms = selfTests.usable(executors.keys()))
     config.numericClass = await ownNumericClass(hardware)
     log.debug({ platforms: config.platforms }, STARTED.machine)
 
@@ -384,7 +387,11 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
 }
 
 /** What this machine is, and the sandboxes that have worked on it. */
-async function tryMachine({ dataDir, allowProcessIsolation, log }: CoordinatorOptions, signal: AbortSignal) {
+async function tryMachine(
+  { dataDir, allowProcessIsolation, log }: CoordinatorOptions,
+  { record: onSelfTest }: SelfTests,
+  signal: AbortSignal
+) {
   const [isolation, hardware] = await Promise.all([detectIsolation(), readHardware(dataDir)])
   if (isolation === 'process' && allowProcessIsolation !== true) {
     log.warn(
@@ -396,5 +403,8 @@ async function tryMachine({ dataDir, allowProcessIsolation, log }: CoordinatorOp
   }
   // each run may use all cores
   const [slots, cores] = [SANDBOX_RUNS, SANDBOX_RUNS * hardware.cores]
-  return { hardware, sandboxes: await openExecutors({ isolation, slots, cores, ready: 0, dataDir, signal, log }) }
+  return {
+    hardware,
+    sandboxes: await openExecutors({ isolation, slots, cores, ready: 0, dataDir, signal, onSelfTest, log })
+  }
 }

@@ -7,7 +7,6 @@ import {
   NO_CONTAINERS,
   withinDisk
 } from '../execution/containers/owner-settings.ts'
-import type { ContainerExecutor } from '../execution/containers/container-executor.ts'
 import { EngineWatch, passesSelfTest } from '../execution/containers/engine-watch.ts'
 import { closeExecutors, openExecutors } from '../execution/executors.ts'
 import { readHardware } from '../hardware/hardware.ts'
@@ -49,7 +48,9 @@ import { lendable, MachineWatch, ownNumericClass, readMeasured, ToolsWatch } fro
 import { fetchBeside } from './fetch-beside.ts'
 import { ownerFile, OwnerWatch, readOwnerSettings } from './owner-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
+import { SelfTests } from './self-tests.ts'
 import { WalletFile } from './wallet-file.ts'
+import { NOTHING_OFFERED, offeredBy } from './worker-offer.ts'
 import { DRAIN_MS, HANDOVER_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
 
 const TICK_MS = 250
@@ -58,7 +59,6 @@ const TICK_MS = 250
  * still noticed within a second.
  */
 const QUIET_TICKS = 4
-const NOTHING_OFFERED: Offered = { platforms: [], runtimes: [], egress: false }
 /**
  * The mirror of a worker's database takes a snapshot after this much, bytes: what a worker must keep is little, and so
  * is its disk.
@@ -71,6 +71,8 @@ export interface WorkerNode {
   readonly addresses: () => readonly string[]
   readonly reachability: () => Reachability
   readonly platforms: readonly string[]
+  /** error messages by platform */
+  readonly failedSelfTests: () => Readonly<Record<string, string>>
   readonly isolation: string
   readonly slots: number
   /** Resolves only when the node can no longer serve, with the reason. */
@@ -156,6 +158,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     const niceness = (): number => state.owner.rules?.nice ?? 0
     if (isolation === undefined)
       log.warn({}, 'this machine runs container apps only, because it cannot isolate others: install bubblewrap')
+    const selfTests = new SelfTests()
     const sandboxes =
       isolation === undefined
         ? new Map<string, Executor>()
@@ -168,6 +171,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
             cores: cores < 1 ? 1 : cores,
             scratchDir: join(dataDir, 'host'),
             dataDir,
+            onSelfTest: selfTests.record,
             log
           })))
     if (options.sandboxes === undefined) opened.onClose('executors', async () => await closeExecutors(sandboxes))
@@ -186,10 +190,10 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       log
     })
     opened.add('containers', containers)
-    const works = containerOptions.enabled && (await passesSelfTest(containers, log, new AbortController().signal))
+    let works = containerOptions.enabled && (await passesSelfTest(containers, log, new AbortController().signal))
     const executors = new Map<string, Executor>([...sandboxes, [containers.platform, containers]])
-    const offered = (withContainers: boolean): Offered => offeredBy(sandboxes, withContainers && containers, options)
-    state.offered = offered(works)
+    const offered = (): Offered => offeredBy(selfTests.usable(sandboxes.keys()), works && containers, options)
+    state.offered = offered()
 
     let fail: (error: Error) => void = () => undefined
     const failed = new Promise<Error>(resolve => {
@@ -290,6 +294,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
         onFatal: fail
       })
     )
+    selfTests.onChange = () => loop.post({ kind: 'offered', offered: offered() })
     opened.add('wallet file', new WalletFile(dataDir, state, log))
     if (settings !== undefined) {
       opened.add(
@@ -339,7 +344,10 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     if (containerOptions.enabled) {
       opened.add(
         'engine watch',
-        new EngineWatch(containers, works, log, working => loop.post({ kind: 'offered', offered: offered(working) }))
+        new EngineWatch(containers, works, log, working => {
+          works = working
+          selfTests.onChange()
+        })
       )
     }
     return {
@@ -347,6 +355,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       addresses: transport.addresses,
       reachability: transport.reachability,
       platforms: state.offered.platforms,
+      failedSelfTests: () => selfTests.failures(),
       isolation: isolation ?? 'container',
       slots,
       failed,
@@ -380,24 +389,5 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
   } catch (error) {
     await opened.close()
     throw error
-  }
-}
-
-/** What the machine can run. Tells its owner when others get no containers. */
-function offeredBy(
-  sandboxes: ReadonlyMap<string, Executor>,
-  containers: ContainerExecutor | false,
-  { reach, log, containers: options }: Pick<WorkerOptions, 'reach' | 'log' | 'containers'>
-): Offered {
-  if (containers === false) return { ...NOTHING_OFFERED, platforms: [...sandboxes.keys()] }
-  const { exposure } = containers
-  const level = options?.ofOthers === true ? 'warn' : 'info'
-  if (exposure !== undefined)
-    log[level]({ remedy: exposure.remedy }, `this machine takes no containers of other people: ${exposure.text}`)
-  return {
-    platforms: [containers.platform, ...sandboxes.keys()],
-    runtimes: containers.features?.runtimes ?? [],
-    egress: containers.features?.egress === true,
-    ...(exposure === undefined ? {} : { exposure: exposure.text, isPrivate: reach?.networkKey !== undefined })
   }
 }

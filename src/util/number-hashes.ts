@@ -14,8 +14,21 @@ const SLOWER = 10
 /** A busy machine can hold up any single one. */
 const TRIES = 5
 
-/** Whether this Node has that hole. It is tried, as Linux distributions mend old versions and keep their numbers. */
+/** The first fixed release of each series. */
+const FIXED: Readonly<Record<number, string>> = { 20: '20.20.2', 22: '22.22.2', 24: '24.14.1' }
+const FIRST_UNAFFECTED_MAJOR = 26
+
+function isFixedVersion(version: string): boolean {
+  const major = Number.parseInt(version)
+  const ordinal = (text: string): number =>
+    text.split('.', 3).reduce((sum, part) => sum * 1000 + Number.parseInt(part), 0)
+  const fixed = FIXED[major]
+  return fixed === undefined ? major >= FIRST_UNAFFECTED_MAJOR : ordinal(version) >= ordinal(fixed)
+}
+
+/** Whether this Node is vulnerable. Older versions are measured, because distributions backport the fix. */
 export function numberHashesAreKnown(): boolean {
+  if (isFixedVersion(process.versions.node)) return false
   const leastMs = (step: number): number => Math.min(...Array.from({ length: TRIES }, () => msForSet(step)))
   return leastMs(STEP) > SLOWER * leastMs(1)
 }

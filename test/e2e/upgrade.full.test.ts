@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { nightshift } from '../support/command.ts'
+import { nightshift, until } from '../support/command.ts'
 import { launch, type StartedNode } from '../support/nodes.ts'
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
@@ -28,10 +28,16 @@ it('nodes go on with a job when the files of their installation are gone', async
   await install(installed)
   const main = join(installed, 'dist/cli/main.js')
   const common = ['--listen', '/ip4/127.0.0.1/tcp/0', '--profile', 'local', '--no-containers']
-  const coordinator = await launch([], 'coordinator', join(folder, 'c'), common, {}, main)
+  const cacheOf = (node: string) => ({ NIGHTSHIFT_CACHE: join(folder, `cache-${node}`) })
+  const coordinator = await launch([], 'coordinator', join(folder, 'c'), common, cacheOf('c'), main)
   nodes.push(coordinator)
   const dial = coordinator.addresses.flatMap(address => ['--peer', address])
-  nodes.push(await launch([], 'worker', join(folder, 'w'), [...common, ...dial, '--slots', '1'], {}, main))
+  nodes.push(await launch([], 'worker', join(folder, 'w'), [...common, ...dial, '--slots', '1'], cacheOf('w'), main))
+  for (const node of ['c', 'w'])
+    await until(
+      async () =>
+        (await readdir(cacheOf(node).NIGHTSHIFT_CACHE)).filter(name => /^runtime-\w+$/.test(name)).length === 2
+    )
   await rm(installed, { recursive: true })
 
   await nightshift('app', 'new', join(folder, 'hello'))

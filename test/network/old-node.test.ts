@@ -1,10 +1,11 @@
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { createNetworkKey } from '../../src/network/network-key.ts'
+import { numberHashesAreKnown } from '../../src/util/number-hashes.ts'
 import { startNode, tempDir } from './support/nodes.ts'
 
 /** Calls `start` as if numbers were their own hashes: those with the same low bits take long to add to a set. */
-function underOldNode<T>(start: () => T): T {
+function underOldNode<T>(start: () => T, node = '20.19.0'): T {
   let now = 0
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
   class OldSet extends Set<unknown> {
@@ -14,11 +15,13 @@ function underOldNode<T>(start: () => T): T {
     }
   }
   vi.stubGlobal('Set', OldSet)
+  const versions = vi.spyOn(process, 'versions', 'get').mockReturnValue({ ...process.versions, node })
   try {
     return start()
   } finally {
     vi.unstubAllGlobals()
     clock.mockRestore()
+    versions.mockRestore()
   }
 }
 
@@ -31,4 +34,10 @@ it('under a Node that strangers can stop with texts of digits, a node starts onl
     message: expect.stringContaining('CVE-2026-21717') as string
   })
   await underOldNode(async () => await startNode({ dataDir, profile: 'open', networkKey }))
+})
+
+it('ignores the timing on releases that have the fix', () => {
+  const versions = ['20.20.1', '20.20.2', '22.9.9', '22.23.0', '23.11.1', '24.14.0', '24.14.1', '26.0.0']
+  const vulnerable = versions.filter(version => underOldNode(numberHashesAreKnown, version))
+  expect(vulnerable).toEqual(['20.20.1', '22.9.9', '23.11.1', '24.14.0'])
 })

@@ -3,6 +3,7 @@ import { format } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { ContainerOptions } from '../../execution/containers/owner-settings.ts'
+import { pinRuntimes } from '../../execution/sandbox/runtime.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { DEFAULT_IMAGE_RULES, type OwnerProfile } from '../../model/owner-rules.ts'
 import type { ReachOptions } from '../../network/transport.ts'
@@ -206,12 +207,17 @@ interface RunningNode {
   readonly close: (hurry: AbortSignal) => Promise<void>
 }
 
+/** Long enough to stay out of the way of the command that started the node. */
+const PIN_RUNTIMES_AFTER_MS = 3000
+
 /** Keeps a node running until it is told to stop, or fails. */
 export async function serveUntilStopped(command: NodeCommand, node: RunningNode): Promise<void> {
   // V8 counts on idle cores for its compiler, which took a third of a node's time in its first thousands of chunks
   setFlagsFromString('--max-inlined-bytecode-size-cumulative=200')
   const hurry = new AbortController()
   outliveStrayErrors()
+  // a failure recurs in the runtime's self-test, which reports it
+  setTimeout(() => void pinRuntimes(console.warn).catch(() => undefined), PIN_RUNTIMES_AFTER_MS).unref()
   // sandboxes do not get the signal, and would run on without their limits
   process.on('SIGTSTP', () =>
     say('the node goes on, as it has to watch its apps: Ctrl-C stops it, and "nightshift node pause" pauses a worker')

@@ -37,6 +37,11 @@ export async function runtimeOf(kind: RunnerKind, log: (message: string) => void
   })
 }
 
+/** Copies all runners now. A node that outlives an upgrade would find other files at its first task. */
+export async function pinRuntimes(log: (message: string) => void): Promise<void> {
+  for (const kind of ['wasm-runner', 'python-runner'] as const) await runtimeOf(kind, log)
+}
+
 async function keepRuntime(kind: RunnerKind, log: (message: string) => void): Promise<Runtime> {
   const parts = partsOf(kind)
   const folder = join(cacheFolder(), `${PREFIX}${await hashOf(parts)}`)

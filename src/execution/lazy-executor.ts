@@ -1,0 +1,98 @@
+import { once } from 'node:events'
+import { errorMessage } from '../model/errors.ts'
+import type { Executor, Task, TaskIo, TaskOutcome } from '../model/task.ts'
+import { cancelledFailure, sandboxFailure, withoutRun } from './failures.ts'
+
+const FIRST_RETRY_MS = 5000
+const MAX_RETRY_MS = 600_000
+
+interface LazyOptions extends Pick<Executor, 'platform' | 'isolation'> {
+  /** Opens and self-tests the real executor. */
+  readonly open: (signal: AbortSignal) => Promise<Executor>
+  /** Called after each attempt to open it; `failure` is undefined on success. */
+  readonly onSelfTest: (failure: string | undefined) => void
+}
+
+/**
+ * Defers the start of a runtime until a job needs it. A failed start is retried with backoff, because its cause may be
+ * temporary, such as a full disk.
+ */
+export class LazyExecutor implements Executor {
+  readonly platform: Executor['platform']
+  readonly isolation: Executor['isolation']
+  readonly #options: LazyOptions
+  readonly #closing = new AbortController()
+  #opening: Promise<Executor> | undefined
+  #inner: Executor | undefined
+  #isResting = false
+  #retry: NodeJS.Timeout | undefined
+
+  constructor(options: LazyOptions) {
+    this.platform = options.platform
+    this.isolation = options.isolation
+    this.#options = options
+  }
+
+  async selfTest(signal: AbortSignal): Promise<void> {
+    await this.#ready(signal)
+  }
+
+  async run(task: Task, io: TaskIo): Promise<TaskOutcome> {
+    let inner = this.#inner
+    try {
+      inner ??= await this.#ready(io.signal)
+    } catch (error) {
+      const isCancelled = io.signal.aborted || this.#closing.signal.aborted
+      return withoutRun(isCancelled ? cancelledFailure() : sandboxFailure(errorMessage(error)))
+    }
+    return await inner.run(task, io)
+  }
+
+  async expectTask(appHash: string): Promise<void> {
+    if (this.#isResting) return
+    // onSelfTest reports a failure
+    const inner = await (this.#opening ??= this.#open(FIRST_RETRY_MS)).catch(() => undefined)
+    await inner?.expectTask?.(appHash)
+  }
+
+  async setResting(resting: boolean): Promise<void> {
+    this.#isResting = resting
+    await this.#inner?.setResting?.(resting)
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort()
+    clearTimeout(this.#retry)
+    await this.#opening?.catch(() => undefined)
+    await this.#inner?.close()
+  }
+
+  /** `signal` ends only this wait: other tasks share the start. */
+  async #ready(signal: AbortSignal): Promise<Executor> {
+    signal.throwIfAborted()
+    const opening = (this.#opening ??= this.#open(FIRST_RETRY_MS))
+    const done = new AbortController()
+    await Promise.race([opening, once(signal, 'abort', { signal: done.signal })]).finally(() => done.abort())
+    signal.throwIfAborted()
+    return await opening
+  }
+
+  async #open(retryMs: number): Promise<Executor> {
+    const { signal } = this.#closing
+    signal.throwIfAborted()
+    try {
+      this.#inner = await this.#options.open(signal)
+    } catch (error) {
+      signal.throwIfAborted()
+      this.#options.onSelfTest(errorMessage(error))
+      this.#retry = setTimeout(() => {
+        this.#opening = this.#open(Math.min(2 * retryMs, MAX_RETRY_MS))
+        this.#opening.catch(() => undefined)
+      }, retryMs).unref()
+      throw error
+    }
+    if (!signal.aborted) this.#options.onSelfTest(undefined)
+    if (this.#isResting) await this.#inner.setResting?.(true)
+    return this.#inner
+  }
+}

@@ -1,0 +1,24 @@
+import type { ContainerExecutor } from '../execution/containers/container-executor.ts'
+import type { Offered } from '../worker/state.ts'
+import type { WorkerOptions } from './worker-options.ts'
+
+export const NOTHING_OFFERED: Offered = { platforms: [], runtimes: [], egress: false }
+
+/** What the machine can run. Tells its owner when others get no containers. */
+export function offeredBy(
+  platforms: readonly string[],
+  containers: ContainerExecutor | false,
+  { reach, log, containers: options }: Pick<WorkerOptions, 'reach' | 'log' | 'containers'>
+): Offered {
+  if (containers === false) return { ...NOTHING_OFFERED, platforms }
+  const { exposure } = containers
+  const level = options?.ofOthers === true ? 'warn' : 'info'
+  if (exposure !== undefined)
+    log[level]({ remedy: exposure.remedy }, `this machine takes no containers of other people: ${exposure.text}`)
+  return {
+    platforms: [containers.platform, ...platforms],
+    runtimes: containers.features?.runtimes ?? [],
+    egress: containers.features?.egress === true,
+    ...(exposure === undefined ? {} : { exposure: exposure.text, isPrivate: reach?.networkKey !== undefined })
+  }
+}
