@@ -1,12 +1,12 @@
 // The floors of the house, top to bottom; a layer may import only from floors below it.
 const FLOORS = [
-  ['cli', 'api', 'cluster', 'dashboard', 'index.ts'],
+  ['cli', 'sdk', 'api', 'cluster', 'dashboard', 'index.ts'],
   ['node'],
   ['service'],
   ['coordinator', 'worker'],
   ['market', 'verification', 'ledger', 'kernel'],
   ['network', 'execution', 'images', 'storage', 'engines', 'sources', 'hardware', 'blocks'],
-  ['protocol'],
+  ['protocol', 'fs'],
   ['util'],
   ['model']
 ]

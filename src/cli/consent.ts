@@ -18,7 +18,7 @@ import { withoutMoney } from '../model/bytechip.ts'
 import { asNightshiftError, NightshiftError } from '../model/errors.ts'
 import { folderContains } from '../util/files/other-users.ts'
 import { printable, say } from './output.ts'
-import { namedPlaces, TRUSTED, trustedPlace, trustFolder, trustForNow, trustIn } from './trusted-folders.ts'
+import { namedPlaces, TRUSTED, trustedPlace, trustFolder, trustForNow, trustIn } from '../sdk/trusted-folders.ts'
 
 /** True after `--yes`, or when the user says so. */
 export async function confirmed({ yes }: { readonly yes?: boolean }, question: string): Promise<boolean> {
@@ -135,7 +135,7 @@ export async function requireConsent(app: string, isAllowed: boolean): Promise<v
  * and npm too, which were not made for names that a stranger chooses, and the hub gets the user's token.
  * @throws NS_E_ISOLATION without a yes
  */
-export async function requireTrustInRecipe({ dir }: Recipe): Promise<void> {
+export async function requireTrustInRecipe({ dir }: Pick<Recipe, 'dir'>): Promise<void> {
   const what = 'names programs and files for its image: these programs can do everything you can'
   await askForTrust(dir, what, { isForAll: true })
 }

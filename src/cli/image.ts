@@ -1,27 +1,23 @@
 import { stat } from 'node:fs/promises'
-import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
 import type { ApiClient } from '../api/client/api-client.ts'
 import { findCoordinator } from '../api/client/connect.ts'
-import type { Nightshift } from '../api/client/nightshift.ts'
 import { checkNoLink } from '../api/client/sent-files.ts'
 import type { ImageView } from '../api/routes/images.ts'
 import { readBlock } from '../blocks/block-folder.ts'
-import { type BuiltImage, ImageBuilder } from '../images/recipes/image-builder.ts'
-import { OWN, type Recipe, readRecipe } from '../images/recipes/recipe.ts'
-import { formatReference, parseReference } from '../images/references.ts'
-import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
+import { OWN, readRecipe } from '../images/recipes/recipe.ts'
+import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
 import { ledByLink, placeBehindLink } from '../util/files/folder-files.ts'
 import { checkHardLinks } from '../util/files/hard-links.ts'
 import { OF_SHELL, openChecked } from '../util/files/other-users.ts'
-import { cacheFolder } from '../util/paths.ts'
+import { imageTools } from '../sdk/images.ts'
+import { TERMINAL } from './terminal.ts'
 import { checkExport } from './export-place.ts'
-import { requireTrustInRecipe } from './consent.ts'
 import { Leaving } from './leaving.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, EXIT, formatBytes, printResult, saveOrPrint, printRows, say } from './output.ts'
-import { Steps, withByteProgress } from './progress.ts'
+import { withByteProgress } from './progress.ts'
 
 export function define(image: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(image, spec, description))
@@ -57,35 +53,6 @@ async function list(command: CommandOptions): Promise<void> {
 async function pull(name: string, command: CommandOptions): Promise<void> {
   const image = await pullImage(await findCoordinator(command.data), name)
   printResult(command.output, image, `${image.name} is here: ${formatBytes(image.bytes)}, ${image.id}`)
-}
-
-type PullLine =
-  | { readonly bytes: number; readonly total?: number }
-  | { readonly image: ImageView }
-  | { readonly error: { readonly code: ErrorCode; readonly message: string; readonly remedy?: string } }
-
-/** Lets the coordinator fetch an image, and shows the progress. */
-export async function pullImage(
-  client: ApiClient,
-  name: string,
-  signal?: AbortSignal,
-  options: { readonly onlyOwn?: boolean } = {}
-): Promise<ImageView> {
-  const image = await withByteProgress(`getting the image ${name}`, undefined, async counter => {
-    for await (const line of client.postLines<PullLine>('/v1/dev/images/pull', { name, ...options }, signal)) {
-      if ('error' in line) {
-        const { code, message, remedy } = line.error
-        throw new NightshiftError(code, message, { remedy })
-      }
-      if ('image' in line) return line.image
-      counter.set(line.bytes, line.total)
-    }
-    return undefined
-  })
-  if (image !== undefined) return image
-  throw new NightshiftError('NS_E_NO_COORDINATOR', 'the coordinator stopped before the image was complete', {
-    remedy: 'try again: the parts that arrived are kept'
-  })
 }
 
 /** Whether jobs get an image by this name that no registry gives to all. Only a pull tells which one they get. */
@@ -193,56 +160,5 @@ async function remove(name: string, command: CommandOptions): Promise<void> {
   printResult(command.output, { removed: name }, `${name} is removed`)
 }
 
-/**
- * The recipe of the image that a block's folder names; undefined when the image comes from elsewhere. An engine in the
- * folder of an app may name the app's.
- */
-export async function recipeOf(dir: string, container: string | undefined): Promise<Recipe | undefined> {
-  if (container?.startsWith(OWN) !== true) return undefined
-  const recipe = (await readRecipe(dir)) ?? (await recipeOfApp(dirname(resolve(dir)), container))
-  if (recipe !== undefined) return recipe
-  throw new NightshiftError('NS_E_IMAGE', `${dir} names the image ${container}, but nothing to make it from`, {
-    remedy: `add a requirements.txt or an image.json there, or name an image that does not begin with ${OWN}`
-  })
-}
-
-/** Only under the app's own name for it: a stranger's block, unpacked there, could take the name of any other image. */
-async function recipeOfApp(dir: string, container: string): Promise<Recipe | undefined> {
-  const app = await readBlock(dir).catch(() => undefined)
-  return app?.block.manifest.platform_config.container === container ? await readRecipe(dir) : undefined
-}
-
-/**
- * Makes an image from its recipe, and says what that takes.
- * @throws NS_E_ISOLATION when the user does not trust its folder
- */
-export async function makeImage(name: string, recipe: Recipe, signal: AbortSignal): Promise<BuiltImage> {
-  // such a folder is listed even to see whether the image is made, and a stranger's may have no end
-  if (recipe.models.some(({ folder }) => folder !== undefined)) await requireTrustInRecipe(recipe)
-  const steps = new Steps()
-  const builder = new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell })
-  try {
-    return await builder.build(recipe, async () => {
-      await requireTrustInRecipe(recipe)
-      say(`making the image ${name}, once`)
-    })
-  } finally {
-    steps.done()
-  }
-}
-
-/** Makes the image and gives it to the coordinator, if it does not have just that one. */
-export async function bringImage(client: Nightshift, name: string, recipe: Recipe, signal: AbortSignal): Promise<void> {
-  const image = await makeImage(name, recipe, signal)
-  const full = formatReference(parseReference(name))
-  const { images } = await client.get<{ images: readonly { name: string; id: string }[] }>('/v1/dev/images')
-  if (images.some(there => there.name === full && there.id === `sha256:${image.id}`)) return
-  // nothing was asked where the cache had all layers, but these may be private, and the name that of another image
-  await requireTrustInRecipe(recipe)
-  await withByteProgress(`giving the image ${name} to the coordinator`, image.bytes, async counter => {
-    await client.putStream(
-      `/v1/dev/images?name=${encodeURIComponent(full)}`,
-      counter.count(image.archive(full, signal))
-    )
-  })
-}
+/** These show their progress, and ask before a build. */
+export const { pullImage, makeImage, bringImage, provideImage } = imageTools(TERMINAL)

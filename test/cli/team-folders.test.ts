@@ -3,7 +3,7 @@ import { chmod, chown, mkdir, readdir, rename, rmdir, symlink, writeFile } from 
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { requireTrustInPackages } from '../../src/cli/consent.ts'
-import { trustFolder } from '../../src/cli/trusted-folders.ts'
+import { trustFolder } from '../../src/sdk/trusted-folders.ts'
 import { withHeldFolder } from '../../src/util/files/other-users.ts'
 import { openNew } from '../../src/util/files/replace-file.ts'
 import { addWriter } from '../support/access-list.ts'

@@ -31,7 +31,7 @@ import {
   requireTrustToSend,
   showsName
 } from '../consent.ts'
-import { trustFolder } from '../trusted-folders.ts'
+import { trustFolder } from '../../sdk/trusted-folders.ts'
 import type { TestCommand } from './app-test.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */

@@ -32,7 +32,8 @@ import { createLogger } from '../../util/logger.ts'
 import { withByteProgress } from '../progress.ts'
 import { requireConsent } from '../consent.ts'
 import { saveBelow } from '../job/result-folder.ts'
-import { makeImage, recipeOf } from '../image.ts'
+import { makeImage } from '../image.ts'
+import { recipeOf } from '../../sdk/images.ts'
 import { say } from '../output.ts'
 
 /** One run of a block. */

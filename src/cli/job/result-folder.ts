@@ -23,7 +23,7 @@ import {
 import { modeAfter, openNew } from '../../util/files/replace-file.ts'
 import { removeFile } from '../../util/files/remove-tree.ts'
 import { saysYes } from '../consent.ts'
-import { holdsTrusted, obeyedByNightshift } from '../trusted-folders.ts'
+import { holdsTrusted, obeyedByNightshift } from '../../sdk/trusted-folders.ts'
 import { say } from '../output.ts'
 import {
   chosenForResults,

@@ -1,5 +1,4 @@
 import type { NightshiftError } from '../../model/errors.ts'
-import type { JobView } from '../../model/job.ts'
 
 /** As the first word of a command, stands for the worker's shell: `[SHELL, '-c', line]`. */
 export const SHELL = '\0shell'
@@ -27,7 +26,15 @@ export interface LocalFile {
 }
 
 /** Bytes, or the range `[start, end)` of a file that stays unchanged during the run. */
-export type CommandStdin = Uint8Array | { readonly hostPath: string; readonly start: number; readonly end: number }
+export type CommandStdin =
+  | Uint8Array
+  | {
+      readonly hostPath: string
+      readonly start: number
+      readonly end: number
+      /** identifies the range on resume, where the file is a temporary one */
+      readonly sha256?: string
+    }
 
 /** One command, with its replacement strings filled in. */
 export interface Command {
@@ -63,6 +70,12 @@ export interface CommandOptions {
   readonly timeoutS?: number | undefined
   /** minimum time between two starts */
   readonly delayS?: number | undefined
+  /** the caller may stop the run from `onEnded`: a slot starts nothing before its last outcome was seen */
+  readonly mayHalt?: boolean | undefined
+  /** text in the words that stands for the slot number */
+  readonly slotToken?: string | undefined
+  /** only the caller's machine, or only the others */
+  readonly placement?: 'local' | 'remote' | undefined
   readonly cores?: number | undefined
   readonly memoryGiB?: number | undefined
   readonly priority?: number | undefined
@@ -109,6 +122,7 @@ export interface CommandOutcome<C extends Command = Command> {
   readonly startedAt: number
   readonly runMs: number
   readonly machine?: string | undefined
+  readonly slot?: number | undefined
   /** an untrusted worker may have run it: escape its output before it reaches a terminal */
   readonly isUntrusted: boolean
   readonly stdout: CommandOutput
@@ -122,12 +136,16 @@ export interface LiveOutput<C extends Command = Command> {
   readonly epoch: number
   readonly stream: 'stdout' | 'stderr'
   readonly text: string
+  /** the same undecoded, outside isolated mode */
+  readonly bytes?: Uint8Array
   readonly isUntrusted: boolean
 }
 
 export interface CommandEvents<C extends Command = Command> {
   /** Aborts the job. Commands that have ended still reach `onOutcome`, and the run resolves with its summary. */
   readonly signal?: AbortSignal | undefined
+  /** Starts no more commands, and lets running ones end. In isolated mode it aborts. */
+  readonly drain?: AbortSignal | undefined
   /** in completion order, as soon as the result is recorded: for progress, job logs and halting */
   readonly onEnded?: ((outcome: CommandOutcome<C>) => void) | undefined
   /**
@@ -139,7 +157,8 @@ export interface CommandEvents<C extends Command = Command> {
   readonly order?: 'input' | 'completion' | undefined
   /** setting it turns live output on */
   readonly onLiveOutput?: ((output: LiveOutput<C>) => void) | undefined
-  readonly onJob?: ((job: JobView) => void) | undefined
+  /** `waiting` says why nothing runs */
+  readonly onStatus?: ((status: { readonly jobId: string; readonly waiting?: string | undefined }) => void) | undefined
   /** a line for the user */
   readonly onNotice?: ((text: string) => void) | undefined
   /** the coordinator went away; the run waits for it */

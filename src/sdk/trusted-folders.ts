@@ -9,7 +9,6 @@ import { PROGRAM_FOLDER } from '../util/program-files.ts'
 import { futurePlace, mayContain } from '../util/files/folder-files.ts'
 import { folderContains, isLedAway, openToOthers } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
-import { say } from './output.ts'
 
 /** Folders that may do more than run in a sandbox, because their user made them or said yes. */
 const fileOfTrusted = (): string => join(configFolder(), 'trusted-folders.json')
@@ -69,7 +68,7 @@ export async function trustFolder(dir: string): Promise<void> {
   try {
     await writeTrusted([...others, [place, await birthOf(place)]])
   } catch (error) {
-    say(`that ${dir} is trusted cannot be remembered: ${errorMessage(error)}`)
+    process.emitWarning(`that ${dir} is trusted cannot be remembered: ${errorMessage(error)}`)
   }
 }
 

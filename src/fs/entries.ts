@@ -1,0 +1,43 @@
+import { lstatSync, realpathSync, type Stats, statSync } from 'node:fs'
+import { decodeOsString, osPath } from '../util/os-string.ts'
+
+// These calls are synchronous: a run looks at 100,000 paths, and a trip to the thread pool costs ten times a stat.
+
+function orUndefined<T>(call: () => T): T | undefined {
+  try {
+    return call()
+  } catch {
+    return undefined
+  }
+}
+
+export function tryStat(path: string): Stats | undefined {
+  return orUndefined(() => statSync(osPath(path), { throwIfNoEntry: false }))
+}
+
+export function tryLstat(path: string): Stats | undefined {
+  return orUndefined(() => lstatSync(osPath(path), { throwIfNoEntry: false }))
+}
+
+export function tryRealpath(path: string): string | undefined {
+  return orUndefined(() => decodeOsString(realpathSync.native(osPath(path), 'buffer')))
+}
+
+/** Identifies a version of a file by size and modification time. */
+export type Stamp = string
+
+export const ABSENT: Stamp = ''
+
+export function stampOf(info: Stats | undefined): Stamp {
+  if (info === undefined) return ABSENT
+  return info.isDirectory() ? 'directory' : `${info.size}:${info.mtimeMs}`
+}
+
+export function stampAt(path: string): Stamp {
+  return stampOf(tryStat(path) ?? tryLstat(path))
+}
+
+/** Whether `path` is `directory` or below it. Both are absolute and normalized. */
+export function isWithin(directory: string, path: string): boolean {
+  return path.startsWith(directory) && (directory === '/' || (path[directory.length] ?? '/') === '/')
+}

@@ -1,0 +1,154 @@
+import * as fs from 'node:fs'
+import { dirname, join } from 'node:path'
+import { type Stamp, stampOf, tryLstat, tryStat } from './entries.ts'
+import { osPath } from '../util/os-string.ts'
+
+/** Bytes of a file. */
+export interface FileRange {
+  readonly file: string
+  readonly start: number
+  readonly size: number
+}
+
+/**
+ * One step of a commit, as a redo log stores it. Applying a list again, after any prefix of it, gives the same tree.
+ * Paths are absolute. `expected` is the version that the step was planned for: any other is never destroyed.
+ */
+export type Operation = { readonly path: string } & (
+  | { readonly op: 'install'; readonly from: string; readonly expected: Stamp; readonly backup?: string | undefined }
+  | { readonly op: 'remove'; readonly expected: Stamp; readonly inode: number; readonly backup?: string | undefined }
+  | { readonly op: 'mkdir' }
+  | { readonly op: 'attributes'; readonly mode?: number | undefined; readonly modifiedMs?: number | undefined }
+  | { readonly op: 'append'; readonly offset: number; readonly parts: readonly FileRange[] }
+)
+
+const NAME_MAX = 255
+const READ_BYTES = 1024 ** 2
+const SETGID = 0o2000
+
+export function applyOperation(operation: Operation): void {
+  const { path } = operation
+  switch (operation.op) {
+    case 'install':
+      return install(operation)
+    case 'remove':
+      return remove(operation)
+    case 'mkdir':
+      return makeDirectory(path)
+    case 'attributes':
+      return setAttributes(path, operation)
+    case 'append':
+      return append(operation)
+  }
+}
+
+export function removal(path: string, info: fs.Stats, backup?: string): Operation {
+  return { op: 'remove', path, expected: stampOf(info), inode: info.ino, backup }
+}
+
+function makeDirectory(path: string): void {
+  if (tryStat(path)?.isDirectory() !== true) fs.mkdirSync(osPath(path), { recursive: true })
+}
+
+function install({ path, from, expected, backup }: Operation & { op: 'install' }): void {
+  if (tryLstat(from) === undefined) return
+  const current = tryLstat(path)
+  if (current === undefined) {
+    if (dirname(from) !== dirname(path)) makeDirectory(dirname(path))
+  } else if (backup !== undefined || stampOf(current) !== expected) keep(path, current, backup ?? backupName(path))
+  fs.renameSync(osPath(from), osPath(path))
+}
+
+/** By a hard link where possible, so that running commands never miss the file. */
+function keep(path: string, current: fs.Stats, backup: string): void {
+  const taken = tryLstat(backup)
+  if (taken?.ino === current.ino) return
+  const name = osPath(taken === undefined ? backup : backupName(path))
+  try {
+    if (current.isFile()) return fs.linkSync(osPath(path), name)
+  } catch {
+    // This file system has no hard links.
+  }
+  fs.renameSync(osPath(path), name)
+}
+
+function remove({ path, expected, inode, backup }: Operation & { op: 'remove' }): void {
+  const current = tryLstat(path)
+  if (current === undefined || stampOf(current) !== expected || current.ino !== inode) return
+  if (backup !== undefined)
+    fs.renameSync(osPath(path), osPath(tryLstat(backup) === undefined ? backup : backupName(path)))
+  else if (!current.isDirectory()) fs.unlinkSync(osPath(path))
+  else if (fs.readdirSync(osPath(path)).length === 0) fs.rmdirSync(osPath(path))
+}
+
+export function setAttributes(
+  path: string,
+  { mode, modifiedMs }: { readonly mode?: number | undefined; readonly modifiedMs?: number | undefined }
+): void {
+  const current = tryStat(path)
+  if (current === undefined) return
+  try {
+    // A Date is the only way to pass a time before 1970.
+    if (modifiedMs !== undefined)
+      fs.utimesSync(osPath(path), current.atime, modifiedMs < 0 ? new Date(modifiedMs) : modifiedMs / 1000)
+    const inherited = current.isDirectory() ? current.mode & SETGID : 0
+    if (mode !== undefined && (mode | inherited) !== (current.mode & 0o7777))
+      fs.chmodSync(osPath(path), mode | inherited)
+  } catch (error) {
+    // FAT and SMB mounts have no modes, and only its owner may change those of a shared file.
+    if (!['EPERM', 'ENOTSUP', 'ENOSYS'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+  }
+}
+
+/** Skips what an interrupted attempt has written already; never overwrites what someone else appended. */
+function append({ path, offset, parts }: Operation & { op: 'append' }): void {
+  makeDirectory(dirname(path))
+  const fd = fs.openSync(osPath(path), 'a+')
+  try {
+    const end = fs.fstatSync(fd).size
+    let position = offset
+    for (const part of parts)
+      for (const bytes of readRange(part)) {
+        const present = Buffer.alloc(Math.max(0, Math.min(bytes.length, end - position)))
+        if (present.length > 0) fs.readSync(fd, present, 0, present.length, position)
+        const isOurs = present.equals(bytes.subarray(0, present.length))
+        fs.writeFileSync(fd, isOurs ? bytes.subarray(present.length) : bytes)
+        position = isOurs ? position + bytes.length : end
+      }
+    fs.fdatasyncSync(fd)
+  } finally {
+    fs.closeSync(fd)
+  }
+}
+
+export function* readRange({ file, start, size }: FileRange): Generator<Buffer> {
+  if (size === 0) return
+  const fd = fs.openSync(osPath(file), 'r')
+  try {
+    for (let done = 0; done < size;) {
+      const buffer = Buffer.allocUnsafe(Math.min(READ_BYTES, size - done))
+      const read = fs.readSync(fd, buffer, 0, buffer.length, start + done)
+      if (read === 0) throw new Error(`${file} had ${start + size} bytes, and has only ${start + done} now`)
+      done += read
+      yield buffer.subarray(0, read)
+    }
+  } finally {
+    fs.closeSync(fd)
+  }
+}
+
+/** The first free name of `path.old`, `path.old-2`, and so on. */
+export function backupName(path: string, isReserved: (path: string) => boolean = () => false): string {
+  for (let i = 1; ; i++) {
+    const name = withSuffix(path, i === 1 ? '.old' : `.old-${i}`)
+    if (tryLstat(name) === undefined && !isReserved(name)) return name
+  }
+}
+
+/** Shortens the name if the suffix would not fit. */
+export function withSuffix(path: string, suffix: string): string {
+  const cut = path.lastIndexOf('/') + 1
+  const name = [...path.slice(cut)]
+  while (name.length > 0 && Buffer.byteLength(name.join('') + suffix) > NAME_MAX) name.pop()
+  return join(path.slice(0, cut), name.join('') + suffix)
+}

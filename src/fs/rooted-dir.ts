@@ -1,0 +1,111 @@
+import { type Dirent, readdirSync } from 'node:fs'
+import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:path'
+import { NightshiftError } from '../model/errors.ts'
+import { isWithin, tryLstat, tryRealpath, tryStat } from './entries.ts'
+import { decodeOsString, osPath } from '../util/os-string.ts'
+
+export interface TreeEntry {
+  /** relative to the root */
+  readonly path: string
+  readonly hostPath: string
+  readonly type: 'file' | 'directory' | 'symlink'
+}
+
+/**
+ * A directory that the user named. Its own path is trusted, symlinks included, and is resolved once. A path below it
+ * is either the user's too (`locate`), or chosen by someone else and must stay inside (`confine`).
+ */
+export class RootedDir {
+  /** the real path; the directory need not exist yet */
+  readonly path: string
+
+  constructor(named: string) {
+    this.path = realLocation(resolve(named))
+  }
+
+  /** The absolute path of an entry, with symlinks resolved in all but its last component. */
+  locate(path: string): string {
+    const full = resolve(this.path, path)
+    const parent = dirname(full)
+    return parent === this.path ? full : join(realLocation(parent), basename(full))
+  }
+
+  /**
+   * `locate` for an untrusted path. Replace the entry instead of opening it: it may itself be a symlink.
+   * @param trustsSymlinks the user typed this path too, so the symlinks along it are theirs
+   * @throws NS_E_PATH_UNSAFE if the path leaves the directory, by its text or through a symlink
+   */
+  confine(path: string, { trustsSymlinks = false } = {}): string {
+    if (isAbsolute(path) || /\0|(^|\/)\.\.(\/|$)|(^|\/)\.?$/.test(path))
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `${JSON.stringify(path)} is not a file below ${this.path}`, {
+        remedy: 'write results to relative paths without ".."'
+      })
+    const located = this.locate(path)
+    if (trustsSymlinks) return located
+    const parent = existingAncestor(located)
+    // A dangling symlink could lead anywhere once its target exists.
+    if (this.contains(dirname(located)) && tryRealpath(parent) === parent) return located
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} leads out of ${this.path} through a symlink`, {
+      remedy: 'remove the symlink, or name its target as the output directory'
+    })
+  }
+
+  contains(realPath: string): boolean {
+    return isWithin(this.path, realPath)
+  }
+
+  /** A located path as the user would write it: relative if it is inside. */
+  display(located: string): string {
+    return this.contains(located) ? relative(this.path, located) || '.' : located
+  }
+
+  /**
+   * The entries below it, breadth first. Symlinks are not followed; special files and the content of unreadable
+   * directories are skipped.
+   * @param include a directory that it rejects is not entered
+   */
+  *walk(include: (entry: TreeEntry) => boolean = () => true): Generator<TreeEntry> {
+    const prefixes = ['']
+    const root = join(this.path, '/')
+    for (const prefix of prefixes)
+      for (const [name, type] of listDirectory(root + prefix)) {
+        if (type === undefined) continue
+        const entry = { path: prefix + name, hostPath: root + prefix + name, type }
+        if (!include(entry)) continue
+        if (type === 'directory') prefixes.push(`${entry.path}/`)
+        yield entry
+      }
+  }
+}
+
+function listDirectory(directory: string): readonly (readonly [string, TreeEntry['type'] | undefined])[] {
+  try {
+    const entries = readdirSync(osPath(directory), { withFileTypes: true })
+    if (!entries.some(({ name }) => name.includes('\uFFFD'))) return entries.map(entry => [entry.name, typeOf(entry)])
+    const names = readdirSync(osPath(directory), 'buffer').map(decodeOsString)
+    return names.map(name => [name, typeOf(tryLstat(directory + name))])
+  } catch {
+    return []
+  }
+}
+
+function typeOf(entry?: Pick<Dirent, 'isFile' | 'isDirectory' | 'isSymbolicLink'>): TreeEntry['type'] | undefined {
+  if (entry === undefined) return undefined
+  return entry.isFile() ? 'file' : entry.isDirectory() ? 'directory' : entry.isSymbolicLink() ? 'symlink' : undefined
+}
+
+/** The real path that an absolute path has, or will have once it exists. */
+export function realLocation(path: string): string {
+  return tryRealpath(path) ?? join(realLocation(dirname(path)), basename(path))
+}
+
+function existingAncestor(path: string): string {
+  const parent = dirname(path)
+  return tryLstat(parent) === undefined ? existingAncestor(parent) : parent
+}
+
+/** The nearest existing directory above an absolute path. */
+export function enclosingDirectory(path: string): string {
+  const parent = dirname(path)
+  return tryStat(parent)?.isDirectory() === true ? parent : enclosingDirectory(parent)
+}

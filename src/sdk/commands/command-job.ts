@@ -1,0 +1,312 @@
+import { statSync } from 'node:fs'
+import { delimiter, join } from 'node:path'
+import { StringDecoder } from 'node:string_decoder'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { askLasting, type Following, followItems } from '../../api/client/follow.ts'
+import type { Nightshift } from '../../api/client/nightshift.ts'
+import { stampAt, tryStat } from '../../fs/entries.ts'
+import { readRange } from '../../fs/operations.ts'
+import type * as Wire from '../../model/command.ts'
+import { COMMAND_LIMITS } from '../../model/command.ts'
+import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
+import { deadline } from '../../util/deadline.ts'
+import type { Effect, Ending } from './journal.ts'
+import type { Session } from './session.ts'
+import type { Task } from './tasks.ts'
+import type { Change, Content } from './transaction.ts'
+import { type Command, type CommandRequest, SHELL } from './types.ts'
+import { commandFiles, listSnapshot, writableDirectories } from './view.ts'
+
+const ROUTE = '/v1/computing/commands'
+/** The coordinator keeps submitted commands in memory, so they go in pages as results come back. */
+const PAGE = { commands: 1000, bytes: 2 * 1024 ** 2 } as const
+const MAX_OUTSTANDING = { commands: 4000, bytes: 48 * 1024 ** 2 } as const
+const MAX_GROUP = 256
+const MAX_RESUBMISSIONS = 5
+const CANCEL_TIMEOUT_MS = 5000
+const TIMED_OUT = 124
+
+type EventOf<T> = Extract<Wire.CommandEvent, { type: T }>
+
+/** Runs commands on the user's own machines. Nodes store nothing of them: after a restart the rest is resubmitted. */
+export class CommandJob<C extends Command> {
+  readonly #request: CommandRequest<C>
+  readonly #session: Session<C>
+  readonly #tasks: ReadonlyMap<number, Task<C>>
+  readonly #following: Following<Nightshift>
+  readonly #shell: string
+  readonly #baseFiles: readonly string[]
+  readonly #decoders = new Map<number, Map<string, StringDecoder>>()
+  #client: Nightshift
+  #job: Wire.CreatedCommandJob = { id: '', blobDir: '' }
+  #unsent: Task<C>[] = []
+  /** bytes of each submitted command that has no result yet, by seq */
+  readonly #outstanding = new Map<number, number>()
+  #outstandingBytes = 0
+  #isDraining = false
+
+  constructor(client: Nightshift, request: CommandRequest<C>, session: Session<C>, tasks: readonly Task<C>[]) {
+    this.#client = client
+    this.#request = request
+    this.#session = session
+    this.#tasks = new Map(tasks.map(task => [task.command.seq, task]))
+    const connect = async (): Promise<Nightshift> => (this.#client = await client.reconnect())
+    this.#following = { connect, signal: session.signal, onAway: session.events.onAway }
+    const searched = ((request.env ?? process.env)['PATH'] ?? '').split(delimiter)
+    this.#shell = searched.some(bin => tryStat(join(bin, 'bash')) !== undefined) ? 'bash' : '/bin/sh'
+    this.#baseFiles = (request.base ?? []).map(({ hostPath }) => session.workspace.list.root.display(hostPath))
+  }
+
+  async run(): Promise<void> {
+    const session = this.#session
+    const spec = this.#spec()
+    for (let fruitless = 0; ;) {
+      const left = [...this.#tasks.values()].filter(task => !session.hasResult(task))
+      if (left.length === 0 || session.events.drain?.aborted === true) return
+      try {
+        return await this.#runOnce(spec, left)
+      } catch (error) {
+        await this.#cancel()
+        const isForgotten = ['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)
+        fruitless = left.some(task => session.hasResult(task)) ? 0 : fruitless + 1
+        if (!isForgotten || fruitless > MAX_RESUBMISSIONS) throw error
+        if (spec.inPlace === true)
+          throw new NightshiftError('NS_E_JOB_STATE', 'the coordinator restarted while commands ran in place', {
+            remedy: 'run the same line with --resume; it names the commands that may have been cut short'
+          })
+        session.events.onNotice?.('the coordinator restarted: submitting the unfinished commands again')
+      }
+    }
+  }
+
+  async #runOnce(spec: Wire.CommandJobSpec, tasks: readonly Task<C>[]): Promise<void> {
+    this.#unsent = tasks.toReversed()
+    this.#outstanding.clear()
+    this.#outstandingBytes = 0
+    this.#job = await this.#post<Wire.CreatedCommandJob>(ROUTE, { spec, ...this.#nextPage() })
+    const { events, workspace } = this.#session
+    const onDrain = (): void => void this.#drain().catch(() => undefined)
+    events.drain?.addEventListener('abort', onDrain)
+    const end = await this.#follow().finally(() => events.drain?.removeEventListener('abort', onDrain))
+    for (const { name, dropped } of end.machines)
+      if (dropped !== undefined) workspace.notices.line(`${name} was dropped from this job: ${dropped}`)
+    if (end.error !== undefined)
+      throw new NightshiftError(end.error.code as ErrorCode, end.error.message, { remedy: end.error.remedy })
+    if (end.state === 'CANCELLED' && !this.#isDraining) workspace.notices.line(`job ${this.#job.id} was aborted`)
+  }
+
+  async #follow(): Promise<EventOf<'end'>> {
+    const { events, workspace, signal } = this.#session
+    for (;;) {
+      const stream = followItems<Wire.CommandEvent>(`${ROUTE}/${this.#job.id}/events`, this.#following)
+      for await (const group of readyGroups(stream)) {
+        const seqs: number[] = []
+        for (const event of group) {
+          if (event.type === 'result') {
+            await this.#take(event.result)
+            seqs.push(event.result.seq)
+          } else if (event.type === 'output') this.#showOutput(event)
+          else if (event.type === 'notice') events.onNotice?.(event.message)
+          else if (event.type === 'status') events.onStatus?.({ jobId: this.#job.id, ...event })
+        }
+        if (workspace.isSequential) await this.#session.committer.settle()
+        else await this.#session.committer.flush()
+        signal.throwIfAborted()
+        const end = group.find(event => event.type === 'end')
+        if (end === undefined && events.drain?.aborted === true) await this.#drain()
+        if (seqs.length > 0) await this.#post(`${ROUTE}/${this.#job.id}/ack`, { seqs })
+        if (end !== undefined) return end
+        if (group.some(({ type }) => type === 'snapshot-wanted')) await this.#sendSnapshot().catch(ignoreIfEnded)
+        await this.#submitMore().catch(ignoreIfEnded)
+      }
+    }
+  }
+
+  async #take(result: Wire.CommandResult): Promise<void> {
+    const { seq, failure } = result
+    const task = this.#tasks.get(seq)
+    if (task === undefined || this.#session.hasResult(task)) return
+    this.#outstandingBytes -= this.#outstanding.get(seq) ?? 0
+    this.#outstanding.delete(seq)
+    this.#decoders.delete(seq)
+    const { journal, notices } = this.#session.workspace
+    for (const note of result.notes ?? []) notices.line(note)
+    for (const path of result.discarded ?? [])
+      if (task.command.words.some(word => word.includes(path))) notices.file('discarded', path)
+    const ending: Ending = {
+      exitCode: failure?.code === 'TIMEOUT' ? TIMED_OUT : result.exitCode,
+      problem: failure === undefined ? undefined : `${failure.message}; ${failure.remedy}`,
+      tries: result.attempts,
+      startedAt: result.startedAt,
+      runMs: result.wallMs,
+      machine: result.machine,
+      slot: result.slot,
+      isUntrusted: false
+    }
+    try {
+      const stdout = result.stdout.size === 0 ? undefined : await journal.spool(this.#content(result.stdout))
+      const stderr = result.stderr.size === 0 ? undefined : await journal.spool(this.#content(result.stderr))
+      const changes = result.changes.map(change => this.#change(change))
+      const effects = this.#request.inPlace === true ? this.#observedEffects(task) : undefined
+      await this.#session.take(task, { ending: { ...ending, stdout, stderr }, origin: 'own', changes, effects })
+    } catch (error) {
+      // A restart takes the blobs with it. Then this throws, and the command is resubmitted.
+      await this.#post(`${ROUTE}/${this.#job.id}/ack`, { seqs: [] })
+      this.#session.lose(task, `its result could not be written: ${errorMessage(error)}`, ending)
+    }
+  }
+
+  /** In place there is no change set: a change to what the command names counts as its own. */
+  #observedEffects(task: Task<C>): readonly Effect[] {
+    const { list } = this.#session.workspace
+    return task.named.flatMap((named): readonly Effect[] => {
+      const { path, type, stamp, isAppendedTo, isTruncated } = named
+      if (type === 'directory')
+        return list.reads({ ...task, named: [named] }).map(([inside]) => ({ path: inside, kind: 'replaced' }))
+      if (stampAt(path) === stamp) return []
+      return [{ path, kind: isAppendedTo ? 'appended' : type === 'missing' || isTruncated ? 'created' : 'replaced' }]
+    })
+  }
+
+  #change(change: Wire.Change): Change {
+    if (!('mtimeMs' in change)) return change
+    const modifiedMs = change.mtimeMs
+    return 'content' in change
+      ? { ...change, modifiedMs, content: this.#content(change.content) }
+      : { ...change, modifiedMs }
+  }
+
+  #content(content: Wire.Content): Content {
+    const { size } = content
+    if ('data' in content) return { size, read: () => [Buffer.from(content.data, 'base64')] }
+    const file = join(this.#job.blobDir, content.blob)
+    const isWhole = size > COMMAND_LIMITS.inlineBytes && tryStat(file)?.size === size
+    return { size, read: () => readRange({ file, start: content.offset, size }), movable: isWhole ? file : undefined }
+  }
+
+  #showOutput({ seq, attempt, stream, data }: EventOf<'output'>): void {
+    const task = this.#tasks.get(seq)
+    if (task === undefined || this.#session.hasResult(task)) return
+    const decoders = this.#decoders.get(seq) ?? new Map<string, StringDecoder>()
+    const decoder = decoders.get(`${stream}${attempt}`) ?? new StringDecoder()
+    this.#decoders.set(seq, decoders.set(`${stream}${attempt}`, decoder))
+    const bytes = Buffer.from(data, 'base64')
+    const text = decoder.write(bytes)
+    const { command } = task
+    this.#session.events.onLiveOutput?.({ command, epoch: attempt, stream, text, bytes, isUntrusted: false })
+  }
+
+  #spec(): Wire.CommandJobSpec {
+    const { name, env = process.env, envNames, write = [], network, jobs, ...request } = this.#request
+    const { workspace, events } = this.#session
+    const cwd = workspace.list.root.path
+    const scaled = (value: number | undefined, factor: number) => (value === undefined ? undefined : value * factor)
+    return {
+      name: name.slice(0, 150) || 'map',
+      cwd,
+      cwdInode: String(statSync(cwd, { bigint: true }).ino),
+      env: Object.fromEntries(
+        Object.entries(env).flatMap(([key, value]) => (value === undefined ? [] : [[key, value]]))
+      ),
+      forwardEnv: envNames?.slice(),
+      umask: process.umask(),
+      writable: request.inPlace === true ? [] : [...writableDirectories(workspace.list, write)],
+      network: network === true || network === 'implied',
+      inPlace: request.inPlace,
+      placement: request.placement,
+      parallel: jobs === undefined ? undefined : Math.min(jobs, COMMAND_LIMITS.parallel),
+      lockstep: (workspace.isSequential && request.inPlace !== true) || request.mayHalt === true,
+      tries: request.tries,
+      timeoutMs: scaled(request.timeoutS, 1000),
+      delayMs: scaled(request.delayS, 1000),
+      memoryMiB: scaled(request.memoryGiB, 1024),
+      cores: request.cores,
+      priority: request.priority,
+      slotToken: request.slotToken,
+      liveOutput: events.onLiveOutput !== undefined
+    }
+  }
+
+  #nextPage(): { readonly commands: readonly Wire.Command[]; readonly close: boolean } {
+    const commands: Wire.Command[] = []
+    const maxBytes = this.#outstandingBytes + PAGE.bytes
+    while (commands.length < PAGE.commands && this.#outstandingBytes < maxBytes) {
+      const task = this.#unsent.pop()
+      if (task === undefined) break
+      const { seq, words, stdin } = task.command
+      const command = {
+        seq,
+        argv: words.map(word => (word === SHELL ? this.#shell : word)),
+        files: [...new Set([...commandFiles(this.#session.workspace.list, task), ...this.#baseFiles])],
+        stdin: stdin?.map(part =>
+          part instanceof Uint8Array
+            ? { data: Buffer.from(part).toString('base64') }
+            : { path: part.hostPath, offset: part.start, size: part.end - part.start }
+        )
+      }
+      const bytes = JSON.stringify(command).length + 8 * words.length
+      this.#outstanding.set(seq, bytes)
+      this.#outstandingBytes += bytes
+      commands.push(command)
+    }
+    return { commands, close: this.#unsent.length === 0 }
+  }
+
+  async #submitMore(): Promise<void> {
+    while (
+      this.#unsent.length > 0 &&
+      !this.#isDraining &&
+      this.#outstanding.size < MAX_OUTSTANDING.commands &&
+      this.#outstandingBytes < MAX_OUTSTANDING.bytes
+    )
+      await this.#post(`${ROUTE}/${this.#job.id}/tasks`, this.#nextPage())
+  }
+
+  async #sendSnapshot(): Promise<void> {
+    const { list, writers } = this.#session.workspace
+    const snapshot = listSnapshot(list, path => writers.has(path))
+    await askLasting(this.#following, async client => await client.put(`${ROUTE}/${this.#job.id}/snapshot`, snapshot))
+  }
+
+  async #drain(): Promise<void> {
+    this.#isDraining = true
+    await this.#post(`${ROUTE}/${this.#job.id}/cancel`, { running: 'finish' }).catch(ignoreIfEnded)
+  }
+
+  /** Best effort: the coordinator also cancels a job whose client is gone. */
+  async #cancel(): Promise<void> {
+    if (this.#job.id === '') return
+    const client = this.#client.within(deadline(CANCEL_TIMEOUT_MS))
+    await client.post(`${ROUTE}/${this.#job.id}/cancel`, {}).catch(() => undefined)
+  }
+
+  /** Looks for the coordinator again only after a failure: that costs more than the request. */
+  async #post<T>(path: string, body: unknown): Promise<T> {
+    const known = [this.#client]
+    const connect = async (): Promise<Nightshift> => known.pop() ?? (await this.#following.connect())
+    const { signal } = this.#session
+    return await askLasting({ ...this.#following, connect }, async client => client.within(signal).post<T>(path, body))
+  }
+}
+
+/** The event stream tells whether the job has ended or was forgotten. */
+function ignoreIfEnded(error: unknown): void {
+  if (asNightshiftError(error).code !== 'NS_E_JOB_STATE') throw error
+}
+
+/** Groups the items that are available without waiting, so that groups grow with the load. */
+async function* readyGroups<T>(items: AsyncIterator<T>): AsyncGenerator<readonly T[]> {
+  let next = items.next()
+  for (let first = await next; first.done !== true; first = await next) {
+    const group = [first.value]
+    const turn = nextTurn(undefined)
+    for (;;) {
+      next = items.next()
+      // An error is thrown by the outer loop, after this group.
+      const item = await Promise.race([next.catch(() => undefined), turn])
+      if (item === undefined || item.done === true || group.length >= MAX_GROUP) break
+      group.push(item.value)
+    }
+    yield group
+  }
+}

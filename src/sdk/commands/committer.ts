@@ -1,0 +1,178 @@
+import { open } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import pLimit from 'p-limit'
+import { tryLstat, tryStat } from '../../fs/entries.ts'
+import { osPath } from '../../util/os-string.ts'
+import { type Operation, readRange, removal } from '../../fs/operations.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { Commit, DeferredWrite } from './journal.ts'
+import { type Author, type Change, Transaction, type Workspace } from './transaction.ts'
+
+const CONCURRENT_FSYNCS = 16
+
+interface Prepared {
+  readonly transaction: Transaction
+  readonly commit: Commit
+  readonly onCommitted: (problem: string | undefined) => void
+}
+
+/** Commits change sets in groups, which share one write to the journal. One call at a time. */
+export class Committer {
+  readonly workspace: Workspace
+  filesWritten = 0
+  #prepared: Prepared[] = []
+  /** the paths of prepared transactions, and the directories above them */
+  readonly #claimed = new Set<string>()
+  #deferred: DeferredWrite[] = []
+  readonly #appended = new Set<string>()
+  /** the files of untrusted results, by the key of the command */
+  readonly #revocable = new Map<string, readonly string[]>()
+
+  constructor(workspace: Omit<Workspace, 'sync'>) {
+    const sync = async (path: string): Promise<void> => {
+      if (this.#claimed.has(path)) await this.flush()
+    }
+    this.workspace = { ...workspace, sync }
+    const { journal } = workspace
+    if (journal.isShared) return
+    this.#deferred = [...journal.deferred.values()]
+    journal.deferred.clear()
+  }
+
+  /** Stages a change set for the next `flush`. If that fails, nothing of it is applied. */
+  async prepare(
+    author: Author,
+    changes: readonly Change[],
+    extra: Partial<Commit>,
+    onCommitted: Prepared['onCommitted']
+  ): Promise<void> {
+    const transaction = new Transaction(this.workspace, author)
+    await transaction.prepare(changes)
+    const commit = {
+      ...extra,
+      keys: [author.key],
+      operations: transaction.operations.concat(extra.operations ?? []),
+      effects: transaction.effects.concat(extra.effects ?? []),
+      deferred: transaction.deferred
+    }
+    this.#prepared.push({ transaction, commit, onCommitted })
+    for (let path of transaction.claimed) for (; !this.#claimed.has(path); path = dirname(path)) this.#claimed.add(path)
+    // Later transactions must not stage files in a directory that is about to go.
+    if (commit.operations.some(step => step.op === 'remove' && step.expected === 'directory')) await this.flush()
+  }
+
+  async flush(): Promise<void> {
+    const group = this.#prepared
+    if (group.length === 0) return
+    this.#prepared = []
+    this.#claimed.clear()
+    const { journal, placed } = this.workspace
+    // A new file that a power loss takes is made again on resume. An edit cannot be, so it reaches the disk first.
+    const edits = group.filter(({ transaction }) =>
+      transaction.effects.some(({ kind }) => kind === 'replaced' || kind === 'removed')
+    )
+    await pLimit(CONCURRENT_FSYNCS).map(
+      edits.flatMap(({ transaction }) => transaction.staged),
+      fsync
+    )
+    const problems = journal.commit(
+      group.map(({ commit }) => commit),
+      edits.length > 0
+    )
+    placed.add(
+      group.flatMap(({ transaction: { results, author } }) =>
+        (problems.has(author.key) ? [] : results).map(file => ({
+          file,
+          modifiedMs: tryLstat(file)?.mtimeMs ?? 0,
+          byOthers: author.origin === 'untrusted' || undefined
+        }))
+      )
+    )
+    for (const { transaction, onCommitted } of group) {
+      const { key, origin } = transaction.author
+      if (problems.has(key)) transaction.discard()
+      else this.filesWritten += transaction.files
+      if (origin === 'untrusted') this.#revocable.set(key, transaction.results)
+      for (const write of transaction.deferred) this.#deferred.push(write)
+      onCommitted(problems.get(key))
+    }
+  }
+
+  /**
+   * Applies the deferred writes in input order.
+   * @throws NS_E_OUTPUT_UNWRITABLE, after it has applied those that it can
+   */
+  async settle(): Promise<void> {
+    await this.flush()
+    if (this.#deferred.length === 0) return
+    const { journal } = this.workspace
+    const problems: (string | undefined)[] = []
+    const appends = new Map<string, DeferredWrite[]>()
+    for (const write of this.#deferred.splice(0).sort((a, b) => a.seq - b.seq)) {
+      const { id, key, seq, path, content } = write
+      if (write.kind === 'append') {
+        if (appends.get(path)?.push(write) === undefined) appends.set(path, [write])
+        continue
+      }
+      const author = { key, seq, origin: 'own', hasFailed: false, isSettling: true } as const
+      const change = { ...write, kind: write.kind, content: { size: content.size, read: () => readRange(content) } }
+      await this.prepare(author, [change], { settles: [id] }, problem => problems.push(problem)).catch(error => {
+        problems.push(errorMessage(error))
+        journal.commit([{ keys: [], operations: [], effects: [], settles: [id] }], false)
+        journal.add([{ type: 'failed', keys: [key], problem: errorMessage(error) }])
+      })
+    }
+    await this.flush()
+    const joins = [...appends].map(([path, writes]) => this.#join(path, writes))
+    const [failure] = journal.commit(joins, true).values()
+    const problem = failure ?? problems.find(text => text !== undefined)
+    if (problem !== undefined)
+      throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `a command ended, but ${problem}`, {
+        remedy: 'make that path writable, then run the same line with --resume-failed'
+      })
+  }
+
+  /** Forgets the deferred writes of commands that run again. Returns their ids. */
+  dropDeferred(keys: ReadonlySet<string>): readonly string[] {
+    const dropped = this.#deferred.filter(({ key }) => keys.has(key))
+    this.#deferred = this.#deferred.filter(({ key }) => !keys.has(key))
+    return dropped.map(({ id }) => id)
+  }
+
+  #join(path: string, writes: readonly DeferredWrite[]): Commit {
+    const { list, notices, writers } = this.workspace
+    if (writes.length > 1 && list.paths.get(path)?.isAppendedTo !== true)
+      notices.file('joined', list.root.display(path))
+    if (!this.#appended.has(path) && !writers.has(path)) this.filesWritten++
+    this.#appended.add(path)
+    return {
+      keys: writes.map(({ key }) => key),
+      settles: writes.map(({ id }) => id),
+      effects: [{ path, kind: 'appended' }],
+      operations: [
+        { op: 'append', path, offset: tryStat(path)?.size ?? 0, parts: writes.map(({ content }) => content) },
+        { op: 'attributes', path, mode: writes.at(-1)?.mode }
+      ]
+    }
+  }
+
+  /** Removes the files of an untrusted result that proved wrong. Those that were changed since stay. */
+  revoke(key: string): void {
+    const { journal, placed, writers } = this.workspace
+    const operations = (this.#revocable.get(key) ?? []).flatMap((path): Operation[] => {
+      writers.delete(path)
+      const info = tryLstat(path)
+      return info !== undefined && placed.isReplaceable(path, info.mtimeMs, true) ? [removal(path, info)] : []
+    })
+    this.filesWritten -= operations.length
+    const effects = operations.map(({ path }) => ({ path, kind: 'removed' }) as const)
+    journal.commit([{ keys: [key], operations, effects }], false)
+  }
+}
+
+async function fsync(path: string): Promise<void> {
+  const info = tryLstat(path)
+  if (info?.isFile() !== true || (info.mode & 0o400) === 0) return
+  const file = await open(osPath(path))
+  await file.sync().finally(async () => await file.close())
+}

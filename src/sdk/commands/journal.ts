@@ -1,0 +1,309 @@
+import { randomBytes } from 'node:crypto'
+import { closeSync, existsSync, fdatasyncSync, openSync, readdirSync, readFileSync, writeSync } from 'node:fs'
+import { join } from 'node:path'
+import { type Stamp, stampAt, tryStat } from '../../fs/entries.ts'
+import { osPath } from '../../util/os-string.ts'
+import { applyOperation, type FileRange, type Operation } from '../../fs/operations.ts'
+import { errorMessage } from '../../model/errors.ts'
+import { removeFile } from '../../util/files/remove-tree.ts'
+import { HOST_TAG } from '../../util/files/work-folder.ts'
+import { Notes } from './notes.ts'
+import type { CommandOutcome, CommandOutput } from './types.ts'
+
+export type Stamps = readonly (readonly [path: string, stamp: Stamp])[]
+
+/** An outcome as it is stored. Empty output is left out. */
+export interface Ending extends Omit<CommandOutcome, 'command' | 'stdout' | 'stderr'> {
+  readonly stdout?: FileRange | undefined
+  readonly stderr?: FileRange | undefined
+}
+
+/** What a commit did to one path. `touched`: it exists, and there is nothing to undo. */
+export interface Effect {
+  readonly path: string
+  readonly kind: 'created' | 'replaced' | 'removed' | 'appended' | 'touched'
+  readonly backup?: string | undefined
+}
+
+/** A write to a file that several commands may share. It waits in the spool until the run ends. */
+export interface DeferredWrite {
+  readonly id: string
+  readonly key: string
+  readonly seq: number
+  readonly kind: 'file' | 'append'
+  readonly path: string
+  readonly content: FileRange
+  readonly mode?: number | undefined
+  readonly modifiedMs?: number | undefined
+}
+
+/** An atomic step. Once it is in the journal, its operations are applied: by this process, or else by the next. */
+export interface Commit {
+  readonly operations: readonly Operation[]
+  /** the commands whose effects these are */
+  readonly keys: readonly string[]
+  readonly effects: readonly Effect[]
+  readonly ending?: Ending
+  readonly deferred?: readonly DeferredWrite[] | undefined
+  /** ids of the deferred writes that it carries out */
+  readonly settles?: readonly string[]
+}
+
+/** A job in isolated mode, which goes on without its client. */
+export interface RecordedJob {
+  readonly job: string
+  /** on a line of its own, it ends the output of each attempt */
+  readonly token: string
+  /** untrusted workers may run it */
+  readonly byOthers?: true
+  /** keys of the commands in each chunk */
+  readonly chunks: readonly (readonly string[])[]
+}
+
+type RunNote =
+  | { readonly type: 'opened'; readonly pid: number; readonly process: string; readonly inPlace: boolean }
+  | { readonly type: 'project'; readonly stamps: Stamps }
+  | { readonly type: 'started'; readonly key: string; readonly reads: Stamps }
+  | { readonly type: 'staging'; readonly directory: string }
+  | ({ readonly type: 'commit' } & Commit)
+  | { readonly type: 'applied'; readonly stamps: Stamps }
+  | { readonly type: 'failed'; readonly keys: readonly string[]; readonly problem: string }
+  | { readonly type: 'delivered'; readonly key: string }
+  | { readonly type: 'closed' }
+
+type JobNote = RecordedJob | { readonly over: string }
+
+/** Written by releases up to data format 2. */
+type LegacyNote =
+  | { readonly command: string; readonly exitCode: number }
+  | { readonly paths: readonly string[]; readonly by: readonly string[] }
+
+type Note = (RunNote & { readonly run: string }) | JobNote | LegacyNote
+
+export interface EarlierRun {
+  isActive: boolean
+  readonly pid: number
+  readonly inPlace: boolean
+  project: Stamps
+  unapplied: Commit[]
+  staging: string[]
+}
+
+/** The last time a command was started. */
+export interface Entry {
+  readonly run: EarlierRun
+  readonly reads: Stamps
+  effects: readonly Effect[]
+  ending?: Ending
+  isDelivered?: boolean
+}
+
+export const NO_RESULT = 255
+
+/** The redo log and resume record of one command template in one directory. Its maps describe earlier runs. */
+export class Journal {
+  readonly entries = new Map<string, Entry>()
+  /** how commits left each path */
+  readonly written = new Map<string, Stamp>()
+  readonly deferred = new Map<string, DeferredWrite>()
+  readonly openJobs = new Map<string, RecordedJob>()
+  readonly legacyExitCodes = new Map<string, number>()
+  readonly legacyOutputs: Extract<LegacyNote, { paths: unknown }>[] = []
+  readonly #runs = new Map<string, EarlierRun>()
+  readonly #notes: Notes<Note>
+  readonly #run = randomBytes(6).toString('hex')
+  readonly #staging = new Set<string>()
+  #spool: { readonly file: string; readonly fd: number; size: number } | undefined
+  #ids = 0
+
+  private constructor(notes: Notes<Note>) {
+    this.#notes = notes
+  }
+
+  /** Reads the journal, and completes the commits of runs that were killed. */
+  static async open(cwd: string, identity: unknown): Promise<Journal> {
+    const journal = new Journal(await Notes.open<Note>('command', cwd, identity))
+    for await (const note of journal.#notes.read()) journal.#load(note)
+    for (const [id, run] of journal.#runs) if (!run.isActive) await journal.#recover(id, run)
+    return journal
+  }
+
+  #load(note: Note): void {
+    if ('type' in note) this.#loadRunNote(note.run, note)
+    else if ('job' in note) this.openJobs.set(note.job, note)
+    else if ('over' in note) this.openJobs.delete(note.over)
+    else if ('paths' in note) this.legacyOutputs.push(note)
+    else this.legacyExitCodes.set(note.command, note.exitCode)
+  }
+
+  #loadRunNote(id: string, note: RunNote): void {
+    if (note.type === 'opened') {
+      const { pid, inPlace } = note
+      const isActive = processIdentity(pid) === note.process
+      this.#runs.set(id, { isActive, pid, inPlace, project: [], unapplied: [], staging: [] })
+    }
+    const run = this.#runs.get(id)
+    if (run === undefined) return
+    const keys = 'keys' in note ? note.keys : 'key' in note ? [note.key] : []
+    const entries = keys.flatMap(key => this.entries.get(key) ?? [])
+    switch (note.type) {
+      case 'project':
+        run.project = note.stamps
+        break
+      case 'started':
+        this.entries.set(note.key, { run, reads: note.reads, effects: [] })
+        break
+      case 'staging':
+        run.staging.push(note.directory)
+        break
+      case 'commit':
+        run.unapplied.push(note)
+        for (const entry of entries) {
+          entry.effects = entry.effects.concat(note.effects)
+          entry.ending = note.ending ?? entry.ending
+        }
+        for (const write of note.deferred ?? []) this.deferred.set(write.id, write)
+        for (const settled of note.settles ?? []) this.deferred.delete(settled)
+        break
+      case 'applied':
+        run.unapplied = []
+        for (const [path, stamp] of note.stamps) this.written.set(path, stamp)
+        break
+      case 'failed':
+        for (const entry of entries) entry.ending &&= { ...entry.ending, exitCode: NO_RESULT, problem: note.problem }
+        break
+      case 'delivered':
+        for (const entry of entries) entry.isDelivered = true
+        break
+      case 'closed':
+        run.isActive = false
+    }
+  }
+
+  async #recover(id: string, run: EarlierRun): Promise<void> {
+    if (run.unapplied.length > 0) {
+      const notes = apply(run.unapplied).map(note => ({ ...note, run: id }))
+      this.#notes.add(notes)
+      for (const note of notes) this.#load(note)
+    }
+    await removeStaged(id, run.staging)
+  }
+
+  /** Whether another run is using the journal. */
+  get isShared(): boolean {
+    return [...this.#runs.values()].some(({ isActive }) => isActive)
+  }
+
+  begin(inPlace: boolean): void {
+    this.add([{ type: 'opened', pid: process.pid, process: processIdentity(process.pid) ?? '', inPlace }])
+  }
+
+  /** Forgets earlier runs. */
+  async clear(): Promise<void> {
+    this.#notes.replace([])
+    this.#staging.clear()
+    this.entries.clear()
+    for (const id of this.#runs.keys()) await removeFile(this.#spoolOf(id))
+  }
+
+  add(notes: readonly RunNote[], options?: { readonly flush: boolean }): void {
+    this.#notes.add(
+      notes.map(note => ({ run: this.#run, ...note })),
+      options
+    )
+  }
+
+  noteJob(note: JobNote): void {
+    this.#notes.add([note])
+  }
+
+  /**
+   * Logs the commits, then applies them.
+   * @param flush the log reaches the disk first
+   * @returns why operations failed, by the key of the command
+   */
+  commit(commits: readonly Commit[], flush: boolean): ReadonlyMap<string, string> {
+    if (flush && this.#spool !== undefined) fdatasyncSync(this.#spool.fd)
+    this.add(
+      commits.map(commit => ({ type: 'commit', ...commit })),
+      { flush }
+    )
+    const notes = apply(commits)
+    this.add(notes)
+    return new Map(notes.flatMap(note => (note.type === 'failed' ? note.keys.map(key => [key, note.problem]) : [])))
+  }
+
+  newId(): string {
+    return `${this.#run}-${this.#ids++}`
+  }
+
+  /** A temporary name that the next run cleans up if this one is killed. */
+  stagingPath(directory: string): string {
+    if (!this.#staging.has(directory)) this.add([{ type: 'staging', directory }])
+    this.#staging.add(directory)
+    return join(directory, STAGED_PREFIX + this.newId())
+  }
+
+  /** Keeps content on disk until it is delivered or committed. One call at a time. */
+  async spool({ read }: Pick<CommandOutput, 'read'>): Promise<FileRange> {
+    const file = this.#spool?.file ?? this.#spoolOf(this.#run)
+    const spool = (this.#spool ??= { file, fd: openSync(file, 'w', 0o600), size: 0 })
+    const start = spool.size
+    for await (const bytes of read()) {
+      for (let done = 0; done < bytes.length;)
+        done += writeSync(spool.fd, bytes, done, bytes.length - done, spool.size + done)
+      spool.size += bytes.length
+    }
+    return { file, start, size: spool.size - start }
+  }
+
+  /** @param isSettled every outcome was delivered and every deferred write applied */
+  async close(isSettled: boolean): Promise<void> {
+    if (this.#spool !== undefined) closeSync(this.#spool.fd)
+    this.add([{ type: 'closed' }])
+    if (!isSettled) return
+    const needed = new Set([...this.deferred.values()].map(({ content }) => content.file))
+    for (const { ending, isDelivered } of this.entries.values())
+      if (isDelivered !== true) needed.add((ending?.stdout ?? ending?.stderr)?.file ?? '')
+    for (const id of [this.#run, ...(this.isShared ? [] : this.#runs.keys())])
+      if (!needed.has(this.#spoolOf(id))) await removeFile(this.#spoolOf(id))
+  }
+
+  #spoolOf(run: string): string {
+    return `${this.#notes.path}.${run}.spool`
+  }
+}
+
+const STAGED_PREFIX = '.nightshift-'
+
+async function removeStaged(run: string, directories: readonly string[]): Promise<void> {
+  for (const directory of directories.filter(path => tryStat(path)?.isDirectory() === true))
+    for (const name of readdirSync(osPath(directory)))
+      if (name.startsWith(`${STAGED_PREFIX}${run}-`)) await removeFile(join(directory, name))
+}
+
+/** Returns the notes that record what happened. */
+function apply(commits: readonly Commit[]): readonly RunNote[] {
+  const failures: RunNote[] = []
+  for (const { operations, keys } of commits)
+    try {
+      for (const operation of operations) applyOperation(operation)
+    } catch (error) {
+      failures.push({ type: 'failed', keys, problem: `its files could not all be written: ${errorMessage(error)}` })
+    }
+  const stamps = commits.flatMap(({ effects }) => effects.map(({ path }) => [path, stampAt(path)] as const))
+  return [...failures, { type: 'applied', stamps }]
+}
+
+/** Undefined once the process has ended. On Linux it differs for a later process with the same pid. */
+function processIdentity(pid: number): string | undefined {
+  try {
+    process.kill(pid, 0)
+    if (!existsSync('/proc/self/stat')) return HOST_TAG
+    const status = readFileSync(`/proc/${pid}/stat`, 'latin1')
+    const { 0: state, 19: startTime = '' } = status.slice(status.lastIndexOf(')') + 2).split(' ')
+    return state === 'Z' ? undefined : `${HOST_TAG}:${startTime}`
+  } catch {
+    return undefined
+  }
+}

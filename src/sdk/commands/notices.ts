@@ -1,0 +1,54 @@
+import { counted } from '../../model/words.ts'
+
+/** Holds the untrusted results that no command names. Python cannot import from a directory of this name. */
+export const FROM_OTHERS = 'from-others'
+
+const TEXTS = {
+  backedUp: (files: string) => `kept the previous ${files} as .old; --overwrite makes no backups`,
+  keptForRetry: (files: string) => `kept the previous ${files} as .old, as the command failed; a rerun starts from it`,
+  keptBeside: (files: string) => `kept your ${files}, and wrote the result as .new; --overwrite replaces such files`,
+  conflict: (files: string) =>
+    `several commands wrote ${files}: each version is kept, with a number; {#} in a name tells them apart`,
+  joined: (files: string) => `several commands appended to ${files}: joined in input order`,
+  notRemoved: (files: string) => `did not remove ${files}, which has content that the removing command did not see`,
+  undeclared: (files: string) =>
+    `${files} went to ${FROM_OTHERS}/, as the command does not name such files; ` +
+    'if you trust the machines and the image, --overwrite puts them among yours',
+  replacedUndeclared: (files: string) => `an untrusted result replaced ${files} of an earlier call`,
+  autoLoaded: (files: string) =>
+    `${files} left out: other programs load such files, so they are accepted only from your own machines, ` +
+    'and from an image only with --overwrite',
+  discarded: (files: string) =>
+    `discarded ${files} with the command's private temporary directory; --write DIR keeps what is written to DIR`
+} as const
+
+/** "a.txt and 2 other files" */
+export function listed(paths: Iterable<string>): string {
+  const [first = '', ...others] = new Set(paths)
+  return others.length === 0 ? first : `${first} and ${counted(others.length, 'other file')}`
+}
+
+const MAX_LINES = 20
+
+/** Collects what the user should know after a run, one line for each kind. */
+export class Notices {
+  readonly #paths = new Map<keyof typeof TEXTS, Set<string>>()
+  readonly #lines = new Set<string>()
+
+  file(kind: keyof typeof TEXTS, path: string): void {
+    this.#paths.set(kind, (this.#paths.get(kind) ?? new Set<string>()).add(path))
+  }
+
+  line(text: string): void {
+    this.#lines.add(text)
+  }
+
+  all(): readonly string[] {
+    const more = this.#lines.size - MAX_LINES
+    return [
+      ...[...this.#paths].map(([kind, paths]) => TEXTS[kind](listed(paths))),
+      ...[...this.#lines].slice(-MAX_LINES),
+      ...(more > 0 ? [`and ${counted(more, 'more notice')}`] : [])
+    ]
+  }
+}

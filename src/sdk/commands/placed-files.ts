@@ -1,0 +1,40 @@
+import { Notes } from './notes.ts'
+
+export interface PlacedFile {
+  readonly file: string
+  readonly modifiedMs: number
+  /** an untrusted worker or image made it */
+  readonly byOthers?: true | undefined
+}
+
+/** The results of earlier runs in a directory. Until the user changes one, it is replaced without a backup. */
+export class PlacedFiles {
+  readonly #notes: Notes<PlacedFile>
+  readonly #placed = new Map<string, PlacedFile>()
+
+  private constructor(notes: Notes<PlacedFile>) {
+    this.#notes = notes
+  }
+
+  static async open(cwd: string): Promise<PlacedFiles> {
+    const placed = new PlacedFiles(await Notes.open<PlacedFile>('files', cwd))
+    let count = 0
+    for await (const note of placed.#notes.read()) {
+      placed.#placed.set(note.file, note)
+      count++
+    }
+    if (count > 2 * placed.#placed.size + 1000) placed.#notes.replace([...placed.#placed.values()])
+    return placed
+  }
+
+  /** An untrusted result may replace only other untrusted results. */
+  isReplaceable(file: string, modifiedMs: number, byUntrusted = false): boolean {
+    const note = this.#placed.get(file)
+    return note?.modifiedMs === modifiedMs && (!byUntrusted || note.byOthers === true)
+  }
+
+  add(notes: readonly PlacedFile[]): void {
+    for (const note of notes) this.#placed.set(note.file, note)
+    this.#notes.add(notes)
+  }
+}

@@ -1,0 +1,237 @@
+import { fstatSync } from 'node:fs'
+import { ABSENT, type Stamp, stampAt, stampOf, tryLstat, tryRealpath, tryStat } from '../../fs/entries.ts'
+import { backupName, type Operation, removal } from '../../fs/operations.ts'
+import { projectFilter } from '../../fs/project.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { counted } from '../../model/words.ts'
+import type { EarlierRun, Entry, Journal, Stamps } from './journal.ts'
+import { listed } from './notices.ts'
+import { take, type Task, type TaskList } from './tasks.ts'
+import type { Command, CommandOptions } from './types.ts'
+
+/** Code and configuration. A change to any other file of the project is reported, but reruns nothing. */
+const SOURCE = new RegExp(
+  String.raw`\.(py[xi]?|ipynb|(ba|z)?sh|r|rmd|jl|[cm]?[jt]s|rb|p[lm]|php|lua|awk|sed|jq|sql|m|[ch](pp)?|cc|f90|go|rs` +
+    String.raw`|java|jar|class|so|mk|ya?ml|toml|json|ini|cfg|conf|config|properties|xslt?|j2)$|/makefile$`,
+  'i'
+)
+const LOG = /(log|\.(out|err|old(-\d+)?))$/
+const MAX_PROJECT_ENTRIES = 5000
+
+/** The versions of the files that commands may read without naming them. */
+export function projectStamps(list: TaskList, seesProject: boolean): Stamps {
+  const stamps = list.sharedFiles().map(path => [path, stampAt(path)] as const)
+  if (!seesProject) return stamps
+  const isOfProject = projectFilter(list.root)
+  const tree = list.root.walk(entry => {
+    const named = list.paths.get(entry.hostPath)
+    if (named !== undefined && (named.type === 'file' || list.isInputDirectory(named))) return false
+    return !entry.path.endsWith('node_modules') && isOfProject(entry)
+  })
+  const ownOutput = [1, 2].map(fd => fstatSync(fd).ino)
+  for (const { hostPath } of take(tree, MAX_PROJECT_ENTRIES)) {
+    const info = LOG.test(hostPath) ? undefined : tryStat(hostPath)
+    if (info?.isFile() === true && !ownOutput.includes(info.ino)) stamps.push([hostPath, stampOf(info)])
+  }
+  return stamps
+}
+
+/**
+ * - `run`: it never ended, or its result is out of date.
+ * - `continue`: the same, but a job of an earlier run may still deliver its result.
+ * - `replay`: it is committed, but its output was never delivered.
+ * - `uncertain`: it was interrupted in place, and may have done its work.
+ */
+export type Verdict = 'run' | 'continue' | 'replay' | 'uncertain' | 'done'
+
+type Reason = readonly [what: 'changed' | 'appeared' | 'disappeared', path: string]
+
+/** Compares the journal with the files as they are now. */
+export class Resumption<C extends Command> {
+  readonly #journal: Journal
+  readonly #list: TaskList<C>
+  readonly #retriesFailed: boolean
+  readonly #shared: ReadonlySet<string>
+  /** how many commands had an effect on each path */
+  readonly #writers = new Map<string, number>()
+  /** outputs and backups */
+  readonly #made = new Set<string>()
+  /** by legacy key */
+  readonly #lostLegacyOutputs = new Map<string, string>()
+  readonly #projectChanges = new Map<EarlierRun, readonly string[]>()
+  readonly #reruns = new Map<Reason[0], string[]>()
+  readonly #ignoredChanges = new Set<string>()
+  readonly #ignoredInputs: string[] = []
+
+  constructor(journal: Journal, list: TaskList<C>, resume: CommandOptions['resume']) {
+    this.#journal = journal
+    this.#list = list
+    this.#retriesFailed = resume === 'succeeded'
+    this.#shared = new Set(list.sharedFiles())
+    for (const { effects } of journal.entries.values())
+      for (const { path, kind, backup } of effects) {
+        this.#writers.set(path, (this.#writers.get(path) ?? 0) + 1)
+        if (kind === 'created' || backup !== undefined) this.#made.add(backup ?? path)
+      }
+    for (const { paths, by } of journal.legacyOutputs) {
+      const lost = paths.map(path => list.root.locate(path)).find(path => tryLstat(path) === undefined)
+      if (lost !== undefined) for (const key of by) this.#lostLegacyOutputs.set(key, lost)
+    }
+  }
+
+  /** @throws NS_E_DATA_LOCKED while another process runs the command */
+  verdict(task: Task<C>, legacyKey = ''): Verdict {
+    const entry = this.#journal.entries.get(task.key)
+    if (entry === undefined) return this.#isOnOwnOutput(task) ? 'done' : this.#legacyVerdict(legacyKey)
+    const { ending, run } = entry
+    if (run.isActive)
+      throw new NightshiftError('NS_E_DATA_LOCKED', `process ${run.pid} is still running these commands`, {
+        remedy: 'wait for it or end it, then resume'
+      })
+    if (ending === undefined) {
+      if (run.inPlace && !this.#retriesFailed && this.#hasChangedInput(task, entry)) return 'uncertain'
+      return (this.#changedRead(task, entry) ?? this.#changedSource(entry)) === undefined ? 'continue' : 'run'
+    }
+    if (ending.exitCode !== 0 && this.#retriesFailed) return 'run'
+    const reason = this.#whyStale(task, entry)
+    if (reason !== undefined) return this.#rerun(reason)
+    const isSilent = ending.exitCode === 0 && (ending.stdout?.size ?? 0) + (ending.stderr?.size ?? 0) === 0
+    return entry.isDelivered === true || isSilent ? 'done' : 'replay'
+  }
+
+  notices(): readonly string[] {
+    const names = (paths: Iterable<string>): string => listed([...paths].map(path => this.#list.root.display(path)))
+    const lines = [...this.#reruns].map(
+      ([what, paths]) => `running ${counted(paths.length, 'command')} again: ${names(paths)} ${what}`
+    )
+    if (this.#ignoredChanges.size > 0)
+      lines.push(`${names(this.#ignoredChanges)} changed; if finished commands depend on that, run without --resume`)
+    if (this.#ignoredInputs.length > 0)
+      lines.push(`skipping ${names(this.#ignoredInputs)}: written by an earlier run of this command`)
+    return lines
+  }
+
+  /**
+   * Takes back what a command did, so that it runs on the original files again. Its outputs become backups, and
+   * files that anyone has changed since stay.
+   */
+  undo({ key }: Task<C>): readonly Operation[] {
+    const entry = this.#journal.entries.get(key)
+    if (entry === undefined) return []
+    const isRestorable = (backup?: string): backup is string => backup !== undefined && tryLstat(backup) !== undefined
+    // Its outputs may be all that is left of what it removed.
+    if (entry.effects.some(({ path, kind, backup }) => kind === 'removed' && !isRestorable(backup) && isGone(path)))
+      return []
+    return entry.effects.flatMap(({ path, kind, backup }): Operation[] => {
+      if (this.#writers.get(path) !== 1 || !this.#isOwnWrite(path, stampAt(path))) return []
+      const info = tryLstat(path)
+      if (isRestorable(backup)) return [{ op: 'install', path, from: backup, expected: stampOf(info) }]
+      return kind === 'created' && info !== undefined ? [removal(path, info, backupName(path))] : []
+    })
+  }
+
+  #rerun([what, path]: Reason): Verdict {
+    const paths = this.#reruns.get(what) ?? []
+    paths.push(path)
+    this.#reruns.set(what, paths)
+    return 'run'
+  }
+
+  #legacyVerdict(key: string): Verdict {
+    const exitCode = this.#journal.legacyExitCodes.get(key)
+    if (exitCode === undefined) return 'continue'
+    if (exitCode !== 0 && this.#retriesFailed) return 'run'
+    const lost = this.#lostLegacyOutputs.get(key)
+    return lost === undefined ? 'done' : this.#rerun(['disappeared', lost])
+  }
+
+  /** A pattern such as `*` matches the outputs and backups of the interrupted run too. */
+  #isOnOwnOutput({ command: { files } }: Task<C>): boolean {
+    const paths = this.#made.size === 0 ? [] : files.map(({ hostPath }) => this.#list.root.locate(hostPath))
+    if (paths.length === 0 || !paths.every(path => this.#made.has(path))) return false
+    this.#ignoredInputs.push(paths[0] ?? '')
+    return true
+  }
+
+  #whyStale(task: Task<C>, entry: Entry): Reason | undefined {
+    const lost = entry.effects.find(({ path, kind }) => kind !== 'removed' && this.#isLost(path))
+    if (lost !== undefined) return ['disappeared', lost.path]
+    const gone = entry.reads.find(
+      ([path]) => this.#list.paths.get(path)?.type !== 'file' && isGone(path) && !this.#isOwnWrite(path, ABSENT)
+    )?.[0]
+    // Without a file that it names the command could only fail, and its result would be lost.
+    if (gone !== undefined) return this.#list.paths.has(gone) ? undefined : ['disappeared', gone]
+    return this.#changedRead(task, entry) ?? this.#changedSource(entry)
+  }
+
+  /** New files are not flushed, so a power loss may leave them empty. */
+  #isLost(path: string): boolean {
+    const [now, written = ABSENT] = [stampAt(path), this.#journal.written.get(path)]
+    return written !== ABSENT && (now === ABSENT || (now.startsWith('0:') && !written.startsWith('0:')))
+  }
+
+  #hasChangedInput({ named }: Task<C>, { reads }: Entry): boolean {
+    const before = new Map(reads)
+    return named.some(
+      ({ path, stamp, users, isTruncated }) => users === 1 && !isTruncated && (before.get(path) ?? stamp) !== stamp
+    )
+  }
+
+  #changedRead(task: Task<C>, { reads, effects }: Entry): Reason | undefined {
+    const before = new Map(reads)
+    const edited = new Set(effects.map(({ path }) => path))
+    for (const [path, stamp] of this.#list.reads(task)) {
+      if (this.#isOwnWrite(path, stamp)) continue
+      const named = this.#list.paths.get(path)
+      if (named?.isAppendedTo === true || named?.isTruncated === true) continue
+      if (before.has(path)) {
+        if (before.get(path) !== stamp || edited.has(path)) return ['changed', path]
+      } else if (!this.#writers.has(path) && !this.#made.has(path)) return ['appeared', path]
+    }
+    return undefined
+  }
+
+  #changedSource(entry: Entry): Reason | undefined {
+    const changed = this.#changesSince(entry.run)
+    if (changed[0] === undefined) return undefined
+    if (this.#shared.has(changed[0])) return ['changed', changed[0]]
+    // That the command reads this source is a guess, which must not apply an edit twice.
+    const inputs = new Set(entry.reads.map(([path]) => path))
+    const isRepeatable = entry.effects.every(
+      ({ path, kind, backup }) =>
+        kind !== 'appended' && (kind === 'created' || kind === 'touched' || backup !== undefined || !inputs.has(path))
+    )
+    if (isRepeatable) return ['changed', changed[0]]
+    this.#ignoredChanges.add(changed[0])
+    return undefined
+  }
+
+  /** The changed sources, those that commands certainly use first. */
+  #changesSince(run: EarlierRun): readonly string[] {
+    const known = this.#projectChanges.get(run)
+    if (known !== undefined) return known
+    const sources: string[] = []
+    for (const [path, before] of run.project) {
+      const now = stampAt(path)
+      if (now === before || this.#writers.has(path)) continue
+      const named = this.#list.paths.get(path)
+      const isProgram = !/\.[^/]*$/.test(path) && ((tryStat(path)?.mode ?? 0) & 0o100) !== 0
+      if (this.#shared.has(path)) {
+        if (named?.isAppendedTo !== true) sources.push(path)
+      } else if (named !== undefined) continue
+      else if (SOURCE.test(path) || isProgram) sources.push(path)
+      else if (now !== ABSENT) this.#ignoredChanges.add(path)
+    }
+    this.#projectChanges.set(run, sources)
+    return sources
+  }
+
+  #isOwnWrite(path: string, stamp: Stamp): boolean {
+    const { written } = this.#journal
+    return (written.get(path) ?? written.get(tryRealpath(path) ?? path)) === stamp
+  }
+}
+
+function isGone(path: string): boolean {
+  return tryLstat(path) === undefined
+}

@@ -1,0 +1,197 @@
+import type { Nightshift } from '../../api/client/nightshift.ts'
+import type { CommandCapacity } from '../../model/command.ts'
+import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
+import { CommandJob } from './command-job.ts'
+import { Committer } from './committer.ts'
+import { Journal } from './journal.ts'
+import { Notices } from './notices.ts'
+import { PlacedFiles } from './placed-files.ts'
+import { projectStamps, Resumption, type Verdict } from './resume.ts'
+import { checkSentFiles, mayGoToOthers } from './sent-files.ts'
+import { replayed, Session } from './session.ts'
+import { type Task, TaskList } from './tasks.ts'
+import type { Command, CommandEvents, CommandMode, CommandOptions, CommandRequest, CommandSummary } from './types.ts'
+
+/**
+ * How commands with these options run on a coordinator.
+ * @param client undefined for a cluster that the caller is about to start on this machine
+ * @throws NS_E_USAGE where `inPlace` is not possible
+ */
+export async function commandMode(
+  client: Nightshift | undefined,
+  { image, trust = 'private', inPlace }: Pick<CommandOptions, 'image' | 'trust' | 'inPlace'>
+): Promise<CommandMode> {
+  if (image === undefined && trust === 'private' && (client === undefined || (await takesCommandJobs(client))))
+    return inPlace === true ? 'in-place' : 'transaction'
+  if (inPlace !== true) return 'isolated'
+  throw new NightshiftError('NS_E_USAGE', '--in-place needs your own machines, and a coordinator on this one', {
+    remedy: 'leave out --image and --trust, and start this version with "nightshift up"; or leave out --in-place'
+  })
+}
+
+async function takesCommandJobs(client: Nightshift): Promise<boolean> {
+  if (client.isElsewhere) return false
+  try {
+    const { machines, unsupported } = await client.get<CommandCapacity>('/v1/computing/commands/capacity')
+    return machines.length > 0 || unsupported.length === 0
+  } catch (error) {
+    if (['NS_E_NO_COORDINATOR', 'NS_E_UNAUTHORIZED'].includes(asNightshiftError(error).code)) throw error
+    // An older coordinator has no such route.
+    return false
+  }
+}
+
+/** Decides which commands have to run. It needs no coordinator. */
+export async function planCommands<C extends Command>(
+  request: CommandRequest<C>,
+  mode: CommandMode
+): Promise<CommandPlan<C>> {
+  const { cwd, template, image = '' } = request
+  await checkSentFiles(request, mayGoToOthers(request))
+  const journal = await Journal.open(cwd, [{ words: template.words, mark: template.mark }, image])
+  const plan = new CommandPlan(request, mode, journal)
+  if (plan.pending.length === 0 && journal.deferred.size > 0) await plan.settle()
+  return plan
+}
+
+const NOTES_PER_WRITE = 1000
+
+export class CommandPlan<C extends Command = Command> {
+  /** the commands that `run` will report, in input order */
+  readonly pending: readonly C[]
+  /** commands that an earlier run has done */
+  readonly skipped: number
+  /** why commands run again */
+  notices: readonly string[]
+  readonly #request: CommandRequest<C>
+  readonly #mode: CommandMode
+  readonly #journal: Journal
+  readonly #list: TaskList<C>
+  readonly #resumption: Resumption<C> | undefined
+  readonly #legacyKeys: readonly string[]
+  readonly #verdicts: readonly Verdict[]
+
+  constructor(request: CommandRequest<C>, mode: CommandMode, journal: Journal) {
+    this.#request = request
+    this.#mode = mode
+    this.#journal = journal
+    this.#list = new TaskList(request)
+    this.#resumption = request.resume === undefined ? undefined : new Resumption(journal, this.#list, request.resume)
+    this.#legacyKeys = journal.legacyExitCodes.size + journal.openJobs.size === 0 ? [] : this.#list.legacyKeys()
+    this.#verdicts = this.#list.tasks.map((task, i) => this.#resumption?.verdict(task, this.#legacyKeys[i]) ?? 'run')
+    this.pending = request.commands.filter((_, i) => this.#verdicts[i] !== 'done')
+    this.skipped = request.commands.length - this.pending.length
+    this.notices = this.#resumption?.notices() ?? []
+  }
+
+  /** Runs the pending commands and commits what they change. Call it once. */
+  async run(client: Nightshift, events: CommandEvents<C> = {}): Promise<CommandSummary<C>> {
+    if (client.isElsewhere && !mayGoToOthers(this.#request)) await checkSentFiles(this.#request, true)
+    const committer = await this.#newCommitter()
+    const session = new Session(this.#tasks('run', 'continue', 'replay', 'uncertain'), committer, events)
+    let summary: CommandSummary<C> | undefined
+    try {
+      try {
+        await this.#start(session)
+        await this.#execute(client, session)
+      } catch (error) {
+        if (!session.signal.aborted) session.stop(error)
+      }
+      summary = await session.finish()
+      return summary
+    } finally {
+      await this.#journal.close(summary !== undefined)
+    }
+  }
+
+  /** Applies the deferred writes of a run that was killed after its last command. */
+  async settle(): Promise<void> {
+    const committer = await this.#newCommitter()
+    this.#journal.begin(false)
+    await committer.settle().finally(async () => await this.#journal.close(false))
+    this.notices = [...this.notices, ...committer.workspace.notices.all()]
+  }
+
+  #tasks(...verdicts: readonly Verdict[]): readonly Task<C>[] {
+    return this.#list.tasks.filter((_, i) => verdicts.includes(this.#verdicts[i] ?? 'run'))
+  }
+
+  async #newCommitter(): Promise<Committer> {
+    const [journal, list] = [this.#journal, this.#list]
+    // The results of finished commands conflict with new ones, as if all were of one run.
+    const writers = new Map<string, number>()
+    for (const { key, command } of this.#tasks('done', 'replay'))
+      for (const { path, kind } of journal.entries.get(key)?.effects ?? [])
+        if (kind === 'created' || kind === 'replaced') writers.set(path, command.seq)
+    const done = new Set(this.#legacyKeys.filter((_, i) => this.#verdicts[i] === 'done'))
+    for (const { paths, by } of journal.legacyOutputs)
+      if (by.every(key => done.has(key))) for (const path of paths) writers.set(list.root.locate(path), 0)
+    const { cwd, overwrite = false, jobs } = this.#request
+    const placed = await PlacedFiles.open(cwd)
+    const isSequential = jobs === 1 && this.#mode !== 'isolated'
+    return new Committer({ list, journal, placed, notices: new Notices(), overwrite, isSequential, writers })
+  }
+
+  /** Clears away what earlier runs left, and records what the commands are about to read. */
+  async #start(session: Session<C>): Promise<void> {
+    const [journal, list] = [this.#journal, this.#list]
+    const inPlace = this.#mode === 'in-place'
+    journal.begin(inPlace)
+    if (this.#resumption === undefined && !journal.isShared) {
+      await session.committer.settle()
+      if (session.committer.filesWritten > 0) for (const task of list.tasks) list.refresh(task)
+      session.workspace.writers.clear()
+      await journal.clear()
+      journal.begin(inPlace)
+    }
+    if (!inPlace) this.#undo(session)
+    journal.add([{ type: 'project', stamps: projectStamps(list, this.#mode !== 'isolated') }])
+    const tasks = this.#tasks('run', 'continue')
+    for (let first = 0; first < tasks.length; first += NOTES_PER_WRITE) {
+      const page = tasks.slice(first, first + NOTES_PER_WRITE)
+      journal.add(page.map(task => ({ type: 'started', key: task.key, reads: list.reads(task) })))
+    }
+    for (const { key } of tasks) journal.entries.delete(key)
+    journal.written.clear()
+    for (const task of this.#tasks('replay', 'uncertain')) {
+      const ending = journal.entries.get(task.key)?.ending
+      if (ending !== undefined) session.end(task, replayed(ending))
+      else session.lose(task, 'it was interrupted in place, and its input has changed: check that before a rerun')
+    }
+  }
+
+  #undo(session: Session<C>): void {
+    const resumption = this.#resumption
+    if (resumption === undefined) return
+    const tasks = this.#tasks('run')
+    const settles = session.committer.dropDeferred(new Set(tasks.map(({ key }) => key)))
+    const commits = tasks.flatMap(task => {
+      const operations = resumption.undo(task)
+      session.cleanups.set(
+        task.key,
+        operations.flatMap(step =>
+          step.op === 'remove' && step.backup !== undefined ? { ...step, path: step.backup, backup: undefined } : []
+        )
+      )
+      return operations.length === 0 ? [] : { keys: [], operations, effects: [] }
+    })
+    this.#journal.commit([...commits, { keys: [], operations: [], effects: [], settles }], commits.length > 0)
+    for (const task of tasks) this.#list.refresh(task)
+  }
+
+  async #execute(client: Nightshift, session: Session<C>): Promise<void> {
+    const tasks = this.#tasks('run', 'continue')
+    if (tasks.length === 0) return
+    const isIsolated = this.#mode === 'isolated'
+    const earlier = this.#resumption === undefined || this.#journal.isShared ? [] : [...this.#journal.openJobs.values()]
+    if (isIsolated || earlier.length > 0) {
+      const { ChunkJobs } = await import('./isolated/chunk-jobs.ts')
+      const jobs = await ChunkJobs.open(client, this.#request, session)
+      const byKey = new Map<string, Task<C>>()
+      for (const [i, task] of this.#list.tasks.entries())
+        if (this.#verdicts[i] === 'continue') byKey.set(task.key, task).set(this.#legacyKeys[i] ?? task.key, task)
+      await jobs.run(isIsolated ? tasks : [], earlier, byKey)
+    }
+    if (!isIsolated) await new CommandJob(client, this.#request, session, tasks).run()
+  }
+}

@@ -1,0 +1,167 @@
+import { tryStat } from '../../fs/entries.ts'
+import { type FileRange, type Operation, readRange } from '../../fs/operations.ts'
+import { expectManyListeners } from '../../util/deadline.ts'
+import type { Committer } from './committer.ts'
+import { type Effect, type Ending, NO_RESULT } from './journal.ts'
+import type { Task } from './tasks.ts'
+import type { Author, Change, Workspace } from './transaction.ts'
+import type { Command, CommandEvents, CommandOutcome, CommandOutput, CommandSummary } from './types.ts'
+
+/** What a backend hands over for one command. */
+export interface TaskResult {
+  readonly ending: Ending
+  readonly origin: Author['origin']
+  readonly changes: readonly Change[]
+  /** what the command has done to the real directory itself */
+  readonly effects?: readonly Effect[]
+}
+
+const NO_OUTPUT: CommandOutput = { size: 0, read: () => [] }
+
+/** One run: takes results from a backend, commits them, and delivers the outcomes in order. */
+export class Session<C extends Command = Command> {
+  readonly events: CommandEvents<C>
+  readonly committer: Committer
+  /** removals of the outputs of a command's earlier run, by key; applied if this run succeeds */
+  readonly cleanups = new Map<string, readonly Operation[]>()
+  readonly #stop = new AbortController()
+  readonly #onAbort = (): void => this.#stop.abort(this.events.signal?.reason)
+  readonly #taken = new Set<Task<C>>()
+  readonly #undelivered = new Map<Task<C>, CommandOutcome<C>>()
+  readonly #failed = new Map<Task<C>, CommandOutcome<C>>()
+  readonly #order: Task<C>[]
+  #error: unknown
+  #next = 0
+  #ended = 0
+  #delivering = Promise.resolve()
+
+  constructor(tasks: readonly Task<C>[], committer: Committer, events: CommandEvents<C>) {
+    this.events = events
+    this.committer = committer
+    this.#order = events.order === 'completion' ? [] : [...tasks]
+    expectManyListeners(this.#stop.signal)
+    if (events.signal?.aborted === true) this.#onAbort()
+    events.signal?.addEventListener('abort', this.#onAbort)
+  }
+
+  get workspace(): Workspace {
+    return this.committer.workspace
+  }
+
+  /** Aborts when the caller does, or when an outcome cannot be delivered. */
+  get signal(): AbortSignal {
+    return this.#stop.signal
+  }
+
+  /** Ends all work of the backend. With an error, `finish` throws it. */
+  stop(error?: unknown): void {
+    this.#error ??= error
+    this.#stop.abort(error)
+  }
+
+  hasResult(task: Task<C>): boolean {
+    return this.#taken.has(task)
+  }
+
+  /** Stages a result; the command ends with the committer's next flush. One call at a time. */
+  async take(task: Task<C>, { ending, origin, changes, effects }: TaskResult): Promise<void> {
+    const hasFailed = ending.exitCode !== 0
+    const author = { key: task.key, seq: task.command.seq, origin, hasFailed }
+    const operations = hasFailed ? undefined : this.cleanups.get(task.key)
+    await this.committer.prepare(author, changes, { ending, effects, operations }, problem =>
+      this.end(task, problem === undefined ? ending : { ...ending, exitCode: NO_RESULT, problem })
+    )
+    this.#taken.add(task)
+  }
+
+  /** Fails a command without recording it, so that any resume runs it again. */
+  lose(task: Task<C>, problem: string, known: Partial<Ending> = {}): void {
+    this.end(task, { ...withoutResult(problem), ...known, exitCode: NO_RESULT, problem })
+  }
+
+  /** Reports how a command ended. */
+  end(task: Task<C>, ending: Ending): void {
+    const outcome = outcomeOf(task, ending)
+    this.#taken.add(task)
+    this.#ended++
+    if (outcome.exitCode !== 0) this.#failed.set(task, outcome)
+    this.#undelivered.set(task, outcome)
+    if (this.events.order === 'completion') this.#order.push(task)
+    this.events.onEnded?.(outcome)
+    this.#deliverLater(false)
+  }
+
+  /** Fails a command whose result proved wrong after it was taken. */
+  revoke(task: Task<C>, problem: string): void {
+    if (!this.#taken.has(task)) return
+    const outcome = outcomeOf(task, withoutResult(problem))
+    this.#failed.set(task, outcome)
+    if (this.#undelivered.has(task)) this.#undelivered.set(task, outcome)
+    const { key } = task
+    this.workspace.journal.add([
+      { type: 'failed', keys: [key], problem },
+      { type: 'delivered', key }
+    ])
+    this.committer.revoke(key)
+  }
+
+  /** Applies what is deferred, and delivers what is left. */
+  async finish(): Promise<CommandSummary<C>> {
+    this.events.signal?.removeEventListener('abort', this.#onAbort)
+    try {
+      await this.committer.settle()
+    } finally {
+      this.#deliverLater(true)
+      await this.#delivering
+    }
+    if (this.#error !== undefined) throw this.#error
+    return {
+      succeeded: this.#ended - this.#failed.size,
+      failed: [...this.#failed.values()].sort((a, b) => a.command.seq - b.command.seq),
+      filesWritten: this.committer.filesWritten,
+      notices: this.workspace.notices.all()
+    }
+  }
+
+  #deliverLater(skipsGaps: boolean): void {
+    this.#delivering = this.#delivering.then(async () => await this.#deliver(skipsGaps))
+    // `finish` throws the error.
+    this.#delivering.catch((error: unknown) => this.#stop.abort(error))
+  }
+
+  async #deliver(skipsGaps: boolean): Promise<void> {
+    for (let task; (task = this.#order[this.#next]) !== undefined; this.#next++) {
+      const outcome = this.#undelivered.get(task)
+      if (outcome === undefined) {
+        if (skipsGaps) continue
+        return
+      }
+      this.#undelivered.delete(task)
+      await this.events.onOutcome?.(outcome)
+      const { journal } = this.workspace
+      if (outcome.stdout.size + outcome.stderr.size > 0 || outcome.exitCode !== 0)
+        journal.add([{ type: 'delivered', key: task.key }])
+      journal.entries.delete(task.key)
+    }
+  }
+}
+
+function withoutResult(problem: string): Ending {
+  return { exitCode: NO_RESULT, problem, tries: 0, startedAt: Date.now(), runMs: 0, isUntrusted: false }
+}
+
+function outcomeOf<C extends Command>({ command }: Task<C>, ending: Ending): CommandOutcome<C> {
+  return { ...ending, command, stdout: outputOf(ending.stdout), stderr: outputOf(ending.stderr) }
+}
+
+function outputOf(range: FileRange | undefined): CommandOutput {
+  return range === undefined ? NO_OUTPUT : { size: range.size, read: () => readRange(range) }
+}
+
+/** An ending of an earlier run. A power loss may have taken its output. */
+export function replayed(ending: Ending): Ending {
+  const isIntact = [ending.stdout, ending.stderr].every(
+    range => range === undefined || (tryStat(range.file)?.size ?? 0) >= range.start + range.size
+  )
+  return isIntact ? ending : withoutResult('it ended in an earlier run, but a crash lost what it printed')
+}

@@ -1,0 +1,349 @@
+import * as fs from 'node:fs'
+import { dirname, extname, resolve } from 'node:path'
+import { stampOf, tryLstat, tryStat } from '../../fs/entries.ts'
+import { osPath } from '../../util/os-string.ts'
+import { backupName, type Operation, readRange, removal, setAttributes, withSuffix } from '../../fs/operations.ts'
+import { enclosingDirectory, RootedDir } from '../../fs/rooted-dir.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { isHidden } from '../../model/paths.ts'
+import { modeAfter } from '../../util/files/replace-file.ts'
+import type { DeferredWrite, Effect, Journal } from './journal.ts'
+import { FROM_OTHERS, type Notices } from './notices.ts'
+import type { PlacedFiles } from './placed-files.ts'
+import type { TaskList } from './tasks.ts'
+import type { CommandOutput } from './types.ts'
+
+export interface Content extends CommandOutput {
+  /** a file with exactly this content that may be moved away */
+  readonly movable?: string | undefined
+}
+
+interface Attributes {
+  readonly mode?: number | undefined
+  readonly modifiedMs?: number | undefined
+}
+
+/** One step of a change set; `path` is absolute or relative to the working directory. */
+export type Change = { readonly path: string } & Attributes &
+  (
+    | { readonly kind: 'file'; readonly content: Content; readonly isExecutable?: boolean }
+    | { readonly kind: 'append'; readonly content: Content; readonly baseSize: number }
+    | { readonly kind: 'symlink'; readonly target: string }
+    | { readonly kind: 'attributes' | 'directory' | 'remove' }
+  )
+
+type Write = Extract<Change, { kind: 'file' | 'append' }>
+
+/** What the transactions of a run share. */
+export interface Workspace {
+  readonly list: TaskList
+  readonly journal: Journal
+  readonly placed: PlacedFiles
+  readonly notices: Notices
+  readonly overwrite: boolean
+  /** each command saw what the ones before it did */
+  readonly isSequential: boolean
+  /** the command that wrote each path */
+  readonly writers: Map<string, number>
+  /** applies transactions that are prepared but not committed, if one of them concerns this path */
+  readonly sync: (path: string) => Promise<void>
+}
+
+export interface Author {
+  readonly key: string
+  readonly seq: number
+  /** `isolated` and `untrusted` commands did not see the user's files */
+  readonly origin: 'own' | 'isolated' | 'untrusted'
+  readonly hasFailed: boolean
+  /** these are deferred writes, whose turn has come */
+  readonly isSettling?: boolean
+}
+
+/** Turns one command's change set into operations. It stages content under temporary names and changes nothing else. */
+export class Transaction {
+  readonly operations: Operation[] = []
+  readonly effects: Effect[] = []
+  readonly deferred: DeferredWrite[] = []
+  readonly staged: string[] = []
+  /** files that count as results afterwards, and not as the user's */
+  readonly results: string[] = []
+  /** every path that its operations create or remove */
+  readonly claimed = new Set<string>()
+  files = 0
+  readonly author: Author
+  readonly #workspace: Workspace
+  readonly #root: RootedDir
+  readonly #removed = new Set<string>()
+  /** after the rest: removals, so that a failed write loses nothing, and the modes of directories */
+  readonly #last = new Map<string, Operation>()
+  #paths: ReadonlySet<string> = new Set()
+
+  constructor(workspace: Workspace, author: Author) {
+    this.#workspace = workspace
+    this.#root = workspace.list.root
+    this.author = author
+  }
+
+  async prepare(changes: readonly Change[]): Promise<void> {
+    const written = changes.filter(({ kind }) => kind !== 'remove')
+    this.#paths = new Set(written.map(({ path }) => resolve(this.#root.path, path)))
+    try {
+      await this.#removeAll(changes.filter(({ kind }) => kind === 'remove').map(({ path }) => this.#root.locate(path)))
+      for (const change of written) await this.#add(change)
+      for (const operation of [...this.#last.values()].reverse()) this.operations.push(operation)
+    } catch (error) {
+      this.discard()
+      throw error
+    }
+  }
+
+  discard(): void {
+    for (const path of this.staged) if (tryLstat(path) !== undefined) fs.unlinkSync(osPath(path))
+  }
+
+  async #add(change: Change): Promise<void> {
+    const typed = resolve(this.#root.path, change.path)
+    const path = this.#removedAbove(typed) === undefined ? this.#root.locate(typed) : typed
+    await this.#workspace.sync(path)
+    this.#removeFirst(path)
+    const { mode, modifiedMs } = change
+    switch (change.kind) {
+      case 'file':
+      case 'append':
+        return await this.#write(path, change)
+      case 'symlink': {
+        const staged = this.#stagingPath(path)
+        fs.symlinkSync(osPath(change.target), osPath(staged))
+        return await this.#install(path, staged)
+      }
+      case 'directory': {
+        const isNew = this.#current(path) === undefined
+        this.operations.push({ op: 'mkdir', path })
+        this.#last.set(path, { op: 'attributes', path, mode, modifiedMs: isNew ? modifiedMs : undefined })
+        this.claimed.add(path)
+        this.effects.push({ path, kind: 'touched' })
+        return
+      }
+      default:
+        this.#touch(path, change)
+    }
+  }
+
+  async #write(path: string, given: Write): Promise<void> {
+    const { list, journal, isSequential } = this.#workspace
+    const { key, seq, origin, isSettling } = this.author
+    const change = origin === 'own' && isSettling !== true ? this.#asIntended(path, given) : given
+    const { kind, mode, modifiedMs } = change
+    // A shared file stays as it is during the run, so that every command starts from the same version.
+    const isShared = origin === 'own' && !isSequential && (list.paths.get(path)?.users ?? 0) > 1
+    if (change.kind === 'append' || (isShared && isSettling !== true)) {
+      const content = await journal.spool(change.content)
+      this.deferred.push({ id: journal.newId(), key, seq, kind, path, content, mode, modifiedMs })
+      return
+    }
+    const staged = this.#stagingPath(path)
+    const plain = mode ?? modeAfter(this.#current(path))
+    await stage(staged, change.content, change.isExecutable === true ? plain | ((plain & 0o444) >> 2) : plain)
+    setAttributes(staged, change)
+    await this.#install(path, staged)
+  }
+
+  /** A worker tells appends by content alone. The command line knows better, where it redirects to the file. */
+  #asIntended(path: string, change: Write): Write {
+    const { list, writers, isSequential } = this.#workspace
+    const named = list.paths.get(path)
+    const isLog = named?.isAppendedTo === true && !named.isTruncated
+    if (change.kind === 'file') {
+      const isJoined = isLog && named.type === 'missing' && named.users > 1 && !isSequential
+      return isJoined ? { ...change, kind: 'append', baseSize: 0 } : change
+    }
+    const isRewrite = named?.isTruncated === true || named?.users === 1 || (writers.has(path) && !isSequential)
+    if (isLog || !isRewrite) return change
+    const { baseSize, content } = change
+    if (baseSize > 0 && tryStat(path)?.size !== baseSize)
+      throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${this.#root.display(path)} changed while the command ran`, {
+        remedy: 'give each command a file of its own, or run one at a time with -j1'
+      })
+    const read = async function* (): AsyncGenerator<Uint8Array> {
+      yield* readRange({ file: path, start: 0, size: baseSize })
+      yield* content.read()
+    }
+    return { ...change, kind: 'file', content: { size: baseSize + content.size, read } }
+  }
+
+  async #install(path: string, staged: string): Promise<void> {
+    const { writers, overwrite, isSequential, sync, list } = this.#workspace
+    const { seq, origin } = this.author
+    await sync(path)
+    const current = this.#current(path)
+    if (current?.isDirectory() === true)
+      throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${this.#root.display(path)} is a directory, not a file`, {
+        remedy: 'let the command write to another name'
+      })
+    const rival = current === undefined || writers.get(path) === seq ? undefined : writers.get(path)
+    // An untrusted twin must not stand in for this result: it may be revoked.
+    if (current !== undefined && (rival === undefined || origin !== 'untrusted') && haveSameContent(path, staged)) {
+      const { mode, mtimeMs } = fs.lstatSync(osPath(staged))
+      fs.unlinkSync(osPath(staged))
+      this.#touch(path, origin === 'own' && current.isFile() ? { mode: mode & 0o7777, modifiedMs: mtimeMs } : {})
+      return
+    }
+    let backup: string | undefined
+    if (rival !== undefined) {
+      if (!isSequential || !overwrite) this.#notice('conflict', path)
+      if (!isSequential) return await this.#install(withNumber(path, seq), staged)
+      backup = overwrite ? undefined : withNumber(path, rival)
+    } else if (current !== undefined && this.#needsBackup(path, current)) {
+      if (!overwrite && (origin === 'untrusted' || (origin === 'isolated' && isHidden(this.#root.display(path))))) {
+        this.#notice('keptBeside', path)
+        return await this.#install(withSuffix(path, '.new'), staged)
+      }
+      backup = await this.#backup(path)
+    } else if (current !== undefined && this.#root.display(path).startsWith(`${FROM_OTHERS}/`))
+      this.#notice('replacedUndeclared', path)
+    const isOutput = current === undefined || (backup === undefined && list.paths.get(path)?.isTruncated === true)
+    this.operations.push({ op: 'install', path, from: staged, expected: stampOf(current), backup })
+    this.effects.push({ path, kind: isOutput ? 'created' : 'replaced', backup })
+    this.claimed.add(path)
+    this.results.push(path)
+    this.files++
+    writers.set(path, seq)
+  }
+
+  /** The content stays, and with it whose file it is. */
+  #touch(path: string, { mode, modifiedMs }: Attributes): void {
+    const { writers } = this.#workspace
+    const current = this.#current(path)
+    if (current !== undefined && this.#isResult(path, current)) this.results.push(path)
+    this.operations.push({ op: 'attributes', path, mode, modifiedMs })
+    this.effects.push({ path, kind: 'touched' })
+    this.claimed.add(path)
+    if (writers.has(path)) return
+    writers.set(path, this.author.seq)
+    this.files++
+  }
+
+  /** @param paths each directory after its entries */
+  async #removeAll(paths: readonly string[]): Promise<void> {
+    const { writers, isSequential, sync } = this.#workspace
+    const removable = new Set(paths.filter(path => isSequential || !writers.has(path)))
+    const moved = new Set<string>()
+    for (const path of paths.toReversed()) {
+      await sync(path)
+      const current = tryLstat(path)
+      if (current === undefined) continue
+      if (moved.has(dirname(path))) {
+        moved.add(path)
+        continue
+      }
+      const inside = current.isDirectory() ? [...new RootedDir(path).walk()].map(({ hostPath }) => hostPath) : []
+      if (![path, ...inside].every(entry => removable.has(entry))) {
+        this.#notice('notRemoved', path)
+        continue
+      }
+      const isKept = [path, ...inside].some(entry => {
+        const info = tryLstat(entry)
+        return info?.isDirectory() === false && this.#needsBackup(entry, info)
+      })
+      const backup = isKept ? await this.#backup(path) : undefined
+      if (isKept) moved.add(path)
+      this.#last.set(path, removal(path, current, backup))
+      this.effects.push({ path, kind: 'removed', backup })
+      this.#removed.add(path)
+      this.claimed.add(path)
+    }
+  }
+
+  /** Brings forward the removal of what stands where something new goes. */
+  #removeFirst(path: string): void {
+    const top = this.#removedAbove(path)
+    if (top === undefined || this.#last.get(top)?.op !== 'remove') return
+    for (const [entry, operation] of [...this.#last].reverse())
+      if (this.#removedAbove(entry) === top) {
+        this.operations.push(operation)
+        this.#last.delete(entry)
+      }
+  }
+
+  /** The highest removed entry at or above a path. */
+  #removedAbove(path: string): string | undefined {
+    if (this.#removed.size === 0 || path === dirname(path)) return undefined
+    return this.#removedAbove(dirname(path)) ?? (this.#removed.has(path) ? path : undefined)
+  }
+
+  #current(path: string): fs.Stats | undefined {
+    return this.#removedAbove(path) === undefined ? tryLstat(path) : undefined
+  }
+
+  #isResult(path: string, { mtimeMs }: fs.Stats): boolean {
+    return this.#workspace.placed.isReplaceable(path, mtimeMs, this.author.origin === 'untrusted')
+  }
+
+  #needsBackup(path: string, current: fs.Stats): boolean {
+    const { list, overwrite } = this.#workspace
+    // A failed command is likely to run again, and needs its input for that.
+    if (this.author.hasFailed && this.author.origin === 'own' && list.paths.get(path)?.isTruncated === false)
+      return true
+    return !overwrite && !this.#isResult(path, current)
+  }
+
+  async #backup(path: string): Promise<string> {
+    const name = (): string => backupName(path, taken => this.claimed.has(taken) || this.#paths.has(taken))
+    await this.#workspace.sync(name())
+    const backup = name()
+    this.claimed.add(backup)
+    this.#notice(this.#workspace.overwrite ? 'keptForRetry' : 'backedUp', path)
+    return backup
+  }
+
+  /** Beside the target: on its file system, and with the group that its directory hands down. */
+  #stagingPath(path: string): string {
+    const staged = this.#workspace.journal.stagingPath(enclosingDirectory(this.#removedAbove(path) ?? path))
+    this.staged.push(staged)
+    return staged
+  }
+
+  #notice(kind: Parameters<Notices['file']>[0], path: string): void {
+    this.#workspace.notices.file(kind, this.#root.display(path))
+  }
+}
+
+async function stage(path: string, content: Content, mode: number): Promise<void> {
+  const fd = fs.openSync(osPath(path), 'wx', mode | 0o600)
+  try {
+    if (content.movable !== undefined && tryMove(content.movable, path, fs.fstatSync(fd))) return
+    for await (const bytes of content.read()) fs.writeFileSync(fd, bytes)
+  } finally {
+    fs.closeSync(fd)
+  }
+}
+
+function tryMove(from: string, to: string, { uid, gid }: fs.Stats): boolean {
+  try {
+    fs.chownSync(from, uid, gid)
+    fs.renameSync(from, osPath(to))
+    return true
+  } catch {
+    // It is on another file system.
+    return false
+  }
+}
+
+function haveSameContent(a: string, b: string): boolean {
+  const [first, second] = [fs.lstatSync(osPath(a)), fs.lstatSync(osPath(b))]
+  if (first.isSymbolicLink() && second.isSymbolicLink())
+    return fs.readlinkSync(osPath(a), 'hex') === fs.readlinkSync(osPath(b), 'hex')
+  if (!first.isFile() || !second.isFile() || first.size !== second.size) return false
+  let start = 0
+  for (const bytes of readRange({ file: a, start, size: first.size })) {
+    if (!bytes.equals(Buffer.concat([...readRange({ file: b, start, size: bytes.length })]))) return false
+    start += bytes.length
+  }
+  return true
+}
+
+/** `logs/all.txt` of command 3 as `logs/all_3.txt`. */
+function withNumber(path: string, seq: number): string {
+  const extension = extname(path)
+  return withSuffix(path.slice(0, path.length - extension.length), `_${seq}${extension}`)
+}

@@ -1,0 +1,114 @@
+import { dirname, resolve } from 'node:path'
+import type { ApiClient } from '../api/client/api-client.ts'
+import type { ImageView } from '../api/routes/images.ts'
+import { readBlock } from '../blocks/block-folder.ts'
+import { type BuiltImage, ImageBuilder } from '../images/recipes/image-builder.ts'
+import { OWN, type Recipe, readRecipe } from '../images/recipes/recipe.ts'
+import { formatReference, parseReference } from '../images/references.ts'
+import { type ErrorCode, NightshiftError } from '../model/errors.ts'
+import { cacheFolder } from '../util/paths.ts'
+import type { Frontend } from './frontend.ts'
+
+type PullLine =
+  | { readonly bytes: number; readonly total?: number }
+  | { readonly image: ImageView }
+  | { readonly error: { readonly code: ErrorCode; readonly message: string; readonly remedy?: string } }
+
+/** Ways to get an image to a coordinator. */
+export function imageTools(frontend: Frontend) {
+  /** Lets the coordinator fetch an image, and shows the progress. */
+  async function pullImage(
+    client: ApiClient,
+    name: string,
+    signal?: AbortSignal,
+    options: { readonly onlyOwn?: boolean } = {}
+  ): Promise<ImageView> {
+    const image = await frontend.transfer(`getting the image ${name}`, undefined, async counter => {
+      for await (const line of client.postLines<PullLine>('/v1/dev/images/pull', { name, ...options }, signal)) {
+        if ('error' in line) {
+          const { code, message, remedy } = line.error
+          throw new NightshiftError(code, message, { remedy })
+        }
+        if ('image' in line) return line.image
+        counter.set(line.bytes, line.total)
+      }
+      return undefined
+    })
+    if (image !== undefined) return image
+    throw new NightshiftError('NS_E_NO_COORDINATOR', 'the coordinator stopped before the image was complete', {
+      remedy: 'try again: the parts that arrived are kept'
+    })
+  }
+
+  /**
+   * Makes an image from its recipe, and says what that takes.
+   * @throws NS_E_ISOLATION when the user does not trust its folder
+   */
+  async function makeImage(name: string, recipe: Recipe, signal: AbortSignal): Promise<BuiltImage> {
+    // such a folder is listed even to see whether the image is made, and a stranger's may have no end
+    if (recipe.models.some(({ folder }) => folder !== undefined)) await frontend.approveBuild(recipe.dir, 'image')
+    const steps = frontend.steps()
+    const builder = new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell })
+    try {
+      return await builder.build(recipe, async () => {
+        await frontend.approveBuild(recipe.dir, 'image')
+        frontend.say(`making the image ${name}, once`)
+      })
+    } finally {
+      steps.done()
+    }
+  }
+
+  /** Makes the image and gives it to the coordinator, if it does not have just that one. */
+  async function bringImage(client: ApiClient, name: string, recipe: Recipe, signal: AbortSignal): Promise<void> {
+    const image = await makeImage(name, recipe, signal)
+    const full = formatReference(parseReference(name))
+    const { images } = await client.get<{ images: readonly { name: string; id: string }[] }>('/v1/dev/images')
+    if (images.some(there => there.name === full && there.id === `sha256:${image.id}`)) return
+    // Cached layers needed no approval, but they may be private, and the name may be another image's.
+    await frontend.approveBuild(recipe.dir, 'image')
+    await frontend.transfer(`giving the image ${name} to the coordinator`, image.bytes, async counter => {
+      await client.putStream(
+        `/v1/dev/images?name=${encodeURIComponent(full)}`,
+        counter.count(image.archive(full, signal))
+      )
+    })
+  }
+
+  /** Pulls an image, or builds it from the recipe in a directory. */
+  async function provideImage(
+    client: ApiClient,
+    name: string,
+    dir: string | undefined,
+    signal: AbortSignal
+  ): Promise<void> {
+    if (dir === undefined) return void (await pullImage(client, name, signal))
+    const recipe = await readRecipe(dir)
+    if (recipe === undefined)
+      throw new NightshiftError('NS_E_IMAGE', `${dir} has neither an image.json nor a requirements.txt`, {
+        remedy: 'write one of them there; docs/bring-your-own.md says how'
+      })
+    await bringImage(client, name, recipe, signal)
+  }
+
+  return { pullImage, makeImage, bringImage, provideImage }
+}
+
+/**
+ * The recipe of the image that a block's folder names; undefined when the image comes from elsewhere. An engine in the
+ * folder of an app may name the app's.
+ */
+export async function recipeOf(dir: string, container: string | undefined): Promise<Recipe | undefined> {
+  if (container?.startsWith(OWN) !== true) return undefined
+  const recipe = (await readRecipe(dir)) ?? (await recipeOfApp(dirname(resolve(dir)), container))
+  if (recipe !== undefined) return recipe
+  throw new NightshiftError('NS_E_IMAGE', `${dir} names the image ${container}, but nothing to make it from`, {
+    remedy: `add a requirements.txt or an image.json there, or name an image that does not begin with ${OWN}`
+  })
+}
+
+/** Only under the app's own name for it: a stranger's block, unpacked there, could take the name of any other image. */
+async function recipeOfApp(dir: string, container: string): Promise<Recipe | undefined> {
+  const app = await readBlock(dir).catch(() => undefined)
+  return app?.block.manifest.platform_config.container === container ? await readRecipe(dir) : undefined
+}
