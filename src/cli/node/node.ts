@@ -23,7 +23,7 @@ import {
 import { defineOwnerCommands } from './node-owner.ts'
 
 export function define(node: Command, run: Run): void {
-  withCoordinator(addCommand(node, 'list', 'all workers: who is connected, what they earned, who was caught'))
+  withCoordinator(addCommand(node, 'list', 'all workers, with their state and what they run'))
     .option(
       '--show <columns>',
       'other columns: some of capacity, offers, reputation, with commas between them',
@@ -62,15 +62,14 @@ const RESULTS: Columns<MachineView> = {
   strikes: ({ strikes }) => String(strikes),
   evidence: ({ evidence }) => (evidence === 0 ? '' : String(evidence))
 }
-const USUAL_COLUMNS: Columns<MachineView> = {
+const MACHINE_COLUMNS: Columns<MachineView> = {
   ...WORKER,
   platforms: ({ platforms }) => platforms.join(' '),
   isolation: ({ isolation }) => isolation,
   cores: ({ cores }) => String(cores),
   slots: ({ slots }) => String(slots),
   running: ({ running }) => String(running),
-  ...RESULTS,
-  ...EARNED
+  accepted: ({ accepted }) => String(accepted)
 }
 const COLUMN_SETS = {
   capacity: {
@@ -107,7 +106,9 @@ async function list(command: CommandOptions & { readonly show?: readonly ColumnS
     await findCoordinator(command.data)
   ).get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
   const sets = command.show?.map((name): Columns<MachineView> => COLUMN_SETS[name])
-  const columns = sets === undefined ? USUAL_COLUMNS : sets.reduce((all, set) => ({ ...all, ...set }), WORKER)
+  // the user's own machines are neither paid nor verified
+  const usual = nodes.every(({ own }) => own) ? MACHINE_COLUMNS : { ...MACHINE_COLUMNS, ...RESULTS, ...EARNED }
+  const columns = sets === undefined ? usual : sets.reduce((all, set) => ({ ...all, ...set }), WORKER)
   printRows(command.output, 'nodes', nodes, columns)
 }
 
