@@ -20,20 +20,24 @@ export interface ThrowAwayCluster {
 const PATIENCE_MS = 500
 
 /** Starts a cluster that ends with this process, in a folder of its own that `close` removes. */
-export async function throwAwayCluster(options: Pick<ClusterOptions, 'workers' | 'signal'>): Promise<ThrowAwayCluster> {
+export async function throwAwayCluster(
+  options: Pick<ClusterOptions, 'workers' | 'slots' | 'signal'>
+): Promise<ThrowAwayCluster> {
   const dir = await throwAwayFolder()
   const { coordinator, workers } = await startCluster({ ...options, dir, liars: 0, slow: 0, owned: true })
+  const connect = async (): Promise<Nightshift> => {
+    const endpoint = await readEndpoint(coordinator.dataDir)
+    if (endpoint !== undefined && (await nodeIsRunning(coordinator)))
+      return new Nightshift(endpoint, { reconnect: connect })
+    throw new NightshiftError(
+      'NS_E_CLUSTER',
+      'the coordinator of this cluster has ended, ' +
+        `and the job with it${await logTail(join(dir, 'logs', 'coordinator.log'))}`,
+      { remedy: 'run the job again; with "nightshift up" it would go on after a restart' }
+    )
+  }
   return {
-    connect: async () => {
-      const endpoint = await readEndpoint(coordinator.dataDir)
-      if (endpoint !== undefined && (await nodeIsRunning(coordinator))) return new Nightshift(endpoint)
-      throw new NightshiftError(
-        'NS_E_CLUSTER',
-        'the coordinator of this cluster has ended, ' +
-          `and the job with it${await logTail(join(dir, 'logs', 'coordinator.log'))}`,
-        { remedy: 'run the job again; with "nightshift up" it would go on after a restart' }
-      )
-    },
+    connect,
     close: async () => {
       // what cannot be stopped in order is ended below
       await stopNodes([...workers, coordinator], PATIENCE_MS).catch(() => undefined)

@@ -1,29 +1,52 @@
-import { type FileHandle, stat } from 'node:fs/promises'
-import { resolve } from 'node:path'
-import { text } from 'node:stream/consumers'
-import { existingPart, hidesByLink, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
-import { checkHardLinks } from '../../util/files/hard-links.ts'
-import { fileBytes, OF_SHELL, openChecked } from '../../util/files/other-users.ts'
+import { appendFileSync, closeSync, fstatSync, openSync } from 'node:fs'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { CommandOutcome } from '../../sdk/commands/types.ts'
+import { commandText } from '../../sdk/template/replacement.ts'
 
-export const JOBLOG_HEAD = 'Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n'
+const HEADER = 'Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n'
+/** Whatever some reader takes for the end of a line. */
+const LINE_END = /[\n-\r\x1c-\x1e\x85\u2028\u2029]/g
+const MAX_SIGNAL = 64
 
-/**
- * Opens the file of `--joblog`. A link may have come with the values of a stranger, and no quotes keep these harmless
- * for every program that reads a file: fish would run them.
- * @throws NS_E_PATH_UNSAFE where a link leads to something hidden, or away to a file that is no such log
- */
-export async function openJoblog(named: string): Promise<FileHandle> {
-  const path = resolve(named)
-  const there = existingPart(path)
-  const place = OF_SHELL.test(path) ? undefined : await placeBehindLink(there)
-  if (place !== undefined && ((await hidesByLink(there, place)) || !(await isForLogs(place))))
-    throw ledByLink(named, place)
-  if (!OF_SHELL.test(path)) await checkHardLinks([path])
-  return await openChecked(path, 'a')
+/** The signal that a shell's exit status stands for, or 0. */
+export function signalOf(exitCode: number): number {
+  return exitCode > 128 && exitCode <= 128 + MAX_SIGNAL ? exitCode - 128 : 0
 }
 
-async function isForLogs(place: string): Promise<boolean> {
-  const info = await stat(place)
-  if (!info.isFile()) return info.isDirectory() || place === '/dev/null'
-  return ['', JOBLOG_HEAD].includes(await text(fileBytes(place, { end: JOBLOG_HEAD.length - 1 })))
+/** The file of `--joblog`, in GNU parallel's format. */
+export class Joblog {
+  readonly #fd: number
+
+  /** @param name GNU parallel's `+` prefix asks for appending, which is the default here */
+  constructor(name: string) {
+    try {
+      this.#fd = openSync(name.replace(/^\+/, ''), 'a')
+    } catch (cause) {
+      throw new NightshiftError('NS_E_USAGE', `cannot open the job log: ${errorMessage(cause)}`, {
+        remedy: 'name a file in an existing directory that you can write to',
+        cause
+      })
+    }
+    if (fstatSync(this.#fd).size === 0) appendFileSync(this.#fd, HEADER)
+  }
+
+  add({ command, machine = 'nightshift', startedAt, runMs, stdout, exitCode }: CommandOutcome): void {
+    const signal = signalOf(exitCode)
+    const fields = [
+      command.seq,
+      machine,
+      (startedAt / 1000).toFixed(3),
+      (runMs / 1000).toFixed(3).padStart(10),
+      command.files.reduce((sum, { size }) => sum + size, 0),
+      stdout.size,
+      signal === 0 ? exitCode : 0,
+      signal,
+      commandText(command.words)
+    ]
+    appendFileSync(this.#fd, `${fields.join('\t').replaceAll(LINE_END, '\0')}\n`)
+  }
+
+  close(): void {
+    closeSync(this.#fd)
+  }
 }

@@ -1,28 +1,64 @@
-import { type Command, InvalidArgumentError, Option } from 'commander'
+import { type Command, Option } from 'commander'
+import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, wholeIn } from '../options.ts'
 import type { CommandOptions } from '../output.ts'
+import {
+  type Halt,
+  type JobCount,
+  nonEmpty,
+  parseBlockSize,
+  parseHalt,
+  parseHeader,
+  parseJobs,
+  parseMemory,
+  parseResults,
+  secondsFrom,
+  unescaped
+} from './option-values.ts'
 
 /** The options of `nightshift map`. Where GNU parallel has an option for the same thing, it has the same name. */
-export interface MapCommand extends CommandOptions {
+export interface MapOptions extends CommandOptions {
   // input
   readonly lines?: readonly string[]
   readonly argFile?: readonly string[]
   readonly rows?: readonly string[]
   readonly grid?: readonly string[]
   readonly colsep?: string
+  readonly trim?: string
   readonly csv?: boolean
-  readonly header?: string
+  readonly header?: boolean
+  readonly skipFirstLine?: boolean
+  readonly runIfEmpty?: boolean
   readonly null?: boolean
   readonly delimiter?: string
   readonly link?: boolean
+  // replacement
   readonly maxArgs?: number
+  readonly maxReplaceArgs?: number
+  readonly maxLines?: number
+  readonly X?: boolean
+  readonly m?: boolean
+  readonly xargs?: boolean
   readonly replace?: string
-  // what goes along
+  readonly plus?: boolean
+  readonly quote?: boolean
+  // blocks
+  readonly pipe?: boolean
+  readonly pipepart?: boolean
+  readonly block?: number
+  readonly recstart?: string
+  readonly recend?: string
+  // files and environment
+  readonly inPlace?: boolean
+  readonly write?: readonly string[]
+  readonly overwrite?: boolean
   readonly basefile?: readonly string[]
   readonly transferfile?: readonly string[]
+  readonly return?: readonly string[]
+  readonly trc?: readonly string[]
   readonly env?: readonly string[]
-  // how it runs
-  readonly jobs?: number
+  // execution
+  readonly jobs?: JobCount
   readonly image?: string
   readonly network?: boolean
   readonly trust?: string
@@ -30,110 +66,148 @@ export interface MapCommand extends CommandOptions {
   readonly memory?: number
   readonly priority?: number
   readonly chunk?: number
-  readonly retries: number
+  readonly retries?: number
   readonly timeout?: number
+  readonly delay?: number
   readonly halt?: Halt
-  // going on
   readonly resume?: boolean
   readonly resumeFailed?: boolean
   // output
   readonly dryRun?: boolean
+  readonly v?: boolean
+  readonly verbose?: boolean
   readonly tag?: boolean
+  readonly tagstring?: string
   readonly lineBuffer?: boolean
   readonly results?: string
   readonly joblog?: string
-  readonly overwrite?: boolean
 }
 
-/** Tries of a command that fails: the first may have met a passing trouble. */
-const USUAL_TRIES = 2
+/** GNU parallel's options for what is the default here. */
+const IMPLIED = [
+  '-k, --keep-order',
+  ...'group bar progress eta will-cite no-notice gnu transfer cleanup'.split(' ').map(name => `--${name}`)
+]
 
-/** Options of GNU parallel that ask for what happens here anyway. */
-const ALWAYS = ['-k, --keep-order', '--group', '-q, --quote', '--bar', '--progress', '--eta', '--will-cite']
+/** GNU parallel's other spellings. */
+const ALIASES = {
+  '-P, --max-procs <n>': 'jobs',
+  '--xapply': 'link',
+  '--dryrun': 'dry-run',
+  '-u, --ungroup': 'line-buffer',
+  '--linebuffer': 'line-buffer',
+  '--tag-string <text>': 'tagstring',
+  '--pipe-part': 'pipepart',
+  '--blocksize, --block-size <size>': 'block',
+  '--halt-on-error <when>': 'halt'
+}
 
-/** Adds the options of `MapCommand`. */
+/** Common options of GNU parallel that are refused, with the alternative. Any other is an unknown option. */
+const UNSUPPORTED = {
+  '-S, --sshlogin <host>': 'add the machine with "nightshift join"',
+  '--slf, --sshloginfile <file>': 'add the machines with "nightshift join"',
+  '--wd, --workdir <dir>': "change the directory in a shell line: 'cd DIR && COMMAND'",
+  '--nice <n>': 'put "nice" before the command',
+  '--load <load>': 'limit the commands with -j, or the machine with "nightshift config"',
+  '--memfree <size>': 'say what one command needs with --memory',
+  '--shuf': 'shuffle the input with "shuf"',
+  '--files': 'use --results DIR',
+  '--tmpdir <dir>': 'leave it out: output is buffered in the data directory',
+  '--round-robin': 'use --block -1 for one block per slot',
+  '--rpl <definition>': 'use --plus, or parameter expansion in a shell line'
+}
+
 export function withMapOptions(command: Command): Command {
-  for (const flags of ALWAYS) command.addOption(new Option(flags).hideHelp())
+  const hidden = (flags: string, onUse?: (value?: string) => void): void => {
+    const option = new Option(flags).hideHelp()
+    command.addOption(option)
+    if (onUse !== undefined) command.on(`option:${option.name()}`, onUse)
+  }
+  // commander's types leave out that a command is an EventEmitter
+  const events = command as unknown as NodeJS.EventEmitter
+  for (const flags of IMPLIED) hidden(flags)
+  for (const [flags, name] of Object.entries(ALIASES)) hidden(flags, value => events.emit(`option:${name}`, value))
+  for (const [flags, remedy] of Object.entries(UNSUPPORTED))
+    hidden(flags, () => {
+      throw new NightshiftError('NS_E_USAGE', `${flags.replace(/ <.*/, '')} is not supported`, { remedy })
+    })
   return command
-    .optionsGroup('Input, beside files and patterns before "--" and values behind ":::":')
-    .option('--lines <file>', 'each line of a file; - is standard input', repeatable)
-    .option('-a, --arg-file <file>', 'the same', repeatable)
-    .option('--rows <file>', 'each row of a CSV file; {column} stands for its columns', repeatable)
-    .option('--grid <name=a,b>', 'each of these values, with each of all other input; {name} stands for it', repeatable)
-    .option('-C, --colsep <regex>', 'what separates the columns of a line')
-    .option('--csv', 'lines are CSV records')
-    .option('--header <regex>', 'the first line names the columns; write ":"', onlyColon)
-    .option('-0, --null', 'lines end with a zero byte, as from "find -print0"')
-    .option('-d, --delimiter <text>', 'what ends a line')
-    .option('--link', 'takes the first value of each input together, then the second ones')
-    .option('-n, --max-args <n>', 'so many arguments for one command', wholeIn(1, 100_000))
-    .option('-I, --replace <text>', 'stands for the input instead of {}')
-    .optionsGroup('What goes along:')
+    .optionsGroup('Input, besides files and globs before "--" and values after ":::":')
+    .option('--lines <file>', 'each non-empty line of a file; - is standard input', repeatable)
+    .option('-a, --arg-file <file>', 'each line of a file', repeatable)
+    .option('--rows <file>', 'each row of a table; {column} stands for a field', repeatable)
     .option(
-      '--bf, --basefile <file>',
-      'a file for every command; those the command itself names go by themselves',
+      '--grid <name=a,b>',
+      'each of these values, combined with all other input; {name} stands for it',
       repeatable
     )
-    .option('--tf, --transferfile <name>', 'a file beside the input, as in {.}.srt', repeatable)
-    .option('--env <name>', 'a variable of this shell', repeatable)
-    .optionsGroup('How it runs:')
-    .option('--image <name|folder>', 'in this container image, or one made from the image.json in this folder')
-    .option('--network', 'commands may use the internet; it is so for input that is all addresses')
-    .option('-j, --jobs <n>', 'so many commands at a time, on all machines together', wholeIn(1, 64))
-    .option('--chunk <n>', 'so many commands go to a machine at once; default by measured time', wholeIn(1, 100_000))
-    .option('--retries <n>', 'how often a command may run until it succeeds', wholeIn(1, 100), USUAL_TRIES)
-    .option('--timeout <s>', 'ends a command that takes longer', numberIn(0.1, 86_000))
-    .option('--halt <when>', 'ends everything, as in now,fail=1 or now,fail=10%', readHalt)
-    .option('--cores <n>', 'cores that a command uses', numberIn(0.1, 4096))
-    .option('--memory <gib>', 'memory that a command needs', numberIn(0.01, 65_536))
-    .option('--priority <n>', 'goes before your jobs with a lower one', wholeIn(-100, 100))
-    .addOption(
-      new Option(
-        '--trust <level>',
-        'open: also on machines of others, with checks; default private: on your own'
-      ).choices(['open', 'verified', 'private', 'local'])
+    .option('-C, --colsep <regex>', 'split lines into columns')
+    .addOption(new Option('--trim <sides>', 'strip whitespace from values').choices(['n', 'l', 'r', 'lr', 'rl']))
+    .option('--csv', 'lines are CSV records')
+    .option('--header <:>', 'the first line names the columns, or is repeated in each block', parseHeader)
+    .option('--skip-first-line', 'ignore the first line')
+    .option('-r, --no-run-if-empty', 'skip blank input')
+    .option('-0, --null', 'lines end with a null byte, as from "find -print0"')
+    .option('-d, --delimiter <text>', 'what ends a line', text => unescaped(nonEmpty(text)))
+    .option('--link', 'pair the input sources instead of combining them')
+    .optionsGroup('Building commands:')
+    .option('-n, --max-args <n>', 'inputs per command', wholeIn(0, 100_000))
+    .option(
+      '-N, --max-replace-args <n>',
+      'like -n, repeating the word around {}; or records per block',
+      wholeIn(0, 1e9)
     )
-    .optionsGroup('Going on after a break:')
-    .option('--resume', 'leaves out what has ended, also with an error')
-    .option('--resume-failed', 'leaves out what has succeeded')
+    .option('-L, --max-lines <n>', 'lines per command, or per record of a block', wholeIn(1, 1e9))
+    .option('-m', 'as many inputs per command as fit, spread over all slots')
+    .option('-X', 'like -m, repeating the word around {}')
+    .option('--xargs', 'like -m, in as few commands as possible')
+    .option('-I, --replace <text>', 'stands for the input instead of {}', nonEmpty)
+    .option('--plus', 'more replacement strings, such as {+.} {##} {%suffix} {/old/new}')
+    .option('-q, --quote', 'do not warn of arguments that look like shell syntax')
+    .optionsGroup('Splitting data into the standard input of commands:')
+    .option('--pipe', 'split standard input')
+    .option('--pipepart', 'split the file of -a, without copying it')
+    .option('--block <size>', 'size of a block, default 1M; -1 is one block per slot', parseBlockSize)
+    .option('--recstart <text>', 'what starts a record', unescaped)
+    .option('--recend <text>', 'what ends a record; default a newline', unescaped)
+    .optionsGroup('Files and environment:')
+    .option('--in-place', 'run in the real directory, once, without a sandbox')
+    .option('--write <dir>', 'another directory that commands may write to', repeatable)
+    .option('--overwrite', 'replace and remove files without keeping them as .old')
+    .option('--bf, --basefile <path>', 'also send this file or directory to other machines', repeatable)
+    .option('--tf, --transferfile <name>', 'also send a file per input, such as {.}.srt', repeatable)
+    .option('--return <name>', 'an output to accept from an image or untrusted worker, such as {.}.out', repeatable)
+    .option('--trc <name>', 'the same as --return', repeatable)
+    .option('--env <name>', 'pass this variable or function to images and untrusted workers too', repeatable)
+    .optionsGroup('Execution:')
+    .option('--image <name|dir>', 'run in this container image, or in one built from the image.json of this directory')
+    .option('--network', 'allow network access; implied when every input is a URL')
+    .option('-j, --jobs <n>', 'commands at once on all machines together: 4, +2, -1, 200%, or 0 for many', parseJobs)
+    .option('--chunk <n>', 'commands sent to a machine at once; default: by measured time', wholeIn(1, 100_000))
+    .option('--retries <n>', 'attempts of a failing command; default 2', wholeIn(1, 100))
+    .option('--timeout <time>', 'kill a command that runs longer, like 90 or 5m', secondsFrom(0.1))
+    .option('--delay <time>', 'minimum time between two starts', secondsFrom(0))
+    .option('--halt <when>', 'stop early, like now,fail=1 or soon,fail=10%', parseHalt)
+    .option('--cores <n>', 'cores per command', numberIn(0.1, 4096))
+    .option('--memory <size>', "memory per command, like 3G; default: a slot's share", parseMemory)
+    .option('--priority <n>', 'run before your jobs with a lower priority', wholeIn(-100, 100))
+    .addOption(
+      new Option('--trust <level>', 'open: also on untrusted workers, with verification; default private').choices([
+        'open',
+        'verified',
+        'private',
+        'local'
+      ])
+    )
+    .option('--resume', 'skip commands that have ended, unless their files changed')
+    .option('--resume-failed', 'the same, but run failed commands again')
     .optionsGroup('Output:')
-    .option('--dry-run', 'prints the commands and runs none')
-    .option('--tag', 'begins each line with the input')
-    .option('--lb, --line-buffer', 'prints lines as they come, while commands run, and not in the order of the input')
-    .addOption(new Option('-u, --ungroup').implies({ lineBuffer: true }).hideHelp())
-    .option('--results <dir>', 'also writes what each command printed to files there')
-    .option('--joblog <file>', 'adds a line for each command, as GNU parallel does')
-    .option('--overwrite', 'puts all results in place, also over files of yours; else those get another name')
-}
-
-function onlyColon(text: string): string {
-  if (text !== ':') throw new InvalidArgumentError('Write ":": the first line is the header.')
-  return text
-}
-
-/** When to end everything before its time. */
-interface Halt {
-  readonly on: 'fail' | 'success' | 'done'
-  /** a number of commands, or a share of all of them */
-  readonly count?: number
-  readonly share?: number
-}
-
-/** Reads `now,fail=1`, `soon,success=10%`, and the older `1` and `2`. */
-function readHalt(text: string): Halt {
-  if (text === '1' || text === '2') return { on: 'fail', count: 1 }
-  const [, on, amount = '', percent] = /^(?:now|soon),(fail|success|done)=(\d+)(%?)$/.exec(text) ?? []
-  if ((on !== 'fail' && on !== 'success' && on !== 'done') || Number(amount) < 1)
-    throw new InvalidArgumentError('Write it like now,fail=1 or now,fail=10%.')
-  return percent === '%' ? { on, share: Number(amount) / 100 } : { on, count: Number(amount) }
-}
-
-/** Whether it is time to end, after so many commands have ended. */
-export function isHalted(
-  { on, count, share = 1 }: Halt,
-  { failed, succeeded, total }: { readonly failed: number; readonly succeeded: number; readonly total: number }
-): boolean {
-  const reached = { fail: failed, success: succeeded, done: failed + succeeded }[on]
-  // as GNU parallel does it, a share counts only when a few commands have ended
-  return count === undefined ? failed + succeeded >= 3 && reached >= share * total : reached >= count
+    .option('--dry-run', 'print the commands instead of running them')
+    .option('-v', 'print each command before its output')
+    .option('-t, --verbose', 'the same, on standard error')
+    .option('--tag', 'start each line with the input')
+    .option('--tagstring <text>', 'start each line with this text, which may have replacement strings', unescaped)
+    .option('--lb, --line-buffer', 'print lines while commands run, not in input order')
+    .option('--results <dir>', 'also save the output of each command there', parseResults)
+    .option('--joblog <file>', "append a line per command, in GNU parallel's format")
 }

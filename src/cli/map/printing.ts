@@ -1,232 +1,147 @@
-import { once } from 'node:events'
+import { createHash } from 'node:crypto'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { withHeldFolder } from '../../util/files/other-users.ts'
-import { openNew } from '../../util/files/replace-file.ts'
-import { folderBelow } from '../job/result-folder.ts'
+import type { CommandOutcome, LiveOutput } from '../../sdk/commands/types.ts'
+import type { MappedCommand } from '../../sdk/template/expand.ts'
+import { type Arguments, commandText, fillWord } from '../../sdk/template/replacement.ts'
 import { escapeControls } from '../output.ts'
-import type { CommandRun } from './chunks.ts'
-import type { Arguments } from '../../sdk/template/replacement.ts'
-import { type Ending, PrintedReader, ShownLines } from './result-log.ts'
+import type { MapOptions } from './options.ts'
+import { ShownLines } from './shown-lines.ts'
 
-/** A command with its arguments and what came of it. */
-export interface EndedCommand extends Ending {
-  readonly command: CommandRun
-  readonly args: Arguments
-}
+type StreamName = 'stdout' | 'stderr'
+type Outcome = CommandOutcome<MappedCommand>
 
-/** What the commands of one chunk printed. */
-interface PrintedChunk {
-  readonly commands: readonly EndedCommand[]
-  readonly token: string
-  /** machines of others ran them */
-  readonly byOthers: boolean
-  readonly stdout: () => Promise<AsyncIterable<Uint8Array>>
-  readonly stderr: () => Promise<AsyncIterable<Uint8Array>>
-  readonly onPrinted: () => void
-}
-
-interface PrintOptions {
-  /** each line begins with the arguments */
-  readonly tag: boolean
-  /** what commands print goes to files only */
-  readonly isQuiet: boolean
-  /** lines are printed when they come, and not in order of the commands */
-  readonly isLive: boolean
-  /** folder that gets what each command printed, in files of its own */
-  readonly results?: string | undefined
-  /** called before something is written to the terminal */
-  readonly beforeWrite: () => void
-}
-
-interface CopyTarget {
-  readonly write: (bytes: Uint8Array) => Promise<void>
-  readonly tag: string | undefined
-  /** a file that gets it too */
-  readonly path: string | undefined
-  readonly shown: ShownLines | undefined
-}
-
-/** Text that is kept of what a failed command said last. */
-const TAIL_BYTES = 2000
-
-/** A part of the log of a running command. */
-interface PrintedPart {
+/** What one attempt of a running command has printed so far. */
+interface Shown extends Readonly<Record<StreamName, ShownLines>> {
   readonly epoch: number
-  readonly stream: 'stdout' | 'stderr'
-  readonly text: string
-  readonly byOthers: boolean
 }
 
-/** What a running command printed so far, in one of its attempts. */
-interface Shown {
-  readonly epoch: number
-  readonly stdout: ShownLines
-  readonly stderr: ShownLines
-}
-
-/** Prints what commands printed: in order of the commands, and never two of them mixed, unless lines come live. */
-export class Printer {
-  readonly #options: PrintOptions
-  /** commands that are still to be printed, in order */
-  readonly #order: number[]
-  /** by first command */
-  readonly #waiting = new Map<number, PrintedChunk | { readonly lost: number }>()
-  #printing: Promise<void> = Promise.resolve()
-  /** by command; those that have ended have none */
-  readonly #shown = new Map<number, Shown | undefined>()
-  /** last words of failed commands */
-  readonly lastWords = new Map<number, string>()
-
-  constructor(order: readonly number[], options: PrintOptions) {
-    this.#order = [...order]
-    this.#options = options
-  }
-
-  /** Prints the whole lines of a part of a running command's log. */
-  show(args: Arguments, { epoch, stream, text, byOthers }: PrintedPart): void {
-    let shown = this.#shown.get(args.seq)
-    // the log may come later than the result
-    if (shown === undefined && this.#shown.has(args.seq)) return
-    if (shown?.epoch !== epoch) {
-      shown = { epoch, stdout: new ShownLines(), stderr: new ShownLines() }
-      this.#shown.set(args.seq, shown)
-    }
-    const lines = shown[stream].add(text)
-    if (lines === '') return
-    this.#options.beforeWrite()
-    const tag = this.#tagOf(args, stream)
-    const shownLines = byOthers && process[stream].isTTY ? escapeControls(lines) : lines
-    process[stream].write(tag === undefined ? shownLines : tagged(Buffer.from(shownLines), tag, true))
-  }
-
-  /** Prints the chunk when its turn comes. */
-  add(first: number, chunk: PrintedChunk | { readonly lost: number }): void {
-    this.#waiting.set(first, chunk)
-    this.#printing = this.#printing.then(async () => await this.#printDue())
-    this.#printing.catch(() => undefined)
-  }
-
-  /** Leaves a chunk out if it still waits for its turn. */
-  drop(first: number): void {
-    const chunk = this.#waiting.get(first)
-    if (chunk !== undefined && 'commands' in chunk) this.#waiting.set(first, { lost: chunk.commands.length })
-  }
-
-  /** Resolves when everything is printed that could be; throws what went wrong. */
-  async done(): Promise<void> {
-    await this.#printing
-  }
-
-  async #printDue(): Promise<void> {
-    for (;;) {
-      const first = (this.#options.isLive ? this.#waiting.keys().next().value : this.#order[0]) ?? -1
-      const chunk = this.#waiting.get(first)
-      if (chunk === undefined) return
-      this.#waiting.delete(first)
-      if ('lost' in chunk) this.#order.splice(0, chunk.lost)
-      else {
-        await this.#print(chunk)
-        chunk.onPrinted()
-        this.#order.splice(0, chunk.commands.length)
-      }
-    }
-  }
-
-  async #print({ commands, token, byOthers, stdout, stderr }: PrintedChunk): Promise<void> {
-    const [out, err] = [new PrintedReader(whenRead(stdout), token), new PrintedReader(whenRead(stderr), token)]
-    try {
-      for (const ended of commands) {
-        const folder = await this.#folderOf(ended)
-        const shown = this.#shown.get(ended.seq)
-        if (this.#options.isLive) this.#shown.set(ended.seq, undefined)
-        const copy = async (reader: PrintedReader, name: 'stdout' | 'stderr'): Promise<string> =>
-          await this.#copy(reader, ended, {
-            write: writerTo(process[name], byOthers),
-            tag: this.#tagOf(ended.args, name),
-            path: folder === undefined ? undefined : join(folder, name),
-            shown: shown?.[name]
-          })
-        await copy(out, 'stdout')
-        const last = await copy(err, 'stderr')
-        if (ended.exitCode !== 0) this.lastWords.set(ended.seq, last.trim().split('\n').at(-1) ?? '')
-      }
-    } finally {
-      await Promise.all([out.close(), err.close()])
-    }
-  }
-
-  #tagOf({ values }: Arguments, stream: PrintedPart['stream']): string | undefined {
-    if (!this.#options.tag) return undefined
-    const tag = `${values.map(({ text }) => text).join(' ')}\t`
-    // others may have named the inputs
-    return process[stream].isTTY ? escapeControls(tag) : tag
-  }
-
-  /** Copies what the last try of a command printed, apart from what was shown before. Returns the end of it. */
-  async #copy(
-    reader: PrintedReader,
-    { tries }: EndedCommand,
-    { write, tag, path, shown }: CopyTarget
-  ): Promise<string> {
-    const file = path === undefined ? undefined : await withHeldFolder(path, openNew)
-    let tail: Buffer = Buffer.alloc(0)
-    let isLineStart = true
-    const unseen = shown?.remover()
-    try {
-      for (let i = 1; i <= tries; i++) {
-        for await (const part of reader.next()) {
-          // what was shown live has every try
-          const fresh = unseen?.(part) ?? part
-          if (i < tries) continue
-          tail = Buffer.concat([tail, part]).subarray(-TAIL_BYTES)
-          // a plain write may take only a part, as on a full disk
-          await file?.appendFile(part)
-          if (this.#options.isQuiet || fresh.length === 0) continue
-          this.#options.beforeWrite()
-          await write(tag === undefined ? fresh : tagged(fresh, tag, isLineStart))
-          isLineStart = fresh.at(-1) === NEWLINE
-        }
-      }
-    } finally {
-      await file?.close()
-    }
-    return tail.toString('utf8')
-  }
-
-  /** `DIR/1/a/2/b`, as GNU parallel names it: each value below the number or the name of its source. */
-  async #folderOf({ args }: EndedCommand): Promise<string | undefined> {
-    const { results } = this.#options
-    if (results === undefined) return undefined
-    const parts = args.values.flatMap(({ text }, i) => [args.names?.[i] ?? String(i + 1), text])
-    const names = parts.map(part =>
-      part
-        .replaceAll('\\', '\\\\')
-        .replaceAll('/', '\\_')
-        .replace(/^\.{0,2}$/, '\\$&')
-    )
-    return await folderBelow(results, join(...names))
-  }
-}
-
-/** An answer that is not read would keep its connection, and the command from ending. */
-async function* whenRead(ask: PrintedChunk['stdout']): AsyncGenerator<Uint8Array> {
-  yield* await ask()
-}
-
+/** How much of a failed command's stderr is searched for the cause. */
+const TAIL_BYTES = 8192
+const MAX_CAUSE_LENGTH = 300
+const MAX_NAME_BYTES = 255
 const NEWLINE = 0x0a
 
-/** Puts the tag before each line. Bytes that are no text stay as they are. */
+/** Prints the output of commands, and saves it for `--results`. */
+export class Printer {
+  readonly #options: MapOptions
+  readonly #beforeWrite: (isMidLine?: boolean) => void
+  readonly #shown = new Map<number, Shown | 'ended'>()
+  /** the line of stderr that best explains each failure, by sequence number */
+  readonly causes = new Map<number, string>()
+
+  constructor(options: MapOptions, beforeWrite: (isMidLine?: boolean) => void) {
+    this.#options = options
+    this.#beforeWrite = beforeWrite
+  }
+
+  /** Prints the complete lines of a running command. */
+  showLive({ command, epoch, stream, text, bytes, isUntrusted }: LiveOutput<MappedCommand>): void {
+    let shown = this.#shown.get(command.seq)
+    if (shown === 'ended') return
+    if (shown?.epoch !== epoch) {
+      shown = { epoch, stdout: new ShownLines(), stderr: new ShownLines() }
+      this.#shown.set(command.seq, shown)
+    }
+    // a task log may differ from the output, as where it was truncated, so it is compared line by line
+    const parts = bytes === undefined ? text.split(/(?<=\n)/).map(line => Buffer.from(line)) : [bytes]
+    const lines = Buffer.concat(parts.map(part => shown[stream].add(part)))
+    if (lines.length === 0) return
+    this.#beforeWrite()
+    process[stream].write(this.#formatter(command.args, stream, isUntrusted)(lines))
+  }
+
+  /** Prints what was not shown live. */
+  async print(outcome: Outcome): Promise<void> {
+    const { command, exitCode, isUntrusted } = outcome
+    const { results, output, lineBuffer, v, verbose } = this.#options
+    const shown = this.#shown.get(command.seq)
+    if (lineBuffer === true) this.#shown.set(command.seq, 'ended')
+    if (results !== undefined) await saveResults(results, outcome)
+    if (exitCode !== 0) this.causes.set(command.seq, await causeOf(outcome))
+    if (output === 'json') return
+    if ((v ?? verbose) === true) {
+      this.#beforeWrite()
+      await printCommands([command], v === true ? 'stdout' : 'stderr')
+    }
+    for (const stream of ['stdout', 'stderr'] as const) {
+      if (outcome[stream].size === 0) continue
+      const format = this.#formatter(command.args, stream, isUntrusted)
+      const unseen = typeof shown === 'object' ? shown[stream].unseen(outcome[stream]) : outcome[stream].read()
+      for await (const fresh of unseen) {
+        if (fresh.length === 0) continue
+        this.#beforeWrite(process[stream].isTTY && fresh.at(-1) !== NEWLINE)
+        await write(stream, format(fresh))
+      }
+    }
+  }
+
+  /** Tags consecutive parts of one stream, and keeps untrusted control characters from a terminal. */
+  #formatter(args: Arguments, stream: StreamName, isUntrusted: boolean): (part: Uint8Array) => Uint8Array | string {
+    const { isTTY } = process[stream]
+    const tag = this.#tagOf(args)
+    const decoder = isUntrusted && isTTY ? new TextDecoder() : undefined
+    let isLineStart = true
+    return part => {
+      const bytes = tag === undefined ? part : tagged(part, isTTY ? escapeControls(tag) : tag, isLineStart)
+      isLineStart = part.at(-1) === NEWLINE
+      return decoder === undefined ? bytes : escapeControls(decoder.decode(bytes, { stream: true }))
+    }
+  }
+
+  #tagOf(args: Arguments): string | undefined {
+    const { tag, tagstring, replace, plus } = this.#options
+    if (tagstring !== undefined) return fillWord(tagstring, args, { mark: replace, plus }).join(' ')
+    return tag === true ? args.values.map(({ text }) => text).join(' ') : undefined
+  }
+}
+
+export async function printCommands(commands: readonly MappedCommand[], stream: StreamName = 'stdout'): Promise<void> {
+  const text = commands.map(({ words }) => `${commandText(words)}\n`).join('')
+  await write(stream, process[stream].isTTY ? escapeControls(text) : text)
+}
+
+/** Rejects when the pipe is closed or the disk is full. */
+export async function write(stream: StreamName, data: Uint8Array | string): Promise<void> {
+  await new Promise<void>((resolve, reject) =>
+    process[stream].write(data, error => (error ? reject(error) : resolve()))
+  )
+}
+
+/** Works on bytes, so binary output stays intact. */
 function tagged(part: Uint8Array, tag: string, isLineStart: boolean): Buffer {
   const text = Buffer.from(part).toString('latin1')
-  const label = Buffer.from(tag).toString('latin1')
+  const label = Buffer.from(`${tag}\t`).toString('latin1')
   return Buffer.from((isLineStart ? label : '') + text.replace(/\n(?!$)/g, () => `\n${label}`), 'latin1')
 }
 
-/** What machines of others print reaches a terminal without the characters that it would obey. */
-function writerTo(stream: NodeJS.WriteStream, byOthers: boolean): CopyTarget['write'] {
-  const decoder = new TextDecoder()
-  return async bytes => {
-    const shown = byOthers && stream.isTTY ? escapeControls(decoder.decode(bytes, { stream: true })) : bytes
-    if (!stream.write(shown)) await once(stream, 'drain')
-  }
+/** The last line of stderr that is not a stack frame or a runtime's closing line. */
+async function causeOf({ stderr }: Outcome): Promise<string> {
+  let tail: Buffer = Buffer.alloc(0)
+  for await (const part of stderr.read()) tail = Buffer.concat([tail, part.subarray(-TAIL_BYTES)]).subarray(-TAIL_BYTES)
+  const lines = tail
+    .toString()
+    .trim()
+    .split(/[\r\n]+/)
+  const cause = lines.findLast(line => !/^(\s|\}|Node\.js v|Execution halted|Try '.*--help')/.test(line))
+  return (cause ?? '').slice(0, MAX_CAUSE_LENGTH)
+}
+
+/** Writes GNU parallel's layout, `DIR/1/a/2/b`: each value below the number or name of its source. */
+async function saveResults(root: string, { command: { args }, stdout, stderr }: Outcome): Promise<void> {
+  const parts = args.values.flatMap(({ text }, i) => [args.names?.[i] ?? String(i + 1), text])
+  const directory = join(root, ...(parts.length === 0 ? [String(args.seq)] : parts).map(directoryName))
+  await mkdir(directory, { recursive: true })
+  await writeFile(join(directory, 'seq'), String(args.seq))
+  await writeFile(join(directory, 'stdout'), stdout.read())
+  await writeFile(join(directory, 'stderr'), stderr.read())
+}
+
+function directoryName(value: string): string {
+  const name = value
+    .replaceAll('\\', '\\\\')
+    .replaceAll('/', '\\_')
+    .replace(/^\.{0,2}$/, '\\$&')
+  if (Buffer.byteLength(name) <= MAX_NAME_BYTES) return name
+  return `${[...name].slice(0, 50).join('')}-${createHash('sha256').update(value).digest('hex').slice(0, 16)}`
 }

@@ -1,52 +1,68 @@
-import type { JobView } from '../../model/job.ts'
-import { LiveText, Pace, progressBar } from '../progress.ts'
 import { escapeControls, formatDuration, say } from '../output.ts'
+import { LiveText, Pace, progressBar } from '../progress.ts'
+import type { Counts } from './option-values.ts'
 
-/** What takes less time needs no line of progress where there is no terminal, milliseconds. */
+/** Without a terminal, a shorter run gets no progress lines. */
 const QUIET_MS = 5000
+const REFRESH_MS = 250
 
-/** Shows on stderr how far all commands are, and why they wait. */
-export class MapProgress {
+/** Counts commands, and shows on stderr how far they are and why they wait. */
+export class MapProgress implements Counts {
   readonly #live = LiveText.on(process.stderr)
   readonly #pace = new Pace()
-  readonly #name: string
-  readonly #total: number
+  readonly #timer = setInterval(() => this.#show(), REFRESH_MS).unref()
   readonly #startedAt = Date.now()
-  #done = 0
-  #failed = 0
+  readonly #name: string
   #reason = ''
+  #isVisible = false
+  #isMidLine = false
+  readonly total: number
+  succeeded = 0
+  failed = 0
 
   constructor(name: string, total: number) {
     this.#name = name
-    this.#total = total
+    this.total = total
   }
 
-  ended(isFailed: boolean): void {
-    this.#done++
-    if (isFailed) this.#failed++
+  get elapsedMs(): number {
+    return Date.now() - this.#startedAt
   }
 
-  show(job: JobView): void {
-    const reason = job.state === 'STALLED' ? (job.reason?.text ?? '') : ''
-    const isNew = reason !== '' && reason !== this.#reason
+  /** @param reason why nothing runs; empty when something does */
+  setWaiting(reason = ''): void {
+    const before = this.#reason
     this.#reason = reason
-    const now = Date.now()
-    if (this.#live !== undefined) this.#live.show(`${progressBar(this.#done, this.#total)}  ${this.#line()}`)
-    else if (isNew || (now - this.#startedAt > QUIET_MS && this.#pace.isDue(now))) say(this.#line())
+    if (this.#live === undefined && this.#reason !== '' && this.#reason !== before) say(this.#line())
   }
 
-  /** Makes room for lines of others. */
-  clear(): void {
-    this.#live?.clear()
+  /** @param isMidLine the output that follows leaves a line open, which redrawing would erase */
+  clear(isMidLine = false): void {
+    if (this.#isVisible) this.#live?.clear()
+    this.#isVisible = false
+    this.#isMidLine = isMidLine
+  }
+
+  close(): void {
+    clearInterval(this.#timer)
+    this.clear()
+  }
+
+  #show(): void {
+    if (this.#isMidLine) return
+    this.#isVisible = true
+    if (this.#live !== undefined)
+      this.#live.show(`${progressBar(this.succeeded + this.failed, this.total)}  ${this.#line()}`)
+    else if (this.elapsedMs > QUIET_MS && this.#pace.isDue(Date.now())) say(this.#line())
   }
 
   #line(): string {
-    const ms = Date.now() - this.#startedAt
-    const left = this.#done === 0 ? undefined : (ms * (this.#total - this.#done)) / this.#done
+    const done = this.succeeded + this.failed
+    const leftMs = done === 0 ? 0 : (this.elapsedMs * (this.total - done)) / done
     const parts = [
-      `${this.#name}: ${this.#done} of ${this.#total}`,
-      this.#failed > 0 ? `${this.#failed} failed` : '',
-      left === undefined || left === 0 ? '' : `about ${formatDuration(left)} left`,
+      `${this.#name}: ${done} of ${this.total}`,
+      this.failed > 0 ? `${this.failed} failed` : '',
+      leftMs === 0 ? '' : `about ${formatDuration(leftMs)} left`,
       this.#reason
     ]
     return escapeControls(parts.filter(part => part !== '').join(' · '))

@@ -7,6 +7,9 @@ export interface ShellValue {
   readonly atStart: string
 }
 
+/** Only the worker knows the value of `{%}`. No input can contain the marker, which has a null byte. */
+export const JOB_SLOT = { marker: '\0%', variable: '${PARALLEL_JOBSLOT}' } as const
+
 /** A text behind `<<EOF`: the quote of that word, the word, the rest of its line, and the text. */
 const TEXT = /(?<!<)<<-?[ \t]*(['"\\]?)([^\s'"<>|&;()]+)['"]?((?:[ \t<>|&;()].*)?\n)((?:.*\n)*?)\t*\2\n/dg
 
@@ -30,6 +33,8 @@ const NAME = /\b[a-z_]/i
  * @throws NS_E_USAGE where a value would run all the same
  */
 export function shellLine(parts: readonly (string | readonly ShellValue[])[]): string {
+  if (parts.every(part => (typeof part === 'string' ? !INVOLVED.test(part) : part.every(needsNoQuotes))))
+    return parts.map(part => (typeof part === 'string' ? part : part.map(({ text }) => text).join(' '))).join('')
   const plain = parts.map(part => (typeof part === 'string' ? part : 'value'))
   const texts = [...`${plain.join('')}\n`.matchAll(TEXT)]
   const variables: string[] = []
@@ -64,11 +69,26 @@ export function shellLine(parts: readonly (string | readonly ShellValue[])[]): s
   return variables.join('') + line
 }
 
+function needsNoQuotes({ text, atStart }: ShellValue): boolean {
+  return text === atStart && /^[\w@%+=:,./-]+$/.test(text)
+}
+
+/** The slot is a number, so its variable needs no quotes, and works in arithmetic too. */
+function slotVariable({ open, text }: Place): string {
+  if (text === 'literal')
+    throw new NightshiftError('NS_E_USAGE', '{%} is not supported in a quoted here-document', {
+      remedy: 'read the environment variable PARALLEL_JOBSLOT there'
+    })
+  const end = open.at(-1)
+  return text === undefined && (end === "'" || end === ESCAPES) ? `'${JOB_SLOT.variable}${end}` : JOB_SLOT.variable
+}
+
 /**
  * What stands for a value behind this start of a line.
  * @param variable sets one, and returns how it is named in the line
  */
 function placed(value: string, start: string, { open, text }: Place, variable: (content: string) => string): string {
+  if (value === JOB_SLOT.marker) return slotVariable({ open, text })
   if (HARMLESS.test(value)) return quotedWithin(open, value)
   if (TO_BOTH.test(start))
     throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(value)} behind ">&"`, {

@@ -3,6 +3,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { runCommand } from '../../../src/cli/program.ts'
 import { folder } from '../../support/folder.ts'
 import { hear } from '../../support/heard.ts'
+import { captureStdout } from './support.ts'
 
 const before = process.cwd()
 let told = ''
@@ -12,7 +13,7 @@ beforeEach(async () => {
   process.chdir(await folder({ a: '' }))
   told = ''
   hear('stderr', text => (told += text))
-  hear('stdout', () => undefined)
+  captureStdout()
 })
 afterEach(() => {
   process.chdir(before)

@@ -1,6 +1,6 @@
 import { resolve } from 'node:path'
 import { expect, it } from 'vitest'
-import { keptApart } from '../../../src/cli/map/elsewhere.ts'
+import { FileFinder } from '../../../src/sdk/template/file-finder.ts'
 import { namedPaths } from '../../../src/sdk/template/named-paths.ts'
 
 const CWD = '/project'
@@ -8,7 +8,7 @@ const CWD = '/project'
 /** @param place where the input is, from the current folder */
 function named(words: readonly string[], path: string, place = path): readonly string[] {
   const file = { path, hostPath: resolve(CWD, place), size: 0, modifiedMs: 0, isExecutable: false }
-  return namedPaths({ words }, { seq: 1, values: [keptApart({ text: path, file }, CWD)] })
+  return namedPaths({ words }, { seq: 1, values: [new FileFinder(CWD, true).input({ text: path, file })] })
 }
 
 const COMMANDS = [['wc', '{}', '{.}'], ['wc {} {.}'], ['sh', '-c', 'wc "{}" {.}']]

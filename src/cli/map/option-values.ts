@@ -1,0 +1,111 @@
+import { InvalidArgumentError } from 'commander'
+
+/** The most commands that run at once. */
+const MAX_JOBS = 1024
+/** What `-j0`, "as many as possible", stands for. */
+const UNLIMITED_JOBS = 256
+
+/** The number of commands at once, given the slots of all machines. */
+export type JobCount = (slots: number) => number
+
+/** Parses `4`, `0`, `+2`, `-1` and `200%`. */
+export function parseJobs(text: string): JobCount {
+  const [, sign, digits, percent] = /^([+-]?)(\d+)(%?)$/.exec(text) ?? []
+  const count = Number(digits)
+  if (digits === undefined || (sign !== '' && percent !== '') || (percent === '' && count > MAX_JOBS))
+    throw new InvalidArgumentError(`Write a number up to ${MAX_JOBS}, or one relative to the slots: +2, -1, 200%.`)
+  if (sign === '' && percent === '') return () => count || UNLIMITED_JOBS
+  return slots => Math.min(MAX_JOBS, Math.max(1, sign === '' ? Math.ceil((slots * count) / 100) : slots + Number(text)))
+}
+
+const SIZE = /^(\d+(?:\.\d*)?|\.\d+) ?(?:([kmgt])(i?)b?)?$/i
+const powerOf = (unit: string): number => 'kmgt'.indexOf(unit.toLowerCase()) + 1
+
+/** GiB, from `3G`, `512MiB` or a plain number of GiB. */
+export function parseMemory(text: string): number {
+  const [, amount = text, unit = 'g'] = SIZE.exec(text) ?? []
+  const gib = Number(amount) * 1024 ** (powerOf(unit) - 3)
+  if (gib >= 0.01 && gib <= 65_536) return gib
+  throw new InvalidArgumentError('Write a size from 11M to 64T, like 3G. A plain number is in GiB.')
+}
+
+/** Bytes, or a negative number of blocks per slot. As in GNU parallel, `k` is 1000 and `K` is 1024. */
+export function parseBlockSize(text: string): number {
+  if (/^-[1-9]\d{0,5}$/.test(text)) return Number(text)
+  const [, amount, unit, binary] = SIZE.exec(text) ?? []
+  const factor = unit === undefined ? 1 : (binary === '' && /[a-z]/.test(unit) ? 1000 : 1024) ** powerOf(unit)
+  const bytes = Math.floor(Number(amount) * factor)
+  if (bytes >= 1) return bytes
+  throw new InvalidArgumentError('Write a size, like 100k or 10M.')
+}
+
+const SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600, d: 86_400 }
+/** Below the longest delay of a timer. */
+const MAX_DAYS = 20
+
+/** Parses `90`, `0.5`, `5m` and `1h30m`. */
+export function secondsFrom(least: number): (text: string) => number {
+  return text => {
+    const parts = text.split(/(?<=[smhd])/).map(part => /^(.+?)([smhd])?$/.exec(part) ?? [])
+    const seconds = parts.reduce((sum, [, amount, unit = 's']) => sum + Number(amount) * (SECONDS[unit] ?? NaN), 0)
+    if (seconds >= least && seconds <= MAX_DAYS * 86_400) return seconds
+    throw new InvalidArgumentError(`Write a time from ${least}s to ${MAX_DAYS}d, like 90, 5m or 1h30m.`)
+  }
+}
+
+const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t' }
+
+/** Replaces `\n`, `\r`, `\t` and octal escapes like `\0`. */
+export function unescaped(text: string): string {
+  return text.replaceAll(
+    /\\([nrt]|[0-7]{1,3})/g,
+    (_, code: string) => ESCAPES[code] ?? String.fromCharCode(parseInt(code, 8))
+  )
+}
+
+export function nonEmpty(text: string): string {
+  if (text === '') throw new InvalidArgumentError('It must not be empty.')
+  return text
+}
+
+export function parseHeader(text: string): true {
+  if (text !== ':' && text !== '1') throw new InvalidArgumentError('Write ":": only the first line can be the header.')
+  return true
+}
+
+export function parseResults(text: string): string {
+  if (/\{.*\}|\.(csv|tsv|json)$/i.test(text))
+    throw new InvalidArgumentError('Name a directory. For other layouts, redirect in the command, or use --joblog.')
+  return text
+}
+
+/** When to stop early. */
+export interface Halt {
+  /** `soon` lets running commands finish */
+  readonly when: 'now' | 'soon'
+  readonly on: 'fail' | 'success' | 'done'
+  /** a number of commands, or a share of all */
+  readonly count?: number
+  readonly share?: number
+}
+
+/** Parses `now,fail=1`, `soon,success=10%`, `never`, and the older `0`, `1` and `2`. */
+export function parseHalt(text: string): Halt {
+  if (text === '0' || text === 'never') return { when: 'soon', on: 'done', count: Infinity }
+  if (text === '1' || text === '2') return { when: text === '1' ? 'soon' : 'now', on: 'fail', count: 1 }
+  const [, when, on, amount = '', percent] = /^(now|soon),(fail|success|done)=(\d+)(%?)$/.exec(text) ?? []
+  if (Number(amount) < 1) throw new InvalidArgumentError('Write it like now,fail=1 or soon,fail=10%.')
+  return { when, on, ...(percent === '%' ? { share: Number(amount) / 100 } : { count: Number(amount) }) } as Halt
+}
+
+export interface Counts {
+  readonly failed: number
+  readonly succeeded: number
+  readonly total: number
+}
+
+export function isHalted({ on, count, share = 1 }: Halt, { failed, succeeded, total }: Counts): boolean {
+  const reached = { fail: failed, success: succeeded, done: failed + succeeded }[on]
+  // as in GNU parallel, a share counts only after three commands
+  return count === undefined ? failed + succeeded >= 3 && reached >= share * total : reached >= count
+}

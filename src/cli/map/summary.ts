@@ -1,0 +1,63 @@
+import { counted } from '../../model/words.ts'
+import type { CommandOutcome, CommandSummary } from '../../sdk/commands/types.ts'
+import { commandText } from '../../sdk/template/replacement.ts'
+import { quoted } from '../../sdk/template/shell-line.ts'
+import { withoutControls } from '../../util/terminal-text.ts'
+import { type Format, formatDuration, say } from '../output.ts'
+import { signalOf } from './joblog.ts'
+import { write } from './printing.ts'
+
+const MAX_LISTED_FAILURES = 10
+const MAX_QUOTED_LENGTH = 1000
+
+export interface Report extends CommandSummary {
+  /** commands that were to run */
+  readonly total: number
+  readonly elapsedMs: number
+  /** see `Printer.causes` */
+  readonly causes: ReadonlyMap<number, string>
+}
+
+/** @param typed the command line after `map` */
+export async function printSummary(report: Report, format: Format, typed: readonly string[]): Promise<void> {
+  const { total, succeeded, filesWritten, notices } = report
+  const failed = report.failed.map(outcome => ({
+    seq: outcome.command.seq,
+    command: commandText(outcome.command.words),
+    why: explain(outcome, report.causes.get(outcome.command.seq)),
+    machine: outcome.machine
+  }))
+  if (format === 'json') {
+    const json = JSON.stringify({ total, succeeded, failed, files: filesWritten, notices })
+    return await write('stdout', `${withoutControls(json)}\n`)
+  }
+  if (total === 0) return
+  const files = filesWritten === 0 ? '' : `, ${counted(filesWritten, 'file')} written`
+  say(`${succeeded} of ${total} done in ${formatDuration(report.elapsedMs)}${files}`)
+  for (const notice of notices) say(notice)
+  if (failed.length > 0) say(`${failed.length} failed:`)
+  for (const { command, why, machine } of failed.slice(0, MAX_LISTED_FAILURES)) {
+    const shown = command.length > MAX_QUOTED_LENGTH ? `${command.slice(0, MAX_QUOTED_LENGTH)}…` : command
+    say(`  ${shown}: ${why}${machine === undefined ? '' : ` (on ${machine})`}`)
+  }
+  if (failed.length > MAX_LISTED_FAILURES)
+    say(`  and ${failed.length - MAX_LISTED_FAILURES} more; --joblog FILE lists all`)
+  if (succeeded + failed.length < total) say(`to continue: ${withOption(typed, '--resume')}`)
+  else if (failed.length > 0) say(`to run only these again: ${withOption(typed, '--resume-failed')}`)
+}
+
+function explain({ exitCode, problem }: CommandOutcome, cause = ''): string {
+  const signal = signalOf(exitCode)
+  const known = { 124: 'timed out', 127: 'command not found' }[exitCode]
+  const status = known ?? (signal === 0 ? `exit code ${exitCode}` : `killed by signal ${signal}`)
+  const ending = cause === '' ? status : `${status}: ${cause}`
+  if (problem === undefined) return ending
+  return cause === '' ? problem : `${ending}; ${problem}`
+}
+
+function withOption(typed: readonly string[], option: string): string {
+  // a later --resume may belong to the command
+  const rest = /^--resume(-failed)?$/.test(typed[0] ?? '') ? typed.slice(1) : typed
+  const line = ['nightshift', 'map', option, ...rest.map(quoted)].join(' ')
+  return line.length > MAX_QUOTED_LENGTH ? `repeat the command with ${option}` : line
+}

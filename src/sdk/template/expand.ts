@@ -1,0 +1,232 @@
+import { normalize } from 'node:path'
+import { NightshiftError } from '../../model/errors.ts'
+import type { Command, CommandRequest, CommandStdin, LocalFile } from '../commands/types.ts'
+import { FileFinder, FROM_OUTSIDE, literally } from './file-finder.ts'
+import { type InputOptions, type InputSource, readInputs, type Row } from './inputs.ts'
+import { MAX_ARGUMENT_BYTES, MAX_PACKED_BYTES, tooLong } from './limits.ts'
+import { namedPaths } from './named-paths.ts'
+import {
+  type Arguments,
+  type CommandTemplate,
+  commandText,
+  completed,
+  fill,
+  fillWord,
+  isShellLine,
+  type Syntax
+} from './replacement.ts'
+import { JOB_SLOT } from './shell-line.ts'
+import { refuseUnsupported, shellSyntaxWarnings, unknownColumnWarnings } from './syntax-check.ts'
+
+/** A command template and its input. */
+export interface ExpandRequest extends InputOptions, Syntax {
+  /** an argument vector, one shell line, or nothing where each input is a command */
+  readonly command: readonly string[]
+  readonly sources: readonly InputSource[]
+  /** instead of sources: the standard input of each command */
+  readonly blocks?: readonly (readonly CommandStdin[])[] | undefined
+  /** the commands run in `isolated` mode */
+  readonly isIsolated: boolean
+  /** the words are known to be an argument vector, even where they look like shell syntax */
+  readonly quote?: boolean | undefined
+  /** inputs per command; 0 runs it once per input, without arguments */
+  readonly maxArgs?: number | undefined
+  /** gives each command as many inputs as fit, spread over this many slots */
+  readonly packFor?: number | undefined
+  /** files, globs and directories that every command needs */
+  readonly basefile?: readonly string[] | undefined
+  /** further inputs, and outputs, of each command; may contain replacement strings */
+  readonly transferfile?: readonly string[] | undefined
+  readonly return?: readonly string[] | undefined
+  readonly env?: CommandRequest['env']
+}
+
+export interface MappedCommand extends Command {
+  readonly args: Arguments
+}
+
+/** The part of a `CommandRequest` that follows from template and input. */
+export interface Expansion extends Pick<CommandRequest<MappedCommand>, 'commands' | 'name' | 'lists'> {
+  readonly template: CommandTemplate
+  readonly base: readonly LocalFile[]
+  readonly declaredOutputs: (command: MappedCommand) => readonly string[]
+  /** every input is a URL */
+  readonly isOnline: boolean
+  readonly warnings: readonly string[]
+}
+
+/**
+ * Reads the input and fills the command with it.
+ * @throws NS_E_USAGE, NS_E_INPUT_UNREADABLE, NS_E_TOO_LARGE
+ */
+export async function expandCommands(request: ExpandRequest): Promise<Expansion> {
+  const { cwd, sources, blocks, isIsolated, env = process.env } = request
+  const finder = new FileFinder(cwd, isIsolated)
+  const given = templateOf(request, finder)
+  const rows =
+    blocks?.map((): Row => ({ values: [], names: [] })) ??
+    (await readInputs(sources, request, async paths => await finder.named(paths)))
+  const columns = rows.reduce((most, { values }) => Math.max(most, values.length), 0)
+  const width = columns * Math.max(1, request.maxArgs ?? 1)
+  const sample: Arguments = { seq: 1, values: [], ...rows[0], width }
+  const template = blocks === undefined ? completed(given, sample) : given
+  const groups = grouped(rows, template, request)
+  const base = await baseFiles(finder, given, request)
+  const commands: MappedCommand[] = []
+  for (const [i, { values, names }] of groups.entries()) {
+    const args = { seq: i + 1, values: values.map(value => finder.input(value)), names, width, total: groups.length }
+    const files = args.values.flatMap(({ file }) => file ?? [])
+    for (const name of request.transferfile ?? []) {
+      // a name outside the working directory has no from-outside/ in it
+      const masked = (/^(\.\.)?\//.test(normalize(name)) ? values : args.values).map(literally)
+      const filled = fillWord(name, { ...args, values: masked }, { ...template, repeatsContext: true })
+      for (const file of await finder.filledIn(name, filled)) files.push(file)
+    }
+    const words = fill(template, args)
+    if (words.some(word => Buffer.byteLength(word) > MAX_ARGUMENT_BYTES))
+      throw tooLong(`an argument of command ${args.seq}`, MAX_ARGUMENT_BYTES)
+    commands.push({ seq: args.seq, args, words, files: distinct(files), stdin: blocks?.[i] })
+  }
+  const texts = rows.flatMap(({ values }) => values.map(({ text }) => text)).filter(text => text !== '')
+  const [skipped] = finder.skipped
+  return {
+    template,
+    commands,
+    base,
+    lists: sources.flatMap(source => ('file' in source ? (finder.list(source.file) ?? []) : [])),
+    name: `${programOf(template)} on ${sources.map(sourceName).join(' × ') || 'standard input'}`.slice(0, 150),
+    declaredOutputs: ({ args }) => [
+      ...namedPaths(template, args),
+      ...(request.return ?? []).flatMap(name =>
+        fillWord(name, args, { ...template, repeatsContext: true }).map(normalize)
+      )
+    ],
+    // every column counts: another one could name a file, which the command could then upload
+    isOnline: texts.length > 0 && texts.every(text => /^(https?|ftp):\/\//.test(text)),
+    warnings: [
+      ...(commands[0] === undefined || blocks !== undefined ? [] : unknownColumnWarnings(template, commands[0].args)),
+      ...(request.quote === true ? [] : shellSyntaxWarnings(given.words, name => name in env)),
+      ...(skipped === undefined ? [] : [`skipped ${finder.skipped.length} that are not files, such as ${skipped}`]),
+      ...(isIsolated ? checkIsolated(commands, base, finder) : [])
+    ]
+  }
+}
+
+/** The name of the program, for job names and progress. */
+export function programOf({ words }: Pick<CommandTemplate, 'words'>): string {
+  const [first = ''] = (words[0] ?? '').trim().split(/\s+/)
+  return first.slice(first.lastIndexOf('/') + 1) || 'command'
+}
+
+const SHELL_ONLY = /^(?:[A-Za-z_]\w*=.*|[.:]|cd|command|eval|exec|exit|export|source|type|ulimit|umask)$/s
+
+function templateOf(request: ExpandRequest, finder: FileFinder): CommandTemplate {
+  const { command, mark, plus, repeatsContext, env = process.env } = request
+  for (const text of [command.join(' '), ...(request.transferfile ?? []), ...(request.return ?? [])])
+    refuseUnsupported(text, request)
+  const [first = ''] = command
+  const syntax = { mark, plus, repeatsContext }
+  if (command.length === 1) return { words: first === (mark ?? '{}') ? [] : command, ...syntax }
+  // a first word like 'grep -c' is no program, so the words are meant to be joined
+  if (request.quote !== true && /^[^={]*[\s;|&]/.test(first) && !finder.exists(first))
+    return { words: [command.join(' ')], ...syntax }
+  return { words: command, ...syntax, needsShell: SHELL_ONLY.test(first) || `BASH_FUNC_${first}%%` in env || undefined }
+}
+
+/** Joins the rows that share a command. */
+function grouped(rows: readonly Row[], template: CommandTemplate, request: ExpandRequest): readonly Row[] {
+  const { maxArgs, packFor } = request
+  if (maxArgs === 0) return rows.map(() => ({ values: [], names: [] }))
+  const size = maxArgs ?? (packFor === undefined ? 1 : Math.ceil(rows.length / packFor))
+  if (size === 1) return rows
+  const lengthWith = (values: Row['values']): number =>
+    Buffer.byteLength(commandText(fill(template, { seq: 1, values })))
+  const groups: Row[][] = []
+  let length = 0
+  for (const row of rows) {
+    const added = packFor === undefined ? 0 : lengthWith([...row.values, ...row.values]) - lengthWith(row.values)
+    const group = groups.at(-1)
+    length += added
+    if (group !== undefined && group.length < size && length <= MAX_PACKED_BYTES) group.push(row)
+    else {
+      groups.push([row])
+      length = added
+    }
+  }
+  if (rows[0] !== undefined && usesColumnNames(template, rows[0]))
+    throw new NightshiftError('NS_E_USAGE', 'column names are ambiguous when a command gets several rows', {
+      remedy: 'refer to the values by position, as in {1} {2}'
+    })
+  return groups.map(group => ({ values: group.flatMap(({ values }) => values), names: [] }))
+}
+
+function usesColumnNames(template: CommandTemplate, { values, names }: Row): boolean {
+  return fill(template, { seq: 1, values, names }).join() !== fill(template, { seq: 1, values }).join()
+}
+
+/** An isolated command also needs the files that its template names, such as its script. */
+async function baseFiles(
+  finder: FileFinder,
+  template: CommandTemplate,
+  { basefile = [], isIsolated }: ExpandRequest
+): Promise<readonly LocalFile[]> {
+  const declared = (await finder.named(basefile, 'recurse')).map(({ file }) => file)
+  if (!isIsolated) return declared
+  const words = isShellLine(template) ? (template.words[0] ?? '').split(/[\s"'`;|&()<>=]+/) : template.words
+  return distinct([...declared, ...words.flatMap(word => finder.below(word) ?? [])])
+}
+
+/** Refuses what cannot work in isolated mode, and returns warnings about what differs. */
+function checkIsolated(
+  commands: readonly MappedCommand[],
+  base: readonly LocalFile[],
+  finder: FileFinder
+): readonly string[] {
+  if (commands[0]?.words.some(word => word.includes(JOB_SLOT.variable)) === true)
+    throw new NightshiftError('NS_E_USAGE', '{%} is not supported with --image, untrusted workers or after login', {
+      remedy: 'use {#}, the number of the command'
+    })
+  const files = commands.flatMap(command => command.files)
+  // an input must not replace a script from another directory
+  const basePaths = new Set(base.map(({ path }) => path))
+  distinct([...base, ...files.filter(({ path }) => basePaths.has(path))])
+  const warnings: string[] = []
+  if (files.some(({ path }) => path.startsWith(`${FROM_OUTSIDE}/`)))
+    warnings.push(`commands find files from other directories in ${FROM_OUTSIDE}/, and their output comes back there`)
+  const unsent = commands
+    .flatMap(({ args, files }) => (files.length === 0 ? args.values : []))
+    .find(({ text }) => finder.exists(text))
+  if (unsent !== undefined)
+    warnings.push(`${unsent.text} is not sent to isolated commands: name files before "--", or with --transferfile`)
+  return warnings
+}
+
+/** @throws NS_E_USAGE for two files that a command would find under one name */
+function distinct(files: readonly LocalFile[]): readonly LocalFile[] {
+  if (files.length < 2) return files
+  const byPath = new Map<string, LocalFile>()
+  for (const file of files) {
+    const other = byPath.get(file.path)
+    if (other !== undefined && other.hostPath !== file.hostPath)
+      throw new NightshiftError(
+        'NS_E_USAGE',
+        `${other.hostPath} and ${file.hostPath} go to one command, which would find both as ${file.path}`,
+        { remedy: 'run nightshift in a directory above both, so that they keep their paths' }
+      )
+    byPath.set(file.path, file)
+  }
+  return [...byPath.values()]
+}
+
+function sourceName(source: InputSource): string {
+  switch (source.kind) {
+    case 'files':
+      return source.paths.length === 1 ? (source.paths[0] ?? '') : `${source.paths.length} files`
+    case 'axis':
+      return source.name
+    case 'values':
+      return `${source.values.length} values`
+    default:
+      return source.file === '-' ? 'standard input' : source.file
+  }
+}

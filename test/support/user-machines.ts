@@ -1,0 +1,130 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { homedir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { type Ended, endOf, until } from './command.ts'
+import { Internet } from './netns.ts'
+
+const REPOSITORY = fileURLToPath(new URL('../..', import.meta.url))
+const NOBODY = 65_534
+const IS_ROOT = process.getuid?.() === 0
+const MACHINES = ['laptop', 'desktop'] as const
+
+type Machine = (typeof MACHINES)[number]
+
+interface ShellOptions {
+  /** relative to the home directory; created if missing */
+  readonly cwd?: string
+  readonly on?: Machine
+}
+
+/**
+ * Two machines of an unprivileged user who has `nightshift` on the PATH. `desktop` sees neither the home directory of
+ * `laptop` nor its /tmp. Under root, each also has a network namespace.
+ */
+export class UserMachines {
+  readonly #dir: string
+  readonly #internet: Internet | undefined
+
+  private constructor(dir: string, internet: Internet | undefined) {
+    this.#dir = dir
+    this.#internet = internet
+  }
+
+  /** Starts no node. */
+  static async make(): Promise<UserMachines> {
+    // not in /tmp, which commands get a private copy of
+    const dir = await mkdtemp(join(IS_ROOT ? '/home' : homedir(), 'nightshift-test-'))
+    await chmod(dir, 0o755)
+    for (const name of ['bin', 'program', ...MACHINES]) await mkdir(join(dir, name))
+    const main = join(IS_ROOT ? join(dir, 'program') : REPOSITORY, 'dist/cli/main.js')
+    await writeFile(join(dir, 'bin/nightshift'), `#!/bin/sh\nexec '${process.execPath}' '${main}' "$@"\n`, {
+      mode: 0o755
+    })
+    if (!IS_ROOT) return new UserMachines(dir, undefined)
+    const internet = await Internet.make()
+    for (const [i, name] of MACHINES.entries()) {
+      await chown(join(dir, name), NOBODY, NOBODY)
+      await internet.host(name, i + 1)
+    }
+    return new UserMachines(dir, internet)
+  }
+
+  /** A path in the home directory of `laptop`. */
+  path(...parts: readonly string[]): string {
+    return join(this.#dir, 'laptop', ...parts)
+  }
+
+  /** Starts a bash script. The child's process id is that of bash on `laptop`. */
+  start(script: string, { cwd = '.', on = 'laptop' }: ShellOptions = {}): ChildProcess {
+    const home = join(this.#dir, on)
+    // `ip netns exec` has its own mount namespace. The checkout may be below a directory that only root can enter.
+    const dropRoot = `mount --rbind "$0" ${this.#dir}/program && exec setpriv --reuid ${NOBODY} --regid ${NOBODY} --clear-groups "$@"`
+    const hideLaptop = `bwrap --dev-bind / / --tmpfs ${this.path()} --perms 1777 --tmpfs /tmp --unshare-uts --hostname desktop`
+    const [program = '', ...args] = [
+      ...(this.#internet === undefined ? [] : [...this.#internet.on(on), 'sh', '-c', dropRoot, REPOSITORY]),
+      ...(on === 'desktop' ? hideLaptop.split(' ') : []),
+      'bash',
+      '-c',
+      `mkdir -p '${cwd}' && cd '${cwd}' || exit\n${script}`
+    ]
+    const PATH = `${this.#dir}/bin:/usr/bin:/bin:/usr/sbin:${dirname(process.execPath)}`
+    const env = { HOME: home, PATH, SHELL: '/bin/bash', LANG: 'C.UTF-8', DOCKER_HOST: 'none' }
+    return spawn(program, args, { cwd: home, env, stdio: ['ignore', 'pipe', 'pipe'] })
+  }
+
+  async run(script: string, options?: ShellOptions): Promise<Ended> {
+    return await endOf(this.start(script, options))
+  }
+
+  /** The standard output of a script in which every command must succeed. */
+  async output(script: string, options?: ShellOptions): Promise<string> {
+    const { code, stdout, stderr } = await this.run(`set -e\n${script}`, options)
+    if (code !== 0) throw new Error(`exit code ${String(code)} from: ${script}\n${stdout}${stderr}`)
+    return stdout
+  }
+
+  /** @param prefix words before the command, such as `taskset -c 0` */
+  async up(prefix = ''): Promise<void> {
+    await this.output(`${prefix} nightshift up --name laptop`)
+  }
+
+  async joinDesktop(prefix = ''): Promise<void> {
+    const { code } = JSON.parse(await this.output('nightshift join --new --output json')) as { code: string }
+    await this.output(`${prefix} nightshift join ${code} --name desktop`, { on: 'desktop' })
+  }
+
+  /** Process ids of the Nightshift commands on these machines whose first argument starts with `command`. */
+  async pids(command = ''): Promise<readonly number[]> {
+    const found: number[] = []
+    for (const pid of (await readdir('/proc')).filter(name => /^\d+$/.test(name))) {
+      const read = async (name: string): Promise<string> =>
+        await readFile(`/proc/${pid}/${name}`, 'utf8').catch(() => '')
+      const line = await read('cmdline')
+      if (line.includes(this.#dir) && line.includes(`main.js\0${command}`)) found.push(Number(pid))
+    }
+    return found
+  }
+
+  async kill(command = ''): Promise<void> {
+    await until(async () => {
+      const pids = await this.pids(command)
+      for (const pid of pids)
+        try {
+          process.kill(pid, 'SIGKILL')
+        } catch {
+          // it ended with its parent
+        }
+      return pids.length === 0
+    })
+  }
+
+  async close(): Promise<void> {
+    await this.kill()
+    await this.#internet?.close()
+    // overlay work directories have no permissions
+    if (!IS_ROOT) await this.run(`chmod -R u+rwX ${this.#dir}`)
+    await rm(this.#dir, { recursive: true, force: true, maxRetries: 5 })
+  }
+}
