@@ -16,6 +16,7 @@ import { coordinatorMetrics } from './metrics.ts'
 import { asksForSignature, rateLimits } from './rate-limits.ts'
 import { accountRoutes } from './routes/accounts.ts'
 import { blockRoutes } from './routes/blocks.ts'
+import { commandRoutes } from './routes/commands.ts'
 import { type Routes, routesAbout } from './routes/common-schemas.ts'
 import { contentRoutes } from './routes/content.ts'
 import { dataRoutes } from './routes/data.ts'
@@ -70,7 +71,7 @@ const COMPUTING: readonly Group[] = [
 ]
 /** The published bases. `customer` is the older name of `computing`. */
 const ROUTES: Readonly<Record<string, readonly Group[]>> = {
-  computing: COMPUTING,
+  computing: [...COMPUTING, ['jobs', commandRoutes]],
   customer: COMPUTING,
   auth: [['account', accountRoutes]],
   dev: [['blocks', blockRoutes, imageRoutes]],

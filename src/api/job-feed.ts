@@ -172,15 +172,15 @@ export class JobFeed {
 
   /** The job as it is, and what happened to its tasks since the last time; nothing where it was removed. */
   #messagesOf(id: string, readers: readonly JobReader[]): Messages {
-    const { coordinator, jobList } = this.#service
-    if (!coordinator.jobs.has(id)) this.#tasks.delete(id)
-    const reader = readers.find(({ user }) => coordinator.jobs.has(id) && jobList.isVisible(user, id))
+    const { jobList } = this.#service
+    if (!jobList.hasStarted(id)) this.#tasks.delete(id)
+    const reader = readers.find(({ user }) => jobList.hasStarted(id) && jobList.isVisible(user, id))
     if (reader === undefined) return []
     return [[id, messageOf('job', jobNews(jobList.get(reader.user, id)))], ...this.#taskMessages(id)]
   }
 
   #taskMessages(jobId: string): Messages {
-    const running = this.#service.coordinator.jobs.running(jobId)
+    const running = this.#service.jobList.runningTasks(jobId)
     const now = new Map(running.map(task => [`${task.id}/${task.attempt}`, task]))
     const known = this.#tasks.get(jobId) ?? new Map<string, RunningTask>()
     const ended = [...known]

@@ -66,7 +66,7 @@ export class LiveFeed {
     const chunks = await this.#lookAtChunks(new Set(changed), pages)
     const machines = this.#lookAtMachines()
     const jobs = this.#lookAtJobs(changed, pages)
-    const isListNew = changed.some(id => !this.#service.coordinator.jobs.has(id))
+    const isListNew = changed.some(id => !this.#service.jobList.hasStarted(id))
     const known = new Map<string, readonly Buffer[]>()
     const once = (key: readonly unknown[], make: () => readonly string[]): readonly Buffer[] => {
       const name = JSON.stringify(key)
@@ -95,7 +95,7 @@ export class LiveFeed {
     changed: readonly string[],
     pages: readonly Page[]
   ): (user: User, ids?: readonly string[]) => readonly string[] {
-    const { jobList, coordinator } = this.#service
+    const { jobList } = this.#service
     const known = this.#dueJobs(changed, pages)
     const due = [...known.keys()]
     return (user, ids = due) => {
@@ -108,7 +108,7 @@ export class LiveFeed {
         chars = 0
       }
       for (const id of ids) {
-        if (!coordinator.jobs.has(id) || !jobList.isVisible(user, id)) continue
+        if (!jobList.hasStarted(id) || !jobList.isVisible(user, id)) continue
         const text = known.get(id) ?? JSON.stringify(jobNews(jobList.get(user, id)))
         known.set(id, text)
         jobs.push(text)
@@ -122,10 +122,10 @@ export class LiveFeed {
 
   /** The news of the changed jobs that have room in this round, by id. */
   #dueJobs(changed: readonly string[], pages: readonly Page[]): Map<string, string> {
-    const { jobList, coordinator } = this.#service
+    const { jobList } = this.#service
     const due = new Map<string, string>()
     this.#untold.takeRound(changed, id => {
-      const page = pages.find(({ user }) => coordinator.jobs.has(id) && jobList.isVisible(user, id))
+      const page = pages.find(({ user }) => jobList.hasStarted(id) && jobList.isVisible(user, id))
       if (page === undefined) return 0
       const text = JSON.stringify(jobNews(jobList.get(page.user, id)))
       due.set(id, text)

@@ -100,7 +100,7 @@ const THREADS = [
 ] as const
 
 /** One thread for each core that the app asked for, however many the machine has. */
-function threadCounts(cores = 1): Record<string, string> {
+export function threadCounts(cores = 1): Record<string, string> {
   const threads = String(Math.max(1, Math.floor(cores)))
   return Object.fromEntries(THREADS.map(name => [name, threads]))
 }

@@ -64,6 +64,12 @@ export const CommandJobSpecSchema = Type.Object(
 )
 export type CommandJobSpec = Static<typeof CommandJobSpecSchema>
 
+/** The app name that lists show and that an owner's allow and deny rules match, such as `map-gzip`. */
+export function commandAppName(jobName: string): string {
+  const [program = ''] = jobName.replace(/^map:? /, '').split(' ')
+  return `map-${program.replace(/.*\//, '').toLowerCase()}`
+}
+
 /** Base64 `data`, or a byte range of a file on the caller's machine. */
 const StdinPartSchema = Type.Union([
   Type.Object({ data: Type.String() }),

@@ -9,6 +9,7 @@ import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress, withRela
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
 import { type Authorize, BlobServer } from './blob-server.ts'
+import { type CommandServer, dialCommands, serveCommands } from './command-stream.ts'
 import { ConnectedPeers } from './connected-peers.ts'
 import { ConnectionPlaces } from './limits/connection-places.ts'
 import { Backlogs, STRANGERS_RATE } from './control/session.ts'
@@ -79,6 +80,8 @@ export interface TransportOptions extends ReachOptions {
   readonly joins?: () => Joins | undefined
   /** what the apps of jobs are given in secret; default: nothing */
   readonly secretsFor?: SecretsFor
+  /** runs the command jobs of own coordinators; default: the protocol is not offered */
+  readonly commands?: CommandServer
 }
 
 /**
@@ -253,6 +256,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     await server.start()
     if (options.joins !== undefined) await serveJoins(node, options.joins, log)
     if (options.secretsFor !== undefined) await serveSecrets(node, options.secretsFor, log)
+    if (options.commands !== undefined) await serveCommands(node, options.commands)
     await reach.serve()
     await startNode(node, options.listen)
   } catch (error) {
@@ -278,6 +282,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     sendBehind: async (peer, message, signal) => await control.sendBehind(peer, message, signal),
     fetch: async (peer, ref, into, signal) => await client.fetch(peer, ref, into, signal),
     secrets: secretsClient(node),
+    dialCommands: async peer => await dialCommands(node, peer),
     disconnect: (peer, why) => control.punish(peer, new PeerFault('MISBEHAVED', why)),
     close
   }

@@ -38,6 +38,7 @@ import { loadIdentity } from '../network/identity.ts'
 import { readNetworkKey } from '../network/network-key.ts'
 import { openTransport, type ReachOptions } from '../network/transport.ts'
 import { nodeSigner } from '../protocol/signing.ts'
+import { CommandService } from '../service/commands/command-service.ts'
 import { openService, openServiceParts, type Service } from '../service/service.ts'
 import { archiveFolders, openJournalArchive } from '../storage/journal-archive.ts'
 import { DiskReserve } from '../util/files/disk-reserve.ts'
@@ -367,7 +368,9 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       routers.look().catch((err: unknown) => log.warn({ err }, "the router's public address could not be tested"))
     }, ROUTERS_MS)
     opened.onClose('tickers', () => [ticker, diskWatch, routerWatch].forEach(clearInterval))
-    const service = await openService(serviceOptions, parts, new CoordinatorAccess(io))
+    const commands = opened.add('commands', await CommandService.open(io, dataDir, transport.dialCommands))
+    const access = new CoordinatorAccess(io, peer => commands.history.runningOn(peer))
+    const service = await openService(serviceOptions, parts, access, commands)
     opened.add('webhooks', service.webhooks)
     ready.service = service
     return {

@@ -7,6 +7,7 @@ import { CpuLoad, folderSize } from '../hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import type { Logger } from '../util/logger.ts'
+import { commandScratch } from '../util/paths.ts'
 import { freeBytes } from '../util/files/disk-reserve.ts'
 import { checkOwner, obeyedText } from '../util/files/other-users.ts'
 import { checkNoTeamFolder } from '../util/files/private-folder.ts'
@@ -227,7 +228,7 @@ export class OwnerWatch {
     const { dataDir } = this.#watched
     this.#freeBytes = free
     this.#beganAtLook = look
-    this.#measuring = folderSize(dataDir, foldersOfStrangers(dataDir), this.#stop.signal)
+    this.#measuring = folderSize(dataDir, [...foldersOfStrangers(dataDir), commandScratch(dataDir)], this.#stop.signal)
       .then(bytes => {
         this.#countedFreeBytes = free
         this.#seen = { ...this.#seen, diskBytes: bytes + this.#watched.containersBytes() }

@@ -41,6 +41,7 @@ import {
 import { loadWorker, type Offered, type WorkerEvent, WorkerTurn } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../worker/worker.ts'
+import { CommandWorker } from './commands/command-worker.ts'
 import { claimDataFolder, openNodeBlobs, openNodeStore, requireNoCoordinator } from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop } from './event-loop.ts'
@@ -204,6 +205,8 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     const locks = new ContentLocks()
     const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
     const meter = new BandwidthMeter(systemClock, (await readMeasured(dataDir)).bandwidth)
+    const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })
+    const commands = opened.add('commands', await CommandWorker.open({ dataDir, isolation, state, admission, log }))
     const transport = opened.add(
       'network',
       await openTransport({
@@ -216,6 +219,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
         role: 'worker',
         hello: () => ({ version: 1, role: 'worker', agent: `nightshift/${VERSION}` }),
         blobs,
+        commands,
         isNamed: peer => state.config.own?.has(peer) === true,
         isKnown: peer => !isNew(state, peer),
         isHeldUp: (): boolean => loop.isHeldUp,
@@ -238,7 +242,6 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     )
     seenAt = transport.seenAt
     const hook = options.hook?.(slots) ?? {}
-    const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })
     const fetch = fetchBeside(transport.fetch, blobs, options.beside ?? [])
     const measured: Pick<Transport, 'fetch' | 'sendBehind' | 'secrets'> = {
       sendBehind: transport.sendBehind,
@@ -285,7 +288,10 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
           begin: now => new WorkerTurn(state, now),
           handle: handleWorkerEvent,
           finish: finishWorkerTurn,
-          runEffects: async turn => await effectRunner.runEffects(turn),
+          runEffects: async turn => {
+            commands.updateOffers()
+            await effectRunner.runEffects(turn)
+          },
           ...(hook.onTurn === undefined ? {} : { onTurn: hook.onTurn })
         },
         store,
@@ -361,7 +367,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       failed,
       setOwnerCommand: async command => await loop.request({ kind: 'owner', news: { command } }),
       drain: async () => await loop.request({ kind: 'drain' }),
-      status: () => workerStatus(state, systemClock.now()),
+      status: () => workerStatus(state, systemClock.now(), commands.running()),
       coordinatorAccounts: () => coordinatorAccounts(state, systemClock.now()),
       daysOfWork: () => daysOfWork(state),
       ...(options.ownerSettings === undefined ? {} : { ownerFile: ownerFile(dataDir, options.ownerSettings) }),
@@ -369,13 +375,14 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       introductions: transport.introductions,
       unreached: transport.unreached,
       frames: () => transport.frames(),
-      running: () => [...state.attempts.values()].filter(attempt => attempt.state === 'RUNNING').length,
+      running: () =>
+        [...state.attempts.values()].filter(attempt => attempt.state === 'RUNNING').length + commands.running().length,
       close: async ({ drain, hurry = new AbortController().signal }) => {
         closing.abort()
         try {
           if (!drain) return
           await loop.request({ kind: 'drain', stops: true })
-          await effectRunner.idle(deadline(DRAIN_MS, hurry))
+          await Promise.all([effectRunner, commands].map(async tasks => await tasks.idle(deadline(DRAIN_MS, hurry))))
           const patience = deadline(HANDOVER_MS, hurry)
           do {
             await loop.request({ kind: 'tick' })

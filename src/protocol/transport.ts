@@ -1,6 +1,7 @@
 import type { Reachability } from '../model/machine.ts'
 import type { BlobRef, BlobStore } from '../model/services.ts'
 import type { Variables } from '../model/task.ts'
+import type { ChannelToWorker } from './commands.ts'
 import type { Hello, Message } from './control.ts'
 
 /** The messages of one turn of a peer. Those of a stranger come a few at a time. */
@@ -87,6 +88,8 @@ export interface Transport {
    * @throws NS_E_UNAUTHORIZED, NS_E_UNREACHABLE
    */
   secrets: (peer: string, jobId: string, signal: AbortSignal) => Promise<Variables>
+  /** Opens the stream for command jobs to a worker; undefined if its release has none. */
+  dialCommands: (peer: string) => Promise<ChannelToWorker | undefined>
   /** Closes the control stream and connection to a misbehaving peer. */
   disconnect: (peer: string, why: string) => void
   close: () => Promise<void>

@@ -2,8 +2,9 @@ import type { JobAccess, RunningTask } from '../coordinator/access/jobs.ts'
 import { requireShare, SHARED_BYTES } from '../coordinator/io/job-room.ts'
 import type { JobRecord } from '../coordinator/job-state.ts'
 import { NightshiftError } from '../model/errors.ts'
+import type { JobView } from '../model/job.ts'
 import { memoryOf } from '../util/json-memory.ts'
-import { type Order, type OrderedJob, orderOf } from './stored-order.ts'
+import { type Order, type OrderedJob, orderOf, orderOfCommands } from './stored-order.ts'
 import { OWNER, type User } from './people.ts'
 import { orderingOf, type Orderings } from './sorting.ts'
 
@@ -16,9 +17,12 @@ const MAX_JOB_BYTES = 512 * 1024 * 1024
 /** Most jobs of one user, ended ones included: lists, fair turns and clean-ups go through all of them. */
 const MAX_JOBS = 10_000
 
+type CommandJobs = Pick<JobAccess, 'ids' | 'has' | 'get' | 'running'>
+
 /** All jobs as users see them: from the first draft on, with what they were made of. Each user sees their own. */
 export class JobList {
   readonly #jobs: JobAccess
+  readonly #commands: CommandJobs | undefined
   readonly #orders = new Map<string, Order>()
   readonly #sizes = new WeakMap<Order, number>()
   /** sorted once, until an order is added or removed */
@@ -28,15 +32,20 @@ export class JobList {
   readonly #orderings: Orderings<Order>
   readonly #listeners = new Set<(id: string) => void>()
 
-  constructor(jobs: JobAccess) {
+  constructor(jobs: JobAccess, commands?: CommandJobs) {
+    this.#commands = commands
+    if (commands !== undefined)
+      jobs.onChange(id => {
+        if (this.hasStarted(id) !== this.#orders.has(id)) this.#matched = undefined
+      })
     this.#jobs = jobs
     const record = ({ id }: Order): Readonly<JobRecord> | undefined => jobs.record(id)
     this.#orderings = {
       createdAt: order => order.createdAt,
-      startedAt: order => record(order)?.createdAt ?? Infinity,
-      endedAt: order => record(order)?.endedAt ?? Infinity,
+      startedAt: order => this.#summary(order.id)?.createdAt ?? Infinity,
+      endedAt: order => this.#summary(order.id)?.endedAt ?? Infinity,
       name: order => order.name,
-      state: order => record(order)?.state ?? 'DRAFT',
+      state: order => this.#summary(order.id)?.state ?? 'DRAFT',
       paymentAmount: order => Number(record(order)?.spent ?? 0),
       numChunks: order => record(order)?.chunkCount ?? 0,
       appId: order => order.app,
@@ -57,6 +66,25 @@ export class JobList {
     return this.#withJob(order)
   }
 
+  /** Whether a job of either kind has exactly this id. */
+  hasStarted(id: string): boolean {
+    return this.#jobs.has(id) || this.#commands?.has(id) === true
+  }
+
+  /** For requests that need a job's stored input or output. */
+  refuseCommandJob(id: string): void {
+    if (this.#commands?.has(id) === true)
+      throw new NightshiftError(
+        'NS_E_JOB_STATE',
+        `job ${id} ran commands in a directory, and its files are only there`,
+        { remedy: 'to run failed commands again, repeat "nightshift map" there with --resume-failed' }
+      )
+  }
+
+  runningTasks(id: string): readonly RunningTask[] {
+    return (this.#commands?.has(id) === true ? this.#commands : this.#jobs).running(id)
+  }
+
   isVisible(user: User, id: string): boolean {
     if (!this.#orders.has(id)) this.#matchJobs()
     const order = this.#orders.get(id)
@@ -75,7 +103,7 @@ export class JobList {
     const isWanted = (order: Order): boolean =>
       maySee(user, order) &&
       (text === undefined || `${order.id} ${order.name} ${order.app}`.toLowerCase().includes(text)) &&
-      (states === undefined || states.includes(this.#jobs.record(order.id)?.state ?? 'DRAFT'))
+      (states === undefined || states.includes(this.#summary(order.id)?.state ?? 'DRAFT'))
     // an administrator who wants all of them gets a page without a look at each
     const found = wanted === undefined && user.role === 'admin' ? all : all.filter(isWanted)
     const ordering = orderingOf(orderBy, this.#orderings)
@@ -93,8 +121,8 @@ export class JobList {
   running(user: User): readonly (RunningTask & { readonly jobId: string })[] {
     this.#matchJobs()
     return [...this.#orders.values()]
-      .filter(order => maySee(user, order) && this.#jobs.record(order.id)?.state === 'RUNNING')
-      .flatMap(({ id }) => this.#jobs.running(id).map(task => ({ jobId: id, ...task })))
+      .filter(order => maySee(user, order) && this.#summary(order.id)?.state === 'RUNNING')
+      .flatMap(({ id }) => this.runningTasks(id).map(task => ({ jobId: id, ...task })))
   }
 
   /** Calls `listener` with each job that is made, changes or is removed, until the returned function is called. */
@@ -160,6 +188,14 @@ export class JobList {
     })
   }
 
+  #commandJob(id: string): JobView | undefined {
+    return this.#commands?.has(id) === true ? this.#commands.get(id) : undefined
+  }
+
+  #summary(id: string): Pick<JobRecord, 'state' | 'createdAt' | 'endedAt'> | undefined {
+    return this.#jobs.record(id) ?? this.#commandJob(id)
+  }
+
   #sizeOf(order: Order): number {
     const size = this.#sizes.get(order) ?? memoryOf(order)
     this.#sizes.set(order, size)
@@ -170,6 +206,10 @@ export class JobList {
   #matchJobs(): void {
     if (this.#matched === this.#jobs.count) return
     for (const id of this.#jobs.ids()) if (!this.#orders.has(id)) this.put(orderOf(id, this.#jobs.submitted(id)))
+    for (const id of this.#commands?.ids() ?? []) {
+      const job = this.#orders.has(id) ? undefined : this.#commandJob(id)
+      if (job !== undefined) this.put(orderOfCommands(job))
+    }
     for (const order of this.#orders.values()) if (!this.#isThere(order)) this.remove(order.id)
     this.#matched = this.#jobs.count
   }
@@ -182,11 +222,13 @@ export class JobList {
 
   /** False for the order of a job that was removed, by command or because its time was over. */
   #isThere(order: Order): boolean {
-    return order.isStarted !== true || this.#jobs.has(order.id)
+    return order.isStarted !== true || this.hasStarted(order.id)
   }
 
   #withJob(order: Order): OrderedJob {
     const { id } = order
+    const job = this.#commandJob(id)
+    if (job !== undefined) return { order, job, entered: { RUNNING: job.createdAt } }
     return this.#jobs.has(id) ? { order, job: this.#jobs.get(id), entered: this.#jobs.entered(id) } : { order }
   }
 

@@ -95,7 +95,7 @@ export class Orders {
       requireRight
     }: { readonly id?: string; readonly startsNow?: boolean; readonly requireRight?: RequireRight } = {}
   ): Promise<OrderedJob> {
-    if (this.#list.order(id) !== undefined || this.#context.jobs.has(id)) {
+    if (this.#list.order(id) !== undefined || this.#list.hasStarted(id)) {
       const there = this.#list.get(user, id)
       requireOwn(user, there.order)
       if (there.job !== undefined) return there
@@ -280,6 +280,7 @@ export class Orders {
   ): Promise<OrderedJob> {
     const { order } = this.#list.get(user, id)
     const { jobs, catalog } = this.#context
+    this.#list.refuseCommandJob(order.id)
     if ((app ?? change.assembler ?? change.params) === undefined) await jobs.retry(order.id)
     else {
       this.#list.requireRoom({ ...order, params: merged(order.params, change.params) })

@@ -5,6 +5,7 @@ import { type Connections, openConnections } from '../sources/network-guard.ts'
 import { DiskReserve, requireDatabaseSpace } from '../util/files/disk-reserve.ts'
 import type { Logger } from '../util/logger.ts'
 import { Catalog } from './catalog.ts'
+import type { CommandService } from './commands/command-service.ts'
 import { ContentRights } from './content-rights.ts'
 import { Coupons } from './coupons.ts'
 import { JobList } from './job-list.ts'
@@ -80,6 +81,7 @@ function sparingDisk(store: Store, reserve: DiskReserve): Store {
 /** Everything that people can do with a coordinator, each for their own: what the HTTP API offers. */
 export interface Service extends ServiceParts {
   readonly coordinator: CoordinatorAccess
+  readonly commands: CommandService
   readonly people: People
   readonly sessions: Sessions
   readonly joinCodes: JoinCodes
@@ -96,7 +98,8 @@ export interface Service extends ServiceParts {
 export async function openService(
   { store, clock, random, log, networkKey }: ServiceOptions,
   parts: ServiceParts,
-  coordinator: CoordinatorAccess
+  coordinator: CoordinatorAccess,
+  commands: CommandService
 ): Promise<Service> {
   const people = await People.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
   const joinCodes = new JoinCodes({
@@ -111,7 +114,7 @@ export async function openService(
   const { jobs, blocks, ledger } = coordinator
   const rights = new ContentRights(coordinator.content, async user => await catalog.list(user))
   const catalog: Catalog = new Catalog(records, clock, blocks, rights)
-  const jobList = new JobList(jobs)
+  const jobList = new JobList(jobs, commands.history)
   const orders = await Orders.open({
     store: records,
     key,
@@ -127,10 +130,20 @@ export async function openService(
     random
   })
   const coupons = new Coupons(store, clock, random, ledger)
-  const webhooks = await Webhooks.open({ store: records, key, clock, random, jobs, connections, log })
+  const webhooks = await Webhooks.open({
+    store: records,
+    key,
+    clock,
+    random,
+    jobs,
+    commands: commands.history,
+    connections,
+    log
+  })
   return {
     ...parts,
     coordinator,
+    commands,
     people,
     sessions,
     joinCodes,

@@ -96,6 +96,12 @@ export function orderOf(id: string, { user, createdAt, spec }: ReturnType<JobAcc
   }
 }
 
+/** A command job as an order, for the job list. */
+export function orderOfCommands({ id, user, createdAt, name, app, partitioner, assembler, priority }: JobView): Order {
+  const pipeline = { app, partitioner, assembler, params: merged(undefined), config: { trust: 'private', priority } }
+  return { id, user, createdAt, name, description: '', templateId: '', ...pipeline, isStarted: true }
+}
+
 const checkRequest = schemaCheck(SubmissionSchema)
 const CONFIG_KEYS = Object.keys(SubmissionSchema.properties.config.properties)
 

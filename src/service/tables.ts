@@ -1,6 +1,7 @@
 import { stored } from '../kernel/stored.ts'
 import type { Coupon, ExchangeRate } from './coupons.ts'
 import type { Ownership } from './catalog.ts'
+import type { CommandJobRecord } from './commands/job-recorder.ts'
 import type { ApiKey, User } from './people.ts'
 import type { StoredSecret } from './secrets.ts'
 import type { Session } from './sessions.ts'
@@ -37,3 +38,5 @@ export const WEBHOOKS = stored('webhook').collection<StoredWebhook>()
 export const DELIVERIES = stored('delivery').collection<Delivery>()
 /** the last state of each job that its user's webhooks know, by job id */
 export const TOLD_STATES = stored('told-state').collection<string>()
+/** by job id */
+export const COMMAND_JOBS = stored('command-job').collection<CommandJobRecord>()

@@ -61,6 +61,7 @@ interface WebhooksContext {
   readonly clock: Clock
   readonly random: Random
   readonly jobs: JobAccess
+  readonly commands?: Pick<JobAccess, 'ids' | 'has' | 'get'>
   readonly connections: Connections
   readonly log: Logger
 }
@@ -96,7 +97,7 @@ export class Webhooks {
     }
     const gone: string[] = []
     for await (const [id, event] of TOLD_STATES.entries(store)) {
-      if (jobs.has(id)) webhooks.#told.set(id, event)
+      if (jobs.has(id) || context.commands?.has(id) === true) webhooks.#told.set(id, event)
       else gone.push(id)
     }
     if (gone.length > 0) await store.batch(gone.map(id => TOLD_STATES.delete(id)))
@@ -181,21 +182,23 @@ export class Webhooks {
         // the disk may be full; those of other jobs may find room
         if (!signal.aborted) this.#context.log.error({ err, job: id }, 'webhooks could not be told of a job')
       })
-    for (const id of [...jobs.ids()]) await note(id)
+    for (const id of [...jobs.ids(), ...(this.#context.commands?.ids() ?? [])]) await note(id)
     for await (const id of jobs.changedJobs(signal)) await note(id)
   }
 
   async #noteChange(id: string): Promise<void> {
-    const { jobs, store } = this.#context
+    const { jobs, commands, store } = this.#context
+    const commandJob = commands?.has(id) === true ? commands.get(id) : undefined
+    const exists = commandJob !== undefined || jobs.has(id)
     // a user can make and remove jobs without end
-    if (!jobs.has(id)) this.#told.delete(id)
-    if (this.#hooks.size === 0 || !jobs.has(id)) return
-    const { user, createdAt } = jobs.submitted(id)
-    const event = eventOf(jobs.record(id)?.state)
+    if (!exists) this.#told.delete(id)
+    if (this.#hooks.size === 0 || !exists) return
+    const { user, createdAt } = commandJob ?? jobs.submitted(id)
+    const event = eventOf((commandJob ?? jobs.record(id))?.state)
     const told = this.#told.get(id)
     const hooks = [...this.#hooks.values()].filter(hook => hook.userId === user)
     if (event === told || hooks.length === 0) return
-    const job = jobs.get(id)
+    const job = commandJob ?? jobs.get(id)
     const body = JSON.stringify({ type: event, timestamp: this.#timestamp(), data: dataOf(job) })
     const deliveries = hooks
       // a job that ended before anybody asked is no news

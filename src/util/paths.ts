@@ -22,6 +22,11 @@ export function lentFolder(dataDir: string): string {
   return join(dataDir, 'lent')
 }
 
+/** Working files of a node's command jobs; emptied at each start. */
+export function commandScratch(dataDir: string): string {
+  return join(dataDir, 'commands')
+}
+
 /** Default folder of the local cluster that `nightshift cluster up` starts. */
 export function clusterFolder(): string {
   return movedTo('NIGHTSHIFT_CLUSTER') ?? join(paths.data, 'cluster')

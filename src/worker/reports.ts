@@ -54,7 +54,7 @@ export interface WorkerStatus {
   readonly pending: string
 }
 
-export function workerStatus(state: WorkerState, now: number): WorkerStatus {
+export function workerStatus(state: WorkerState, now: number, commands: readonly RunningTask[] = []): WorkerStatus {
   const { owner, coordinators } = state
   const { allowance } = owner
   const handedOver = [...state.attempts.values()].filter(attempt => attempt.state === 'RUNNING')
@@ -69,7 +69,7 @@ export function workerStatus(state: WorkerState, now: number): WorkerStatus {
   )
   return {
     peerId: state.self,
-    state: stateOf(state, running.length),
+    state: stateOf(state, running.length + commands.length),
     ...(why === undefined ? {} : { reason: why }),
     ...(allowance.until === undefined ? {} : { until: allowance.until }),
     ...(allowance.scheduleChangesAt === undefined ? {} : { scheduleChangesAt: allowance.scheduleChangesAt }),
@@ -86,13 +86,15 @@ export function workerStatus(state: WorkerState, now: number): WorkerStatus {
     platforms: state.offered.platforms,
     machine: state.machine,
     freeFor: freeForMs(state, now),
-    running: running.map(attempt => ({
-      job: attempt.id.jobId,
-      chunk: attempt.id.chunk,
-      epoch: attempt.id.epoch,
-      coordinator: attempt.coordinator,
-      runningMs: now - Math.max(attempt.begunAtMs, slotFreeAt(state))
-    })),
+    running: running
+      .map(attempt => ({
+        job: attempt.id.jobId,
+        chunk: attempt.id.chunk,
+        epoch: attempt.id.epoch,
+        coordinator: attempt.coordinator,
+        runningMs: now - Math.max(attempt.begunAtMs, slotFreeAt(state))
+      }))
+      .concat(commands),
     queued:
       [...state.attempts.values()].filter(attempt => attempt.state === 'QUEUED').length +
       handedOver.length -

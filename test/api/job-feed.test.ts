@@ -20,8 +20,6 @@ describe('the stream of jobs and tasks', () => {
   function openFeed(running: () => readonly RunningTask[], params: object = {}) {
     let change: (id: string) => void = () => undefined
     const jobs = {
-      has: () => true,
-      running,
       record: (id: string) => ({ user: id.startsWith('eve') ? 'eve' : id }),
       onChange: (listener: (id: string) => void) => {
         change = listener
@@ -29,7 +27,10 @@ describe('the stream of jobs and tasks', () => {
       }
     }
     const get = (_: User, id: string) => ({ order: { id, user: USER.id, createdAt: 0, params, config: {} } })
-    const feed = new JobFeed({ coordinator: { jobs }, jobList: { isVisible: () => true, get } } as unknown as Service)
+    const feed = new JobFeed({
+      coordinator: { jobs },
+      jobList: { isVisible: () => true, get, hasStarted: () => true, runningTasks: running }
+    } as unknown as Service)
     const messages = feed.read(USER, 'lines', end.signal)[Symbol.asyncIterator]()
     const next = async (): Promise<string> => Buffer.from((await messages.next()).value as Uint8Array).toString()
     return { next, change: (id: string) => change(id) }

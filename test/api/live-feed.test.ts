@@ -39,7 +39,7 @@ it('a page hears of its job although that of another page is removed in the same
     }
   })
   const coordinator = new CoordinatorAccess(bench.io)
-  const jobList = { onChange: () => () => undefined, isVisible: () => false }
+  const jobList = { onChange: () => () => undefined, isVisible: () => false, hasStarted: () => true }
   const feed = new LiveFeed({ coordinator, jobList } as unknown as Service)
   const user = { id: 'ana', role: 'member' } as User
   const open = (job?: string) => feed.read(user, job, end.signal)[Symbol.asyncIterator]()
@@ -60,6 +60,7 @@ it('pages of different jobs have the same events in memory', async () => {
   const jobList = {
     onChange,
     isVisible: () => true,
+    hasStarted: () => true,
     get: (_: User, id: string) => ({ order: { id, createdAt: 0 }, job: coordinator.jobs.get(id) })
   }
   const feed = new LiveFeed({ coordinator, jobList } as unknown as Service)
@@ -80,7 +81,7 @@ it('a page of a draft that was deleted hears nothing of the chunks of another us
   const { bench, end } = await benchOfTest()
   const id = 'j-aaaaaaaaaaaaaaaa'
   await bench.job(id, 'FAILED')
-  const jobList = { onChange: () => () => undefined, isVisible: () => false }
+  const jobList = { onChange: () => () => undefined, isVisible: () => false, hasStarted: () => true }
   const feed = new LiveFeed({ coordinator: new CoordinatorAccess(bench.io), jobList } as unknown as Service)
   const page = feed.read({ id: 'eve' } as User, id, end.signal)[Symbol.asyncIterator]()
   // the machines come last in a round
@@ -95,6 +96,7 @@ it('a round tells only some jobs of one user, as a page that reads nothing keeps
   const jobList = {
     onChange,
     isVisible: () => true,
+    hasStarted: () => true,
     get: (_: User, id: string) => ({ order: { id, createdAt: 0, description: '\0'.repeat(4096) } })
   }
   const jobs = { has: (id: string) => ids.includes(id), record: (id: string) => ({ user: id.slice(0, 3) }) }

@@ -49,6 +49,7 @@ export function dataRoutes(server: Routes, service: Service): void {
   /** Only its id: an answer that waits would keep a job in memory after its removal. */
   const endedJob = (user: User, id: string): string => {
     const { order, job } = jobList.get(user, id)
+    jobList.refuseCommandJob(order.id)
     if (job !== undefined && jobEnded(job.state)) return order.id
     // published clients ask again as long as the message says this
     throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} has not yet been completed`, {

@@ -22,7 +22,10 @@ const TaskQuery = Type.Object({
 const LOOK_MS = 2000
 
 /** Below a job that runs or has run: its chunks, tasks, events, logs and receipt. */
-export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, content } }: Service): void {
+export function jobDetailRoutes(
+  server: Routes,
+  { jobList, commands: { history }, coordinator: { jobs, content } }: Service
+): void {
   const [readings, lists] = [new ReadQueues(8), new ReadQueues(4)]
   /** the whole id of a job that this user may see, and that was run */
   const startedJob = ({ user, params }: { readonly user: User; readonly params: Static<typeof ById> }): string => {
@@ -32,11 +35,17 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
       remedy: `run it with POST /v1/computing/jobs/${order.id}/run`
     })
   }
+  const sourceOf = (id: string): typeof jobs | typeof history => (history.has(id) ? history : jobs)
+  const chunkJob: typeof startedJob = request => {
+    const id = startedJob(request)
+    jobList.refuseCommandJob(id)
+    return id
+  }
   /** Ends a lasting answer once its job is removed: a reader that takes nothing would keep the job in memory. */
   const endWithJob = (id: string, { raw }: FastifyReply): void => {
     if (raw.destroyed) return
     const looking = setInterval(() => {
-      if (!jobs.has(id)) raw.destroy()
+      if (!jobList.hasStarted(id)) raw.destroy()
     }, LOOK_MS)
     raw.once('close', () => clearInterval(looking))
   }
@@ -44,12 +53,15 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
   server.get(
     '/jobs/:id/explain',
     { schema: { summary: 'Why the job is where it is', params: ById } },
-    async request => await jobs.explain(startedJob(request))
+    async request => {
+      const id = startedJob(request)
+      return await sourceOf(id).explain(id)
+    }
   )
   server.get(
     '/jobs/:id/chunks/:chunk',
     { schema: { summary: 'One chunk: what its app was given, and what came of it', params: ByChunk } },
-    async request => await jobs.chunk(startedJob(request), request.params.chunk)
+    async request => await jobs.chunk(chunkJob(request), request.params.chunk)
   )
   server.get(
     '/jobs/:id/tasks',
@@ -59,7 +71,7 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
       const id = startedJob(request)
       // what an app said at its end may be in each of them
       const text = lists.of(request.user.id, async function* () {
-        const { tasks, ...rest } = await jobs.attempts(id, { limit, offset, state }, readerGone(reply))
+        const { tasks, ...rest } = await sourceOf(id).attempts(id, { limit, offset, state }, readerGone(reply))
         yield* listText(rest, 'tasks', tasks, task => JSON.stringify(task))
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
@@ -69,7 +81,7 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
     '/jobs/:id/receipt',
     { schema: { summary: 'The signed record of an ended job', params: ById } },
     async (request, reply) => {
-      const { sha256, size } = await jobs.receipt(startedJob(request))
+      const { sha256, size } = await jobs.receipt(chunkJob(request))
       return await reply
         .headers({ 'content-type': 'application/json', 'content-length': size })
         .send(Readable.from(content.read(sha256), { objectMode: false }))
@@ -87,7 +99,7 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
     async (request, reply) => {
       const id = startedJob(request)
       endWithJob(id, reply)
-      const changes = jobs.changes(id, readerGone(reply))
+      const changes = sourceOf(id).changes(id, readerGone(reply))
       return await sendLasting(reply, 'events', changes, job => `event: job\ndata: ${JSON.stringify(job)}\n\n`)
     }
   )
@@ -103,7 +115,7 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
       }
     },
     async (request, reply) => {
-      const id = startedJob(request)
+      const id = chunkJob(request)
       endWithJob(id, reply)
       const results = readings.of(request.user.id, () => jobs.results(id, readerGone(reply)))
       return await sendLasting(reply, 'lines', results)
@@ -123,7 +135,7 @@ export function jobDetailRoutes(server: Routes, { jobList, coordinator: { jobs, 
       const { chunk, follow = false } = request.query
       const id = startedJob(request)
       endWithJob(id, reply)
-      const lines = jobs.log(id, { ...(chunk === undefined ? {} : { chunk }), follow }, readerGone(reply))
+      const lines = sourceOf(id).log(id, { ...(chunk === undefined ? {} : { chunk }), follow }, readerGone(reply))
       return await sendLasting(reply, 'lines', lines)
     }
   )

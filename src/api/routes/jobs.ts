@@ -78,7 +78,7 @@ const Retry = Type.Object({
 
 /** Jobs: to make, run, change and find them. */
 export function jobRoutes(server: Routes, service: Service): void {
-  const { orders, jobList, people } = service
+  const { orders, jobList, people, commands } = service
   const links = fileLinks(service)
   const feed = new JobFeed(service)
   const [lists, sizings] = [new ReadQueues(4), new ReadQueues(1)]
@@ -218,7 +218,9 @@ export function jobRoutes(server: Routes, service: Service): void {
     'abort',
     { summary: 'Stop a job, or delete one that never ran', response: GenericResponse },
     async ({ user, params }) => {
-      await orders.abort(user, params.id)
+      const { id } = jobList.get(user, params.id).order
+      if (commands.history.has(id)) commands.abort(id)
+      else await orders.abort(user, id)
       return DONE
     }
   )
@@ -234,7 +236,8 @@ export function jobRoutes(server: Routes, service: Service): void {
     '/jobs/:id',
     { schema: { summary: 'Remove a job that has ended, with its output', params: ById, response: GenericResponse } },
     async ({ user, params }) => {
-      await orders.remove(user, params.id)
+      const { id } = jobList.get(user, params.id).order
+      await (commands.history.has(id) ? commands.history.remove(id) : orders.remove(user, id))
       return DONE
     }
   )

@@ -26,7 +26,7 @@ const Logs = Type.Object({
 })
 
 /** What the blocks of a job printed. */
-export function logRoutes(server: Routes, { jobList, coordinator }: Service): void {
+export function logRoutes(server: Routes, { jobList, coordinator, commands }: Service): void {
   server.post(
     '/logs',
     { schema: { summary: 'Logs by service, task, level and text', body: LogInput, response: Logs } },
@@ -34,9 +34,10 @@ export function logRoutes(server: Routes, { jobList, coordinator }: Service): vo
       const { id } = jobList.get(user, jobId).order
       const wanted = new Set(taskIds)
       const found: Static<typeof Logs> = { partitioner: [], assembler: [], taskrunner: {} }
-      if (!coordinator.jobs.has(id)) return found
+      const jobs = commands.history.has(id) ? commands.history : coordinator.jobs
+      if (!jobs.has(id)) return found
       let [count, chars] = [0, 0]
-      for await (const line of coordinator.jobs.log(id, { follow: false }, readerGone(reply))) {
+      for await (const line of jobs.log(id, { follow: false }, readerGone(reply))) {
         const [service, task] =
           line.chunk === -1
             ? ['partitioner', '']

@@ -31,8 +31,11 @@ export class CoordinatorAccess {
   readonly images: ImageLibrary
   readonly #io: CoordinatorIo
   readonly #startedAt: number
+  readonly #commandsOn: (peer: string) => number
 
-  constructor(io: CoordinatorIo) {
+  /** @param commandsOn how many commands of command jobs a worker is running */
+  constructor(io: CoordinatorIo, commandsOn: (peer: string) => number = () => 0) {
+    this.#commandsOn = commandsOn
     this.jobs = new JobAccess(io)
     this.ledger = new LedgerAccess(io)
     this.blocks = io.blocks
@@ -89,7 +92,9 @@ export class CoordinatorAccess {
 
   /** Workers that are connected, or that the coordinator remembers. */
   workers(): readonly MachineView[] {
-    return viewMachines(this.#io.state, this.#io.clock.now())
+    return viewMachines(this.#io.state, this.#io.clock.now()).map(machine =>
+      machine.own ? { ...machine, running: machine.running + this.#commandsOn(machine.peer) } : machine
+    )
   }
 
   /**

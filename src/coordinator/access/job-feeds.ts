@@ -16,9 +16,13 @@ const CHANGES_MS = 100
 /** Results with so many files together are noted as shown in one write to the disk. */
 const FILES_AT_ONCE = 256
 
+interface Followed {
+  readonly record: Pick<Job['record'], 'id' | 'state'>
+}
+
 export async function* viewsOfJob(
   io: CoordinatorIo,
-  job: Job,
+  job: Followed,
   view: () => JobView,
   signal: AbortSignal
 ): AsyncGenerator<JobView> {
@@ -107,7 +111,7 @@ export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: Abor
 
 export async function* linesOfJob(
   io: CoordinatorIo,
-  job: Job,
+  job: Followed,
   isWanted: (line: LogLine) => boolean,
   follow: boolean,
   signal: AbortSignal

@@ -185,7 +185,7 @@ export function isWithin(path: string, folders: readonly string[]): boolean {
   return folders.some(folder => path === folder || path.startsWith(folder.endsWith('/') ? folder : `${folder}/`))
 }
 
-function outermost(paths: readonly string[]): readonly string[] {
+export function outermost(paths: readonly string[]): readonly string[] {
   const all = [...new Set(paths)]
   return all.filter(path => !all.some(other => other !== path && isWithin(path, [other])))
 }

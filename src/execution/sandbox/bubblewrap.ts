@@ -83,7 +83,7 @@ function programFile(name: string): string | undefined {
 const CAP_SYS_ADMIN = 1n << 21n
 
 /** In a container root may not. */
-function mayMount(): boolean {
+export function mayMount(): boolean {
   const [, rights = '0'] = /^CapEff:\t(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8')) ?? []
   return (BigInt(`0x${rights}`) & CAP_SYS_ADMIN) !== 0n
 }

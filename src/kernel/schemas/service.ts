@@ -104,5 +104,19 @@ export const SERVICE_SCHEMAS = {
     failures: number,
     nextAt: number
   }),
-  'told-state': text
+  'told-state': text,
+  'command-job': object({
+    id: text,
+    name: text,
+    createdAt: number,
+    priority: number,
+    state: oneOf('RUNNING', 'COMPLETED', 'FAILED', 'CANCELLED'),
+    endedAt: optional(number),
+    total: number,
+    succeeded: number,
+    failed: number,
+    attempts: number,
+    warnings: list(text),
+    error: optional(object({ code: text, message: text, remedy: optional(text) }))
+  })
 }

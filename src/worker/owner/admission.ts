@@ -44,6 +44,8 @@ interface Needs {
   /** default: its part of those that are lent */
   readonly cores?: number | undefined
   readonly hasGpus?: boolean
+  /** Set for the owner's commands: the slots that one takes, possibly a fraction. It outlasts any pause. */
+  readonly slots?: number
 }
 
 interface Entry extends RunGate {
@@ -295,9 +297,12 @@ export class Admission {
       if (needs === undefined) return true
       const own = this.#coresOf(needs)
       const freeMiB = memoryMiB - memory - (hadSlot ? 0 : keptMiB)
-      const isLeft = taken < tasks && needs.memoryMiB <= freeMiB && cores + own <= this.#lentCores + ROUNDING
+      const isLeft =
+        taken + this.#slotsOf(needs) <= tasks + ROUNDING &&
+        needs.memoryMiB <= freeMiB &&
+        cores + own <= this.#lentCores + ROUNDING
       if (!this.#isLent(needs) || !isLeft) return false
-      taken++
+      taken += this.#slotsOf(needs)
       memory += needs.memoryMiB
       cores += own
       return true
@@ -315,6 +320,7 @@ export class Admission {
     const { tasks, memoryMiB } = this.#admitted
     return (
       tasks < this.#slots ||
+      all.some(({ slots }) => slots !== undefined) ||
       new Set(all.map(({ platform }) => platform)).size > 1 ||
       all.some(needs => needs.memoryMiB * this.#slots > memoryMiB) ||
       all.some(needs => this.#coresOf(needs) * this.#slots > this.#lentCores + ROUNDING)
@@ -340,8 +346,12 @@ export class Admission {
     return Math.max(1, cores)
   }
 
-  #coresOf({ cores }: Needs): number {
-    return Math.min(this.#lentCores, cores ?? this.#lentCores / this.#admitted.tasks)
+  #slotsOf({ slots = 1 }: Needs): number {
+    return Math.min(slots, Math.max(1, this.#admitted.tasks))
+  }
+
+  #coresOf({ cores, slots = 1 }: Needs): number {
+    return Math.min(this.#lentCores, cores ?? (this.#lentCores * slots) / this.#admitted.tasks)
   }
 
   #setOpen(entry: Entry, isOpen: boolean): void {
@@ -359,7 +369,8 @@ export class Admission {
     if (isSuspended === (entry.suspendedSinceMs !== undefined)) return
     if (isSuspended) {
       entry.suspendedSinceMs = now
-      entry.timer = setTimeout(() => this.#giveUp(entry), this.#mostSuspendedMs - entry.suspendedMs)
+      if (entry.needs?.slots === undefined)
+        entry.timer = setTimeout(() => this.#giveUp(entry), this.#mostSuspendedMs - entry.suspendedMs)
     } else {
       // content goes on coming in a pause
       if (entry.needs !== undefined) entry.suspendedMs += now - (entry.suspendedSinceMs ?? now)

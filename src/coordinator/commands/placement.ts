@@ -1,0 +1,97 @@
+import type { Command, CommandJobSpec, CommandResult } from '../../model/command.ts'
+import type { WorkerOffer } from '../../protocol/commands.ts'
+
+/** A slot's queue holds about this much work, so that it does not wait for the coordinator. */
+const PREFETCH_MS = 150
+const MAX_PREFETCH_PER_SLOT = 64
+/** For so long, a machine that is still fetching the snapshot keeps its share of a fixed number of slots. */
+const PREPARATION_MS = 5000
+
+export interface CommandTask {
+  readonly command: Command
+  attempts: number
+  /** failures that count against its tries */
+  failures: number
+  /** the error, by machine */
+  failedOn?: Map<Machine, string>
+  /** the failure to report if no attempt succeeds */
+  held?: { readonly result: CommandResult; readonly rank: number }
+  /** how many queues and machines have it */
+  copies: number
+  isDone: boolean
+}
+
+/** A worker as one job sees it. */
+export class Machine {
+  readonly peer: string
+  readonly joinedAt: number
+  offer: WorkerOffer
+  state: 'preparing' | 'ready' | 'refused' | 'gone' = 'preparing'
+  isLocal = false
+  /** why it gets no commands */
+  dropped: string | undefined
+  suspendedAt: number | undefined
+  readonly slots = new Set<number>()
+  /** slots that are still in use there */
+  readonly revoked = new Set<number>()
+  /** in the order they were sent */
+  readonly assigned = new Map<number, CommandTask>()
+  readonly recalled = new Set<number>()
+  /** in lockstep: results that still occupy a slot */
+  readonly unacknowledged = new Set<number>()
+  meanMs: number | undefined
+  succeeded = 0
+  failed = 0
+  /** commands that failed here and succeeded elsewhere */
+  contradicted = 0
+
+  constructor(peer: string, offer: WorkerOffer, now: number) {
+    this.peer = peer
+    this.offer = offer
+    this.joinedAt = now
+  }
+
+  /** Negative while commands are queued there. */
+  get idleSlots(): number {
+    return this.slots.size - this.assigned.size - this.unacknowledged.size
+  }
+}
+
+/** How many of the job's commands each machine should run at a time. `machines` has the caller's first. */
+export function slotQuotas(machines: readonly Machine[], spec: CommandJobSpec, now: number): Map<Machine, number> {
+  const usable = machines.filter(
+    ({ state, dropped, offer, joinedAt }) =>
+      dropped === undefined &&
+      offer.slots > 0 &&
+      (state === 'ready' || (state === 'preparing' && now - joinedAt < PREPARATION_MS))
+  )
+  const capacity = ({ offer }: Machine): number =>
+    Math.max(1, Math.floor(Math.min(offer.slots / (spec.cores ?? 1), offer.memoryMiB / (spec.memoryMiB ?? 1))))
+  const total = usable.reduce((sum, machine) => sum + capacity(machine), 0)
+  const scale = Math.max(1, (spec.parallel ?? 0) / total)
+  let left = spec.parallel ?? total
+  return new Map(
+    usable.map(machine => {
+      const quota = Math.min(left, Math.ceil(capacity(machine) * scale))
+      left -= quota
+      return [machine, machine.state === 'ready' ? quota : 0]
+    })
+  )
+}
+
+/** How many commands may wait at a machine besides those that run. */
+export function prefetchDepth({ slots, meanMs }: Machine, spec: CommandJobSpec): number {
+  if (meanMs === undefined || spec.lockstep === true || (spec.delayMs ?? 0) > 0) return 0
+  // in place, a command that was queued at a lost machine cannot be told from one that ran
+  const round = spec.inPlace === true ? Math.floor : Math.ceil
+  return slots.size * Math.min(MAX_PREFETCH_PER_SLOT, round(PREFETCH_MS / meanMs))
+}
+
+/** A command that has failed goes to a machine that has not tried it, the caller's first. */
+export function mayRun({ command, failedOn }: CommandTask, machine: Machine, active: readonly Machine[]): boolean {
+  if (machine.assigned.has(command.seq)) return false
+  if (failedOn === undefined) return true
+  const untried = active.filter(other => !failedOn.has(other))
+  const candidates = untried.length > 0 ? untried : active
+  return candidates.includes(machine) && (machine.isLocal || !candidates.some(({ isLocal }) => isLocal))
+}

@@ -1,0 +1,49 @@
+import type { CommandFailure, CommandResult, Content } from '../../model/command.ts'
+
+const MISSING = /No such file or directory|: (command )?not found|ModuleNotFoundError|Cannot find module|ENOENT/
+const MAX_ERROR_CHARS = 300
+
+/** Empty for a blob. */
+export function inlineText(content: Content): string {
+  return 'data' in content ? Buffer.from(content.data, 'base64').toString() : ''
+}
+
+/** Whether it missed a file or program. The exit code does not tell: `cat missing | wc -l` succeeds. */
+export function missedSomething({ stderr, exitCode }: CommandResult): boolean {
+  return exitCode === 127 || MISSING.test(inlineText(stderr))
+}
+
+export function describeFailure({ failure, exitCode, stderr }: CommandResult): string {
+  const lastLine = inlineText(stderr).trim().split('\n').at(-1)?.slice(0, MAX_ERROR_CHARS) ?? ''
+  return failure?.message ?? `exit code ${exitCode}${lastLine === '' ? '' : `: ${lastLine}`}`
+}
+
+export function contentsOf({ stdout, stderr, changes }: CommandResult): Content[] {
+  return [stdout, stderr, ...changes.flatMap(change => ('content' in change ? change.content : []))]
+}
+
+/** The result of a command that did not run, or whose outcome is unknown. */
+export function failedResult(seq: number, machine: string, failure: CommandFailure, now: number): CommandResult {
+  const empty = { size: 0, data: '' }
+  return {
+    seq,
+    machine,
+    failure,
+    exitCode: 1,
+    slot: 1,
+    attempts: 1,
+    startedAt: now,
+    wallMs: 0,
+    stdout: empty,
+    stderr: empty,
+    changes: []
+  }
+}
+
+export function inputFailure(why: string): CommandFailure {
+  return {
+    code: 'INPUT_UNAVAILABLE',
+    message: `its files could not be sent: ${why}`,
+    remedy: 'check that they exist and are readable'
+  }
+}

@@ -1,0 +1,294 @@
+import type { Command, CommandFailure, CommandJobSpec, CommandResult } from '../../model/command.ts'
+import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
+import { type CommandTask, Machine, mayRun, prefetchDepth, slotQuotas } from './placement.ts'
+import { describeFailure, failedResult, missedSomething } from './results.ts'
+
+const DEFAULT_TRIES = 2
+/** A machine is dropped once others have completed this many of its failures, and more than it has completed. */
+const MAX_CONTRADICTIONS = 2
+/** After this time, a command on a paused machine also starts on an idle one. The first result counts. */
+const MAX_SUSPENDED_MS = 60_000
+/** Weight of the latest run time in a machine's mean. */
+const SMOOTHING = 0.2
+const LOST_IN_PLACE: CommandFailure = {
+  code: 'WORKER_LOST',
+  message: 'the machine was lost, and the command may have run in part or in full',
+  remedy: 'check its files, then use --resume-failed'
+}
+
+export type Effect =
+  | { readonly kind: 'send'; readonly machine: Machine; readonly message: SchedulingMessage }
+  /** each result is either delivered or discarded */
+  | { readonly kind: 'deliver' | 'discard'; readonly result: CommandResult }
+
+/** Decides where the commands of one job run, and which attempt counts. It does no I/O: `plan` returns the effects. */
+export class CommandScheduler {
+  /** the caller's first */
+  readonly machines: Machine[] = []
+  /** the earliest time of the next start */
+  nextStartAt = 0
+  readonly #spec: CommandJobSpec
+  readonly #known = new Set<number>()
+  /** a queue as two stacks */
+  #incoming: CommandTask[] = []
+  #fresh: CommandTask[] = []
+  /** retried or given back; these go first */
+  #requeued: CommandTask[] = []
+  #effects: Effect[] = []
+  #unfinished = 0
+  #isDraining = false
+
+  constructor(spec: CommandJobSpec) {
+    this.#spec = spec
+  }
+
+  get total(): number {
+    return this.#known.size
+  }
+
+  get unfinished(): number {
+    return this.#unfinished
+  }
+
+  get queued(): number {
+    return this.#incoming.length + this.#fresh.length + this.#requeued.length
+  }
+
+  /** Machines that have slots. */
+  get active(): Machine[] {
+    return this.machines.filter(({ slots }) => slots.size > 0)
+  }
+
+  submit(commands: readonly Command[]): void {
+    for (const command of commands) {
+      if (this.#known.has(command.seq) || this.#isDraining) continue
+      this.#known.add(command.seq)
+      this.#incoming.push({ command, attempts: 0, failures: 0, copies: 1, isDone: false })
+      this.#unfinished++
+    }
+  }
+
+  has(seq: number): boolean {
+    return this.#known.has(seq)
+  }
+
+  /** Starts nothing more, and lets running commands finish. */
+  drain(): void {
+    this.#isDraining = true
+    for (const queue of [this.#incoming, this.#fresh, this.#requeued])
+      for (const task of queue.splice(0)) this.#requeue(task)
+    for (const machine of this.machines) this.#recall(machine, [...machine.assigned.keys()])
+  }
+
+  join(peer: string, offer: WorkerOffer, now: number): Machine {
+    const machine = new Machine(peer, offer, now)
+    this.machines.push(machine)
+    return machine
+  }
+
+  ready(machine: Machine, isLocal: boolean): void {
+    machine.state = 'ready'
+    machine.isLocal = isLocal
+    this.machines.sort((a, b) => Number(b.isLocal) - Number(a.isLocal))
+  }
+
+  /** For a machine that is still preparing. */
+  refuse(machine: Machine, reason: string | undefined): void {
+    machine.state = 'refused'
+    machine.dropped = reason
+  }
+
+  leave(machine: Machine, now: number): void {
+    machine.state = 'gone'
+    for (const [seq, task] of machine.assigned) {
+      if (this.#spec.inPlace === true) this.#finish(task, failedResult(seq, machine.offer.name, LOST_IN_PLACE, now))
+      else this.#requeue(task)
+    }
+    for (const held of [machine.assigned, machine.slots, machine.revoked]) held.clear()
+  }
+
+  returned(machine: Machine, seqs: readonly number[]): void {
+    for (const seq of seqs) {
+      const task = this.#unassign(machine, seq)
+      if (task === undefined) continue
+      task.attempts--
+      this.#requeue(task)
+    }
+  }
+
+  acknowledge(seq: number): void {
+    for (const machine of this.machines) machine.unacknowledged.delete(seq)
+  }
+
+  result(machine: Machine, result: CommandResult, busyMs: number): void {
+    const task = this.#unassign(machine, result.seq)
+    if (task === undefined || task.isDone) return void this.#effects.push({ kind: 'discard', result })
+    task.attempts = Math.max(task.attempts, result.attempts)
+    machine.meanMs = busyMs * SMOOTHING + (machine.meanMs ?? busyMs) * (1 - SMOOTHING)
+    const isExcused = this.#isMachineAtFault(machine, task, result)
+    if (result.exitCode === 0 && !isExcused) {
+      machine.succeeded++
+      if (task.failedOn !== undefined && !missedSomething(result)) this.#contradict(task.failedOn, machine)
+      return this.#finish(task, result, machine)
+    }
+    machine.failed++
+    task.failedOn = (task.failedOn ?? new Map<Machine, string>()).set(machine, describeFailure(result))
+    // the caller's machine shows the error that the user can reproduce
+    const reported = this.#hold(task, result, isExcused ? 0 : machine.isLocal ? 2 : 1)
+    if (!isExcused) task.failures++
+    const tries = this.#spec.tries ?? (this.#spec.inPlace === true ? 1 : DEFAULT_TRIES)
+    const isHopeless = !isExcused && result.failure?.code === 'MEMORY_EXCEEDED'
+    if (task.failures < tries && !isHopeless) this.#requeue(task)
+    else this.#finish(task, reported, machine)
+  }
+
+  /** @param mayStart false while the client is behind, or a more urgent job waits */
+  plan(now: number, mayStart: boolean): readonly Effect[] {
+    this.#assignSlots(now)
+    const { active } = this
+    if (mayStart && !this.#isDraining) {
+      this.#duplicateSuspended(active, now)
+      this.#requeued.sort((a, b) => a.command.seq - b.command.seq)
+      this.#dispatch(active, now, () => 0)
+      this.#dispatch(active, now, machine => prefetchDepth(machine, this.#spec))
+      this.#steal(active)
+    }
+    return this.#effects.splice(0)
+  }
+
+  /** Such an attempt does not count as a try, provided that a better machine is left. */
+  #isMachineAtFault(machine: Machine, task: CommandTask, result: CommandResult): boolean {
+    const code = result.failure?.code
+    if (this.#spec.inPlace === true || (code === undefined && machine.isLocal)) return false
+    const others = this.active.filter(other => other !== machine && task.failedOn?.has(other) !== true)
+    if (code === undefined) return others.some(({ isLocal }) => isLocal) && missedSomething(result)
+    if (code !== 'MEMORY_EXCEEDED') return code !== 'TIMEOUT' && others.length > 0
+    return this.#spec.memoryMiB === undefined && others.some(({ offer }) => offer.memoryMiB > machine.offer.memoryMiB)
+  }
+
+  #contradict(failedOn: ReadonlyMap<Machine, string>, by: Machine): void {
+    for (const [machine, error] of failedOn) {
+      if (machine.isLocal && by.isLocal) continue
+      if (machine === by || ++machine.contradicted < MAX_CONTRADICTIONS || machine.contradicted <= machine.succeeded)
+        continue
+      machine.dropped ??= `it failed commands that ${by.offer.name} completed: ${error}`
+    }
+  }
+
+  #hold(task: CommandTask, result: CommandResult, rank: number): CommandResult {
+    const [kept, other] =
+      task.held !== undefined && task.held.rank > rank ? [task.held, result] : [{ result, rank }, task.held?.result]
+    if (other !== undefined) this.#effects.push({ kind: 'discard', result: other })
+    task.held = kept
+    return kept.result
+  }
+
+  #finish(task: CommandTask, result: CommandResult | undefined, from?: Machine): void {
+    const { seq } = task.command
+    task.isDone = true
+    this.#unfinished--
+    if (task.held !== undefined && task.held.result !== result)
+      this.#effects.push({ kind: 'discard', result: task.held.result })
+    if (result !== undefined) this.#effects.push({ kind: 'deliver', result: { ...result, attempts: task.attempts } })
+    if (this.#spec.lockstep === true) from?.unacknowledged.add(seq)
+    if (task.copies <= 1) return
+    this.#requeued = this.#requeued.filter(other => other !== task)
+    for (const machine of this.machines) if (machine.assigned.has(seq)) this.#send(machine, { type: 'cancel', seq })
+  }
+
+  #unassign(machine: Machine, seq: number): CommandTask | undefined {
+    const task = machine.assigned.get(seq)
+    machine.assigned.delete(seq)
+    machine.recalled.delete(seq)
+    return task
+  }
+
+  #requeue(task: CommandTask): void {
+    if (task.isDone) return
+    if (task.copies > 1) task.copies--
+    else if (this.#isDraining) this.#finish(task, task.failures > 0 ? task.held?.result : undefined)
+    else this.#requeued.push(task)
+  }
+
+  #assignSlots(now: number): void {
+    const ready = this.machines.filter(({ state }) => state === 'ready')
+    // failures with their errors are more useful than a job that waits for ever
+    if (ready.every(({ dropped }) => dropped !== undefined)) for (const machine of ready) machine.dropped = undefined
+    const quotas = slotQuotas(this.machines, this.#spec, now)
+    const isTaken = (slot: number): boolean => ready.some(({ slots, revoked }) => slots.has(slot) || revoked.has(slot))
+    for (const machine of ready) {
+      const quota = quotas.get(machine) ?? 0
+      if (quota === 0) this.#recall(machine, [...machine.assigned.keys()])
+      for (const slot of [...machine.slots].slice(quota)) {
+        machine.slots.delete(slot)
+        machine.revoked.add(slot)
+        this.#send(machine, { type: 'revoke', slot })
+      }
+      for (
+        let slot = 1;
+        machine.slots.size + machine.revoked.size < quota && slot <= (this.#spec.parallel ?? Infinity);
+        slot++
+      ) {
+        if (isTaken(slot)) continue
+        machine.slots.add(slot)
+        this.#send(machine, { type: 'grant', slot })
+      }
+    }
+  }
+
+  #dispatch(active: readonly Machine[], now: number, depth: (machine: Machine) => number): void {
+    for (const machine of active) {
+      while (machine.idleSlots + machine.revoked.size + depth(machine) > 0 && now >= this.nextStartAt) {
+        const task = this.#next(machine, active)
+        if (task === undefined) break
+        machine.assigned.set(task.command.seq, task)
+        this.#send(machine, { type: 'run', assignment: { command: task.command, attempt: ++task.attempts } })
+        if (this.#spec.delayMs !== undefined) this.nextStartAt = now + this.#spec.delayMs
+      }
+    }
+  }
+
+  #next(machine: Machine, active: readonly Machine[]): CommandTask | undefined {
+    const index = this.#requeued.findIndex(task => mayRun(task, machine, active))
+    if (index >= 0) return this.#requeued.splice(index, 1)[0]
+    if (this.#fresh.length === 0) this.#fresh = this.#incoming.splice(0).reverse()
+    return this.#fresh.pop()
+  }
+
+  /** Takes back half of each queue for machines that have run dry. */
+  #steal(active: readonly Machine[]): void {
+    const idle = active.filter(({ idleSlots }) => idleSlots > 0)
+    if (idle.length === 0) return
+    for (const machine of active) {
+      const waiting = [...machine.assigned].slice(machine.slots.size + machine.revoked.size)
+      const movable = waiting.filter(([, task]) => idle.some(other => mayRun(task, other, active)))
+      this.#recall(
+        machine,
+        movable.slice(Math.floor(movable.length / 2)).map(([seq]) => seq)
+      )
+    }
+  }
+
+  #duplicateSuspended(active: readonly Machine[], now: number): void {
+    for (const machine of this.machines) {
+      machine.suspendedAt = machine.offer.isSuspended ? (machine.suspendedAt ?? now) : undefined
+      if (now - (machine.suspendedAt ?? now) < MAX_SUSPENDED_MS || this.#spec.inPlace === true) continue
+      if (this.queued > 0 || !active.some(({ idleSlots }) => idleSlots > 0)) continue
+      for (const task of machine.assigned.values()) {
+        if (task.copies > 1 || task.isDone) continue
+        task.copies++
+        this.#requeued.push(task)
+      }
+    }
+  }
+
+  #recall(machine: Machine, wanted: readonly number[]): void {
+    const seqs = wanted.filter(seq => !machine.recalled.has(seq))
+    for (const seq of seqs) machine.recalled.add(seq)
+    if (seqs.length > 0) this.#send(machine, { type: 'recall', seqs })
+  }
+
+  #send(machine: Machine, message: SchedulingMessage): void {
+    this.#effects.push({ kind: 'send', machine, message })
+  }
+}

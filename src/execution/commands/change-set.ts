@@ -1,0 +1,100 @@
+import { closeSync, openSync, readSync, type Stats } from 'node:fs'
+import { basename } from 'node:path'
+import type { Change } from '../../model/command.ts'
+import { osPath } from '../../util/os-string.ts'
+import type { ResultContent } from './result-content.ts'
+import { makeAccessible, permissions, readTarget } from './tree.ts'
+import { yieldIfBusy } from './yield.ts'
+
+/** A result is one message. */
+const MAX_CHANGES = 500_000
+const COMPARE_BYTES = 1024 * 1024
+
+/** A version of a path, and where on this machine it is. */
+export interface Version {
+  readonly file: string
+  readonly stats: Stats
+}
+
+/** Python writes these as a side effect of importing, and parallel commands would conflict over them. */
+export function isBytecodeCache(path: string, stats: Stats): boolean {
+  return stats.isDirectory() && basename(path) === '__pycache__'
+}
+
+/** Builds the change set of one attempt from the paths that a view found touched. */
+export class ChangeSet {
+  readonly changes: Change[] = []
+  readonly notes: string[] = []
+  readonly discarded: string[] = []
+  readonly #prefix: string
+  readonly #content: ResultContent
+
+  constructor(cwd: string, content: ResultContent) {
+    this.#prefix = `${cwd}/`
+    this.#content = content
+  }
+
+  remove(path: string): void {
+    this.#add({ kind: 'remove', path: this.#relative(path) })
+  }
+
+  /** @param before a directory only if `after` is one */
+  async record(absolute: string, after: Version, before: Version | undefined): Promise<void> {
+    const { file, stats } = after
+    const path = this.#relative(absolute)
+    const attributes = { path, mode: permissions(stats), mtimeMs: stats.mtimeMs }
+    await yieldIfBusy()
+    if (stats.isSymbolicLink()) return this.#add({ kind: 'symlink', path, target: readTarget(file) })
+    if (!stats.isDirectory() && !stats.isFile()) {
+      this.notes.push(`${path} is a socket or FIFO and was not kept; use --in-place to create one`)
+      return
+    }
+    makeAccessible(file, stats)
+    if (stats.isDirectory()) {
+      if (before?.stats.mode !== stats.mode) this.#add({ kind: 'directory', ...attributes })
+    } else if (before?.stats.isFile() !== true || !(await startsWith(after, before))) {
+      this.#add({ kind: 'file', ...attributes, content: await this.#content.takeFile(file, stats) })
+    } else if (stats.size > before.stats.size) {
+      const baseSize = before.stats.size
+      this.#add({
+        kind: 'append',
+        ...attributes,
+        baseSize,
+        content: await this.#content.takeFile(file, stats, baseSize)
+      })
+    } else if (stats.mode !== before.stats.mode || stats.mtimeMs !== before.stats.mtimeMs) {
+      this.#add({ kind: 'attributes', ...attributes })
+    }
+  }
+
+  #add(change: Change): void {
+    if (this.changes.push(change) > MAX_CHANGES) throw new Error(`the command changed more than ${MAX_CHANGES} paths`)
+  }
+
+  #relative(path: string): string {
+    return path.startsWith(this.#prefix) ? path.slice(this.#prefix.length) : path
+  }
+}
+
+async function startsWith(whole: Version, prefix: Version): Promise<boolean> {
+  const { size } = prefix.stats
+  if (whole.stats.size < size) return false
+  const descriptors: number[] = []
+  try {
+    for (const { file } of [whole, prefix]) descriptors.push(openSync(osPath(file), 'r'))
+    for (let at = 0; at < size; at += COMPARE_BYTES) {
+      const [a, b] = descriptors.map(fd => {
+        const buffer = Buffer.allocUnsafe(Math.min(COMPARE_BYTES, size - at))
+        return buffer.subarray(0, readSync(fd, buffer, 0, buffer.length, at))
+      }) as [Buffer, Buffer]
+      if (!a.equals(b)) return false
+      await yieldIfBusy()
+    }
+    return true
+  } catch {
+    // the original is gone or unreadable, so the whole file is the change
+    return false
+  } finally {
+    for (const fd of descriptors) closeSync(fd)
+  }
+}

@@ -1,0 +1,66 @@
+import { existsSync, realpathSync } from 'node:fs'
+import { isAbsolute, join } from 'node:path'
+import type { CommandJobSpec } from '../../model/command.ts'
+import type { Variables } from '../../model/task.ts'
+import { clusterFolder, privateFolders } from '../../util/paths.ts'
+import { isWithin, outermost } from '../host/machine-programs.ts'
+import { threadCounts } from '../task-layout.ts'
+import type { Layout } from './view.ts'
+
+/** Variables that describe a machine or a login session. Another machine uses its own. */
+const MACHINE_VARIABLE = new RegExp(
+  `^(${[
+    'PATH|HOME|USER|LOGNAME|SHELL|HOSTNAME|HOST|MAIL|OLDPWD|TMPDIR|TMP|TEMP|DISPLAY|WAYLAND_DISPLAY|XAUTHORITY',
+    'VIRTUAL_ENV|PYTHONHOME|JAVA_HOME|GOROOT|GOPATH|CARGO_HOME|RUSTUP_HOME|CUDA_HOME|CUDA_VISIBLE_DEVICES|MANPATH',
+    '(XDG|SSH|DBUS|LD|DYLD|CONDA|PYENV|NVM|HOMEBREW|SLURM|NIGHTSHIFT)_.*'
+  ].join('|')})$`
+)
+
+/** The environment of a job's commands on this machine. */
+export function commandEnvironment(spec: CommandJobSpec, isLocal: boolean): Variables {
+  // without this each of a machine's commands would start a thread per core
+  const threads =
+    spec.cores === undefined && (spec.inPlace === true || spec.parallel === 1) ? {} : threadCounts(spec.cores)
+  if (isLocal) return { ...threads, ...spec.env }
+  const travels = (name: string): boolean => !MACHINE_VARIABLE.test(name) || spec.forwardEnv?.includes(name) === true
+  const own = Object.entries(process.env as Variables).filter(([name]) => !travels(name))
+  const env = Object.fromEntries([...own, ...Object.entries(spec.env).filter(([name]) => travels(name))])
+  // the project's own programs travel with it, and a shared file system may have the caller's venv
+  const inherited = (spec.env['PATH']?.split(':') ?? []).filter(
+    path => spec.inPlace === true || !isAbsolute(path) || isWithin(path, [spec.cwd])
+  )
+  return {
+    ...threads,
+    ...env,
+    ...(travels('PATH') ? {} : { PATH: [...inherited, env['PATH'] ?? '/usr/bin:/bin'].join(':') })
+  }
+}
+
+/** The directories with keys and state, except one that the user works in. */
+export function hiddenDirectories(dataDirs: readonly string[], used: readonly string[]): readonly string[] {
+  const all = existing([...privateFolders(), clusterFolder(), ...dataDirs])
+  return outermost(all.filter(directory => !used.some(path => isWithin(path, [directory]))))
+}
+
+export function jobDirectories(
+  { cwd, writable = [] }: CommandJobSpec,
+  env: Variables,
+  dataDirs: readonly string[]
+): Pick<Layout, 'cwd' | 'recorded' | 'temporary' | 'caches' | 'hidden'> {
+  const recorded = outermost([cwd, ...writable].filter(path => path !== '/' && path !== '/dev'))
+  const hidden = hiddenDirectories(dataDirs, [cwd, ...writable])
+  const scratch = (paths: readonly (string | undefined)[], taken: readonly string[]): readonly string[] =>
+    outermost(
+      existing(paths.filter(path => path?.startsWith('/'))).filter(path => path !== '/' && !isWithin(path, taken))
+    )
+  const temporary = scratch(['/tmp', '/var/tmp', env['TMPDIR']], [...recorded, ...hidden])
+  const cache = env['XDG_CACHE_HOME'] ?? join(env['HOME'] ?? '', '.cache')
+  const caches = scratch([cache], [...temporary, ...hidden]).filter(
+    path => ![cwd, ...writable].some(used => isWithin(used, [path]))
+  )
+  return { cwd, recorded, hidden, temporary, caches }
+}
+
+function existing(paths: readonly (string | undefined)[]): string[] {
+  return paths.flatMap(path => (path !== undefined && existsSync(path) ? realpathSync(path) : []))
+}

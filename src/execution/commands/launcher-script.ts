@@ -1,0 +1,149 @@
+/**
+ * The process that starts a slot's commands. It is Perl because Node can neither mount nor fork cheaply, a shell needs
+ * a process for each mount, and Perl is part of the base system of Debian, Ubuntu and macOS. It makes no decisions.
+ *
+ * A request is a 32-bit length and NUL-separated fields; a reply is a letter, a 32-bit length and a payload. See
+ * launcher.ts. When its input closes it kills the running command, so none outlives the worker.
+ */
+export const LAUNCHER_SCRIPT = String.raw`
+use strict;
+my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LGETXATTR) = map { $_ + 0 } @ARGV;
+my ($WNOHANG, $ENOENT, $EINTR, $MNT_DETACH, $CLONE_NEWNS) = (1, 2, 4, 2, 0x20000);
+my ($PR_SET_CHILD_SUBREAPER, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL) = (36, 47, 4);
+my ($child, $killed, $reaps);
+$0 = 'nightshift-launcher';
+
+sub names { opendir(my $dir, $_[0]) or return; grep { $_ ne '.' && $_ ne '..' } readdir $dir }
+sub slurp { open(my $file, '<', $_[0]) or return ''; local $/; scalar <$file> }
+
+# The worker's database leaves its descriptors open across exec.
+for my $fd (grep { $_ > 2 } names('/dev/fd')) { my $file; open($file, '<&=', $fd) and close $file }
+
+sub descendants {
+  my %children;
+  my $has_proc = -e "/proc/$$/task/$$/children";
+  local $ENV{PATH} = '/bin:/usr/bin';
+  if (!$has_proc && (my $ps = open(my $list, '-|', qw(ps -A -o pid= -o ppid=)))) {
+    while (<$list>) { my ($pid, $parent) = split; push @{ $children{$parent} }, $pid if $pid != $ps }
+  }
+  my @found = ($$);
+  for (my $i = 0; $i < @found; $i++) {
+    my $tasks = "/proc/$found[$i]/task";
+    push @found, $has_proc
+      ? map { split ' ', slurp("$tasks/$_/children") } names($tasks)
+      : @{ $children{ $found[$i] } || [] };
+  }
+  @found[1 .. $#found];
+}
+
+sub signal_all {
+  return if !$child;
+  $killed = 1 if $_[0] eq 'KILL';
+  kill $_[0], (grep { getpgrp($_) != $child } descendants()), -$child;
+}
+
+sub quit { signal_all('STOP'); signal_all('KILL'); exit }
+$SIG{$_} = \&quit for qw(PIPE TERM HUP INT);
+# Interrupts select.
+$SIG{CHLD} = sub { };
+
+sub reply {
+  my $bytes = pack 'a N/a*', @_;
+  while (length $bytes) {
+    my $count = syswrite STDOUT, $bytes;
+    if (defined $count) { substr $bytes, 0, $count, '' } elsif ($! != $EINTR) { quit() }
+  }
+}
+
+sub take {
+  my $bytes = '';
+  while (length $bytes < $_[0]) {
+    my $count = sysread STDIN, $bytes, $_[0] - length $bytes, length $bytes;
+    quit() if defined $count ? !$count : $! != $EINTR;
+  }
+  $bytes;
+}
+
+sub set_env { for (@_) { my ($name, $value) = split /=/, $_, 2; $ENV{$name} = $value } }
+
+sub remove {
+  for my $path (@_) {
+    next if unlink $path or $! == $ENOENT;
+    remove(map { "$path/$_" } names($path));
+    rmdir $path or die "cannot remove $path: $!\n";
+  }
+}
+
+sub run {
+  my ($cwd, $stdin, $variables, @argv) = @_;
+  my @env = splice @argv, 0, $variables;
+  local @ENV{ map { /^([^=]*)/ } @env };
+  set_env(@env);
+  open(my $in, '<', $stdin) or die "cannot open $stdin: $!\n";
+  pipe(my $out, my $child_out) && pipe(my $err, my $child_err) or die "pipe: $!\n";
+  $child = fork // die "fork: $!\n";
+  if (!$child) {
+    setpgrp;
+    open STDIN, '<&', $in; open STDOUT, '>&', $child_out; open STDERR, '>&', $child_err;
+    chdir $cwd or print(STDERR "$cwd: $!\n"), exit 126;
+    { exec { $argv[0] } @argv }
+    my $missing = $! == $ENOENT;
+    print STDERR "$argv[0]: ", $missing && $argv[0] !~ m{/} ? 'command not found' : $!, "\n";
+    exit($missing ? 127 : 126);
+  }
+  close $child_out; close $child_err;
+  my %pipes = (o => $out, e => $err);
+  my ($status, $lingers);
+  my $pause = 0.001;
+  $killed = 0;
+  while (1) {
+    my $ready = '';
+    vec($ready, fileno $_, 1) = 1 for \*STDIN, values %pipes;
+    # A child that exits just before select does not interrupt it, hence the short pauses at the end.
+    my $count = select $ready, undef, undef, %pipes || $pause > 0.1 ? 0.1 : ($pause *= 2);
+    if ($count > 0) {
+      for my $name (grep { vec $ready, fileno $pipes{$_}, 1 } keys %pipes) {
+        my $size = sysread $pipes{$name}, my $bytes, 65536;
+        if ($size) { reply($name, $bytes) } elsif (defined $size) { delete $pipes{$name} }
+      }
+      serve() if vec $ready, 0, 1;
+    }
+    my $pid;
+    while (($pid = waitpid -1, $WNOHANG) > 0) { $status = $? if $pid == $child }
+    next if !defined $status;
+    last if !%pipes && !($reaps && ($pid == 0 || kill 0, -$child));
+    if ($killed) { signal_all('KILL'); last if $count == 0 && $pid != 0 }
+    reply('b', '') if $count == 0 && !$lingers++;
+  }
+  $child = 0;
+  reply('r', $status);
+}
+
+my %requests = (
+  run => \&run,
+  signal => \&signal_all,
+  remove => \&remove,
+  ping => sub { reply('r', '') },
+  pids => sub { reply('p', join ' ', descendants()) if $child },
+  env => sub { umask shift; setpriority 0, 0, shift; %ENV = (); set_env(@_) },
+  reap => sub { $reaps = 1; syscall $PRCTL, $PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0 if $PRCTL },
+  unshare => sub {
+    syscall($UNSHARE, $CLONE_NEWNS) == 0 or die "unshare: $!\n";
+    # Commands must not inherit the capabilities.
+    syscall($PRCTL, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) == 0 or die "prctl: $!\n";
+  },
+  mount => sub {
+    my ($type, $target, $flags, $options) = @_;
+    syscall($MOUNT, $type, $target, $type, $flags + 0, $options) == 0 or die "cannot mount $type on $target: $!\n";
+  },
+  umount => sub { syscall($UMOUNT, $_[0], $MNT_DETACH) == 0 or die "cannot unmount $_[0]: $!\n" },
+  getxattr => sub {
+    my $value = "\0" x 16;
+    my $size = syscall $LGETXATTR, $_[0], $_[1], $value, 16;
+    reply('r', $size < 0 ? '' : substr $value, 0, $size);
+  },
+);
+
+sub serve { my ($name, @fields) = split /\0/, take(unpack 'N', take(4)), -1; $requests{$name}->(@fields) }
+serve() while 1;
+`

@@ -1,0 +1,132 @@
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { isAbsolute, join } from 'node:path'
+import type { LogStream } from '../../model/task.ts'
+import { encodeOsString } from '../../util/os-string.ts'
+import { signalProcess, stepBack } from '../processes.ts'
+import { LAUNCHER_SCRIPT } from './launcher-script.ts'
+
+/** Linux's numbers for mount, umount2, unshare, prctl and lgetxattr. */
+const GENERIC_SYSCALLS = [40, 39, 97, 167, 9]
+const SYSCALLS_BY_ARCH: Partial<Record<string, readonly number[]>> = {
+  x64: [165, 166, 272, 157, 192],
+  arm64: GENERIC_SYSCALLS,
+  riscv64: GENERIC_SYSCALLS,
+  loong64: GENERIC_SYSCALLS
+}
+const SYSCALLS = process.platform === 'linux' ? SYSCALLS_BY_ARCH[process.arch] : undefined
+export const CAN_MOUNT = SYSCALLS !== undefined
+
+const REPLY_HEADER_BYTES = 5
+
+export function findPerl(): string | undefined {
+  const directories = ['/usr/bin', ...(process.env['PATH'] ?? '').split(':').filter(isAbsolute)]
+  return directories.map(directory => join(directory, 'perl')).find(path => existsSync(path))
+}
+
+type Request =
+  | readonly ['env', umask: number, niceness: number, ...assignments: string[]]
+  /** `reap`: a command ends only when all its descendants have */
+  | readonly ['reap' | 'unshare' | 'pids']
+  | readonly ['signal', 'STOP' | 'CONT' | 'TERM' | 'KILL']
+  | readonly ['mount', type: string, target: string, flags: number, options: string]
+  | readonly ['umount' | 'remove', path: string]
+
+type Question =
+  | readonly ['ping']
+  | readonly ['getxattr', path: string, name: string]
+  /** answered with the wait status */
+  | readonly ['run', cwd: string, stdin: string, assignments: number, ...assignmentsThenArgv: string[]]
+
+export interface RunListener {
+  readonly onOutput: (stream: LogStream, bytes: Buffer) => void
+  /** the answer to `pids` */
+  readonly onPids: (pids: readonly number[]) => void
+  /** the command has exited, and background processes remain */
+  readonly onBackground: () => void
+}
+
+/** The worker's end of one launcher process. A request that fails ends the process. */
+export class Launcher {
+  readonly #child: ChildProcessWithoutNullStreams
+  readonly #closed: Promise<void>
+  #unread: Buffer = Buffer.alloc(0)
+  #answer: Omit<PromiseWithResolvers<string>, 'promise'> | undefined
+  #listener: RunListener | undefined
+  #pids: readonly number[] = []
+  #error: Error | undefined
+
+  /** @param sandbox the command line that it runs under, if any */
+  constructor(sandbox: readonly string[], cwd: string, niceness: number) {
+    const perl = [findPerl() ?? 'perl', '-e', 'eval $ENV{LAUNCHER}; die $@', ...(SYSCALLS ?? []).map(String)]
+    const [file = '', ...args] = [...sandbox, ...perl]
+    const env = { PATH: process.env['PATH'] ?? '', LAUNCHER: LAUNCHER_SCRIPT }
+    this.#child = spawn(file, args, { cwd, env, detached: true })
+    let stderr = ''
+    this.#child.on('error', error => (stderr += error.message))
+    stepBack(this.#child.pid, niceness)
+    this.#child.stdin.on('error', () => undefined)
+    this.#child.stderr.on('data', (bytes: Buffer) => (stderr += bytes.toString()))
+    this.#child.stdout.on('data', (bytes: Buffer) => this.#read(bytes))
+    this.#closed = new Promise(resolve => {
+      this.#child.once('close', (code, signal) => {
+        // a launcher that was killed could not end its command
+        if (code !== 0) for (const pid of this.#pids) signalProcess(pid, 'SIGKILL')
+        this.#error = new Error(stderr.trim() || `the launcher ended with ${signal ?? `exit code ${code}`}`)
+        this.#answer?.reject(this.#error)
+        resolve()
+      })
+    })
+  }
+
+  tell(request: Request): void {
+    this.#write(request)
+  }
+
+  /** One at a time. Rejects if this or an earlier request failed. */
+  async ask(question: Question, listener?: RunListener): Promise<string> {
+    if (this.#error !== undefined) throw this.#error
+    this.#listener = listener
+    this.#write(question)
+    return await new Promise((resolve, reject) => (this.#answer = { resolve, reject }))
+  }
+
+  async close(): Promise<void> {
+    this.#child.stdin.end()
+    await this.#closed
+  }
+
+  #write(fields: Request | Question): void {
+    const { stdin } = this.#child
+    const bytes = encodeOsString(`\0\0\0\0${fields.join('\0')}`)
+    bytes.writeUInt32BE(bytes.length - 4)
+    if (stdin.writableCorked === 0) {
+      stdin.cork()
+      process.nextTick(() => stdin.uncork())
+    }
+    stdin.write(bytes)
+  }
+
+  #read(bytes: Buffer): void {
+    let rest = this.#unread.length === 0 ? bytes : Buffer.concat([this.#unread, bytes])
+    while (rest.length >= REPLY_HEADER_BYTES) {
+      const end = REPLY_HEADER_BYTES + rest.readUInt32BE(1)
+      if (rest.length < end) break
+      this.#handle(rest.toString('latin1', 0, 1), rest.subarray(REPLY_HEADER_BYTES, end))
+      rest = rest.subarray(end)
+    }
+    this.#unread = rest
+  }
+
+  #handle(type: string, payload: Buffer): void {
+    if (type === 'o' || type === 'e') this.#listener?.onOutput(type === 'o' ? 'stdout' : 'stderr', payload)
+    else if (type === 'b') this.#listener?.onBackground()
+    else if (type === 'p') {
+      this.#pids = (payload.toString().match(/\d+/g) ?? []).map(Number)
+      this.#listener?.onPids(this.#pids)
+    } else {
+      this.#pids = []
+      this.#answer?.resolve(payload.toString())
+    }
+  }
+}

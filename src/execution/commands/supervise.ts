@@ -1,0 +1,135 @@
+import type { CommandFailure } from '../../model/command.ts'
+import { errorMessage } from '../../model/errors.ts'
+import type { LogStream, RunGate } from '../../model/task.ts'
+import type { Launcher } from './launcher.ts'
+import { measureMemoryMiB, type MemoryClaim, type MemoryPool } from './memory.ts'
+
+const POLL_MS = 100
+/** `ps` is expensive. */
+const POLLS_PER_MEMORY_CHECK = process.platform === 'linux' ? 2 : 20
+/** From SIGTERM to SIGKILL. */
+const TERMINATION_GRACE_MS = 400
+export const BACKGROUND_GRACE_MS = 10_000
+
+export interface Supervision {
+  readonly signal: AbortSignal
+  readonly gate: RunGate
+  readonly timeoutMs: number
+  /** how long background processes may go on after the command has exited */
+  readonly backgroundMs: number
+  readonly memory: MemoryClaim
+  readonly pool: MemoryPool
+  readonly onOutput: (stream: LogStream, bytes: Buffer) => void
+}
+
+export interface Exit {
+  readonly exitCode: number
+  readonly signal?: number
+  readonly failure?: CommandFailure
+  readonly startedAt: number
+  readonly wallMs: number
+  readonly notes: readonly string[]
+}
+
+interface Invocation {
+  readonly cwd: string
+  readonly stdin: string
+  readonly env: readonly string[]
+  readonly argv: readonly string[]
+}
+
+/** Runs one command and holds it to its limits. Its clock stands still while the gate is closed. */
+export async function supervise(
+  launcher: Launcher,
+  { cwd, stdin, env, argv }: Invocation,
+  limits: Supervision
+): Promise<Exit> {
+  const { signal, gate, timeoutMs, backgroundMs, memory, pool } = limits
+  signal.throwIfAborted()
+  const startedAt = Date.now()
+  const notes: string[] = []
+  let failure: CommandFailure | undefined
+  let [countedMs, countedAt, isRunning, hasEnded, killAtMs, polls] = [0, performance.now(), true, false, Infinity, 0]
+  const elapsedMs = (): number => countedMs + (isRunning ? performance.now() - countedAt : 0)
+  const kill = (): void => launcher.tell(['signal', 'KILL'])
+  const followGate = (): void => {
+    if (gate.isOpen === isRunning) return
+    countedMs = elapsedMs()
+    countedAt = performance.now()
+    isRunning = gate.isOpen
+    launcher.tell(['signal', isRunning ? 'CONT' : 'STOP'])
+  }
+  const checkMemory = async (pids: readonly number[]): Promise<void> => {
+    const usedMiB = await measureMemoryMiB(pids, memory.reservedMiB)
+    if (hasEnded || failure !== undefined) return
+    memory.usedMiB = usedMiB
+    if (!pool.mustEnd(memory)) return
+    // at once, or the others would be ended for the same shortage
+    pool.claims.delete(memory)
+    failure = memoryFailure(memory)
+    kill()
+  }
+  const poll = setInterval(() => {
+    if (!isRunning) return
+    if (elapsedMs() >= killAtMs) {
+      if (failure === undefined)
+        notes.push(
+          `background processes were ended ${backgroundMs / 1000} s after the command; end it with "wait", or use --in-place`
+        )
+      killAtMs = Infinity
+      kill()
+    } else if (failure === undefined && elapsedMs() >= timeoutMs) {
+      failure = { code: 'TIMEOUT', message: `timed out after ${timeoutMs / 1000} s`, remedy: 'raise --timeout' }
+      killAtMs = elapsedMs() + TERMINATION_GRACE_MS
+      launcher.tell(['signal', 'TERM'])
+    } else if (polls++ % POLLS_PER_MEMORY_CHECK === 0) launcher.tell(['pids'])
+  }, POLL_MS)
+  const answer = launcher.ask(['run', cwd, stdin, env.length, ...env, ...argv], {
+    onOutput: (stream, bytes) => {
+      try {
+        if (failure?.code !== 'DISK_FULL') limits.onOutput(stream, bytes)
+      } catch (error) {
+        failure = machineFailure(error)
+        kill()
+      }
+    },
+    onPids: pids => void checkMemory(pids),
+    onBackground: () => (killAtMs = Math.min(killAtMs, elapsedMs() + backgroundMs))
+  })
+  const unsubscribe = gate.onChange(followGate)
+  followGate()
+  signal.addEventListener('abort', kill)
+  pool.claims.add(memory)
+  try {
+    const status = Number(await answer)
+    signal.throwIfAborted()
+    const endedBy = status & 0x7f
+    const exit = endedBy === 0 ? { exitCode: status >> 8 } : { exitCode: 128 + endedBy, signal: endedBy }
+    const failed = failure === undefined ? {} : { failure, exitCode: exit.exitCode || 1 }
+    return { ...exit, ...failed, startedAt, wallMs: elapsedMs(), notes }
+  } finally {
+    hasEnded = true
+    clearInterval(poll)
+    unsubscribe()
+    signal.removeEventListener('abort', kill)
+    pool.claims.delete(memory)
+  }
+}
+
+function memoryFailure({ reservedMiB, isLimit }: MemoryClaim): CommandFailure {
+  return {
+    code: 'MEMORY_EXCEEDED',
+    message: `used more than ${Math.round(reservedMiB)} MiB of memory`,
+    remedy: isLimit
+      ? 'raise --memory, or leave it out'
+      : 'that is all this machine offers: split the input, or add a larger machine'
+  }
+}
+
+/** A failure of the machine rather than the command. */
+export function machineFailure(error: unknown): CommandFailure {
+  const message = errorMessage(error)
+  return /ENOSPC|EDQUOT|No space left/.test(message)
+    ? { code: 'DISK_FULL', message, remedy: "free space on the disk of Nightshift's data directory, or use --in-place" }
+    : { code: 'SANDBOX_CRASHED', message, remedy: 'run it again with --resume-failed, or use --in-place' }
+}

@@ -1,0 +1,71 @@
+import { lstatSync } from 'node:fs'
+import { osPath } from '../../util/os-string.ts'
+import { type ChangeSet, isBytecodeCache, type Version } from './change-set.ts'
+import { listNames, lstatIfExists } from './tree.ts'
+
+export interface Layers {
+  /** where the overlay is mounted */
+  readonly target: string
+  readonly upper: string
+  /** top first; a path is found in a lower layer by putting this prefix before it */
+  readonly lowerPrefixes: readonly string[]
+  /** a lower entry that changed after this time was committed for another command, and this one may not have seen it */
+  readonly mountedAt: number
+  /** whether a directory, given relative to the upper layer, hides the lower ones */
+  readonly isOpaque: (relative: string) => Promise<boolean>
+}
+
+/**
+ * Translates an overlay's upper layer into changes.
+ * @returns the names in it that must go before the next command; bytecode caches stay, so modules compile only once
+ */
+export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promise<string[]> {
+  const { target, upper, lowerPrefixes, mountedAt } = layers
+  const versions = (path: string): Version[] =>
+    lowerPrefixes.flatMap(prefix => {
+      const stats = lstatIfExists(prefix + path)
+      return stats === undefined ? [] : { file: prefix + path, stats }
+    })
+  const lower = (path: string): Version | undefined =>
+    versions(path).find(({ stats }) => stats.isDirectory() || stats.ctimeMs <= mountedAt)
+  const lowerNames = (path: string): Set<string> =>
+    new Set(versions(path).flatMap(({ file, stats }) => (stats.isDirectory() ? listNames(file) : [])))
+  const remove = (path: string): void => {
+    for (const name of lowerNames(path)) removeIfSeen(`${path}/${name}`)
+    changes.remove(path)
+  }
+  const removeIfSeen = (path: string): void => {
+    const stats = lower(path)?.stats
+    if (stats !== undefined && stats.birthtimeMs <= mountedAt) remove(path)
+  }
+
+  /** @returns whether it differs from the lower layers */
+  const visit = async (relative: string, parent: 'merged' | 'opaque' | 'new'): Promise<boolean> => {
+    const [path, file] = [`${target}/${relative}`, `${upper}/${relative}`]
+    const stats = lstatSync(osPath(file))
+    if (parent === 'merged' && isBytecodeCache(path, stats)) return false
+    // a whiteout
+    if (stats.isCharacterDevice() && stats.rdev === 0) {
+      remove(path)
+      return true
+    }
+    let before = parent === 'new' ? undefined : lower(path)
+    if (before !== undefined && before.stats.isDirectory() !== stats.isDirectory()) {
+      remove(path)
+      before = undefined
+    }
+    await changes.record(path, { file, stats }, before)
+    if (!stats.isDirectory()) return true
+    const names = new Set(listNames(file))
+    const kind =
+      before === undefined ? 'new' : parent === 'opaque' || (await layers.isOpaque(relative)) ? 'opaque' : 'merged'
+    if (kind === 'opaque') for (const name of lowerNames(path)) if (!names.has(name)) removeIfSeen(`${path}/${name}`)
+    let differs = kind !== 'merged' || stats.mode !== before?.stats.mode || names.size === 0
+    for (const name of names) if (await visit(`${relative}/${name}`, kind)) differs = true
+    return differs
+  }
+
+  const dirty: string[] = []
+  for (const name of listNames(upper)) if (await visit(name, 'merged')) dirty.push(name)
+  return dirty
+}

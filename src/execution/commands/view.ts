@@ -1,0 +1,42 @@
+import type { ChangeSet } from './change-set.ts'
+import type { Launcher } from './launcher.ts'
+import type { SourcedEntry, StagingArea } from './staging-area.ts'
+
+/** The directories of a job on one machine, as real paths. Everything else is read-only. */
+export interface Layout {
+  readonly cwd: string
+  /** changes here are recorded; none contains another */
+  readonly recorded: readonly string[]
+  /** changes here are discarded after each command */
+  readonly temporary: readonly string[]
+  /** changes here are discarded after the job */
+  readonly caches: readonly string[]
+  /** keys and state of nodes */
+  readonly hidden: readonly string[]
+  /** on another machine: directories of named files outside the recorded ones */
+  readonly imported: readonly string[]
+  /** on another machine: what stands in for the recorded directories */
+  readonly snapshot: StagingArea | undefined
+  readonly network: boolean
+  /** each command must see what the client has committed before it starts */
+  readonly seesCommits: boolean
+  readonly niceness: number
+}
+
+export interface CommandInputs {
+  /** as the client named them */
+  readonly paths: readonly string[]
+  /** on another machine: what was fetched for them */
+  readonly entries: readonly SourcedEntry[]
+}
+
+/** The file system that the commands of one slot see, with the launcher that runs in it. */
+export interface View {
+  readonly launcher: Launcher
+  /** the job's directory as commands see it */
+  readonly cwd: string
+  /** Undoes the last command's changes and adds the next one's inputs. */
+  readonly reset: (inputs: CommandInputs) => Promise<void>
+  /** Records what the command changed. A view whose changes were not collected cannot be used again. */
+  readonly collect: (changes: ChangeSet) => Promise<void>
+}

@@ -1,0 +1,108 @@
+import type { Libp2p, Stream } from '@libp2p/interface'
+import {
+  type Channel,
+  type ChannelToCoordinator,
+  type ChannelToWorker,
+  COMMAND_PROTOCOL
+} from '../protocol/commands.ts'
+import { deadline } from '../util/deadline.ts'
+import { connectionTo } from './blob-client.ts'
+import { framed, StreamReader, toError, write } from './stream-io.ts'
+
+const MAX_MESSAGE_BYTES = 256 * 1024 * 1024
+const WRITE_BYTES = 256 * 1024
+const BATCH_DELAY_MS = 20
+const OPEN_TIMEOUT_MS = 10_000
+const NO_PAYLOAD = new Uint8Array()
+
+export interface CommandServer {
+  readonly isOwn: (peer: string) => boolean
+  readonly serve: (peer: string, channel: ChannelToCoordinator) => void
+}
+
+/** Accepts command streams from the worker's own coordinators. Nothing is read from other peers. */
+export async function serveCommands(node: Libp2p, server: CommandServer): Promise<void> {
+  await node.handle(
+    COMMAND_PROTOCOL,
+    (stream, { remotePeer }) => {
+      const peer = remotePeer.toString()
+      if (server.isOwn(peer)) server.serve(peer, new StreamChannel(stream))
+      else stream.abort(new Error('commands are accepted from own coordinators only'))
+    },
+    { maxInboundStreams: 2, runOnLimitedConnection: true }
+  )
+}
+
+/** Resolves with undefined if the worker does not speak the protocol. */
+export async function dialCommands(node: Libp2p, peer: string): Promise<ChannelToWorker | undefined> {
+  try {
+    const options = { signal: deadline(OPEN_TIMEOUT_MS), runOnLimitedConnection: true }
+    return new StreamChannel(await connectionTo(node, peer).newStream(COMMAND_PROTOCOL, options))
+  } catch (error) {
+    if (toError(error).name === 'UnsupportedProtocolError') return undefined
+    throw toError(error)
+  }
+}
+
+/** A message is two length-prefixed frames: JSON, then its payload. */
+class StreamChannel<Out, In> implements Channel<Out, In> {
+  readonly #stream: Stream
+  readonly #reader: StreamReader
+  #queue: Uint8Array[] = []
+  #unsentBytes = 0
+  #writing = Promise.resolve()
+  #timer: NodeJS.Timeout | undefined
+  #immediate: NodeJS.Immediate | undefined
+
+  constructor(stream: Stream) {
+    this.#stream = stream
+    this.#reader = new StreamReader(stream)
+  }
+
+  send(message: Out, { payload = NO_PAYLOAD as Uint8Array, canWait = false } = {}): void {
+    if (this.#stream.status !== 'open') return
+    for (const part of [...framed(Buffer.from(JSON.stringify(message))), ...framed(payload)]) {
+      this.#queue.push(part)
+      this.#unsentBytes += part.length
+    }
+    if (canWait) this.#timer ??= setTimeout(() => this.#flush(), BATCH_DELAY_MS)
+    else this.#immediate ??= setImmediate(() => this.#flush())
+  }
+
+  async drained(): Promise<void> {
+    if (this.#unsentBytes >= WRITE_BYTES) {
+      this.#flush()
+      await this.#writing
+    }
+    if (this.#stream.status !== 'open') throw new Error('the connection was closed')
+  }
+
+  async receive(handle: (message: In, payload: Uint8Array) => void): Promise<void> {
+    const decoder = new TextDecoder()
+    for (;;) {
+      const json = await this.#reader.readMessage(MAX_MESSAGE_BYTES)
+      const payload = await this.#reader.readMessage(MAX_MESSAGE_BYTES)
+      if (json === undefined || payload === undefined) return
+      handle(JSON.parse(decoder.decode(json)) as In, payload)
+    }
+  }
+
+  close(): void {
+    this.#stream.abort(new Error('the command stream was closed'))
+  }
+
+  #flush(): void {
+    clearTimeout(this.#timer)
+    clearImmediate(this.#immediate)
+    this.#timer = this.#immediate = undefined
+    const bytes = Buffer.concat(this.#queue)
+    this.#queue = []
+    this.#writing = this.#writing
+      .then(async () => {
+        for (let at = 0; at < bytes.length; at += WRITE_BYTES)
+          await write(this.#stream, bytes.subarray(at, at + WRITE_BYTES))
+        this.#unsentBytes -= bytes.length
+      })
+      .catch(() => this.close())
+  }
+}

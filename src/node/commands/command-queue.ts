@@ -1,0 +1,260 @@
+import { createReadStream } from 'node:fs'
+import { setTimeout as delay } from 'node:timers/promises'
+import { failedResult, inputFailure } from '../../coordinator/commands/results.ts'
+import type { MemoryPool } from '../../execution/commands/memory.ts'
+import { ResultContent } from '../../execution/commands/result-content.ts'
+import { type Attempt, Slot, type SlotContext } from '../../execution/commands/slot.ts'
+import type { SourcedEntry } from '../../execution/commands/staging-area.ts'
+import { machineFailure } from '../../execution/commands/supervise.ts'
+import { readStdin } from '../../execution/commands/tree.ts'
+import type { CommandResult } from '../../model/command.ts'
+import { type Isolation, LEAST_MEMORY_MIB } from '../../model/task.ts'
+import {
+  type Assignment,
+  type SchedulingMessage,
+  sendBlob,
+  type Sender,
+  type TreeEntry,
+  type WorkerJobMessage
+} from '../../protocol/commands.ts'
+import type { Logger } from '../../util/logger.ts'
+import { type Admission, opened } from '../../worker/owner/admission.ts'
+import type { WorkerState } from '../../worker/state.ts'
+import type { Downloads, FileCache, FileLease } from './file-cache.ts'
+
+/** Of each stream of an attempt. The rest comes with the result. */
+const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
+/** Lets the worker's offer reach the coordinator before a command that the owner's rules ended goes back. */
+const EVICTION_PAUSE_MS = 500
+
+/** What the jobs on one worker share. */
+export interface CommandHost {
+  readonly dataDir: string
+  readonly isolation: Isolation | undefined
+  /** `snapshot`: act as another machine; `copy`: do without overlays */
+  readonly forcedView: readonly string[]
+  readonly state: WorkerState
+  readonly admission: Admission
+  readonly cache: FileCache
+  readonly memory: MemoryPool
+  readonly log: Logger
+}
+
+interface QueueParts {
+  readonly host: CommandHost
+  readonly to: Sender<WorkerJobMessage>
+  readonly context: SlotContext
+  readonly downloads: Downloads
+  /** the coordinator's, if it is on this machine; otherwise blobs are sent */
+  readonly blobDir: string | undefined
+}
+
+interface Task {
+  readonly assignment: Assignment
+  readonly lease: FileLease | undefined
+  attempt: number
+  startedAt?: number
+}
+
+/** A slot of the job, with the command that it is busy with. */
+interface Lane {
+  readonly number: number
+  readonly slot: Slot
+  abort: AbortController
+  task?: Task | undefined
+  working?: Promise<void> | undefined
+  isRevoked: boolean
+}
+
+export function fileKeys(entries: readonly TreeEntry[]): string[] {
+  return entries.flatMap(entry => (entry.kind === 'file' ? entry.key : []))
+}
+
+/** Leaves out files that did not arrive. */
+export function withSources(entries: readonly TreeEntry[], paths: ReadonlyMap<string, string>): SourcedEntry[] {
+  return entries.flatMap((entry): SourcedEntry[] => {
+    if (entry.kind !== 'file') return [entry]
+    const source = paths.get(entry.key)
+    return source === undefined ? [] : [{ ...entry, source }]
+  })
+}
+
+/** The commands of one job on one worker. Each slot takes the next one, within the owner's limits. */
+export class CommandQueue {
+  readonly #parts: QueueParts
+  readonly #lanes = new Map<number, Lane>()
+  #waiting: Task[] = []
+
+  constructor(parts: QueueParts) {
+    this.#parts = parts
+  }
+
+  get running(): readonly { readonly seq: number; readonly attempt: number; readonly startedAt: number }[] {
+    return [...this.#lanes.values()].flatMap(({ task }) =>
+      task?.startedAt === undefined
+        ? []
+        : { seq: task.assignment.command.seq, attempt: task.attempt, startedAt: task.startedAt }
+    )
+  }
+
+  handle(message: SchedulingMessage): void {
+    const { context, downloads } = this.#parts
+    switch (message.type) {
+      case 'grant':
+        this.#lanes.set(message.slot, {
+          number: message.slot,
+          slot: new Slot(context),
+          abort: new AbortController(),
+          isRevoked: false
+        })
+        break
+      case 'revoke':
+        for (const lane of this.#lanes.values()) lane.isRevoked ||= lane.number === message.slot
+        break
+      case 'run': {
+        const { entries, stdinKey = [], attempt } = message.assignment
+        const lease = entries === undefined ? undefined : downloads.lease(fileKeys(entries).concat(stdinKey))
+        this.#waiting.push({ assignment: message.assignment, lease, attempt })
+        break
+      }
+      case 'recall':
+        this.#giveBack(task => task.startedAt === undefined && message.seqs.includes(task.assignment.command.seq))
+        break
+      case 'cancel':
+        this.#giveBack(task => task.assignment.command.seq === message.seq)
+    }
+    this.#wakeLanes()
+  }
+
+  async close(): Promise<void> {
+    for (const lane of this.#lanes.values()) lane.isRevoked = true
+    this.#giveBack(() => true)
+    this.#wakeLanes()
+    while (this.#lanes.size > 0) await Promise.all([...this.#lanes.values()].map(async ({ working }) => await working))
+  }
+
+  #giveBack(isWanted: (task: Task) => boolean): void {
+    const tasks = this.#waiting.filter(isWanted)
+    this.#waiting = this.#waiting.filter(task => !isWanted(task))
+    for (const { lease } of tasks) lease?.release()
+    if (tasks.length > 0)
+      this.#parts.to.send({ type: 'returned', seqs: tasks.map(({ assignment }) => assignment.command.seq) })
+    for (const { task, abort } of this.#lanes.values()) if (task !== undefined && isWanted(task)) abort.abort()
+  }
+
+  #wakeLanes(): void {
+    for (const lane of this.#lanes.values()) {
+      if (lane.working !== undefined || (!lane.isRevoked && this.#waiting.length === 0)) continue
+      lane.task = lane.isRevoked ? undefined : this.#waiting.shift()
+      lane.working = (lane.task === undefined ? this.#release(lane) : this.#process(lane, lane.task))
+        .catch((err: unknown) => this.#parts.host.log.warn({ err }, 'the files of a command could not be removed'))
+        .then(() => {
+          lane.task = lane.working = undefined
+          if (lane.abort.signal.aborted) lane.abort = new AbortController()
+          this.#wakeLanes()
+        })
+    }
+  }
+
+  async #release({ slot, number }: Lane): Promise<void> {
+    await slot.close().finally(() => {
+      this.#lanes.delete(number)
+      this.#parts.to.send({ type: 'released', slot: number })
+    })
+  }
+
+  async #process(lane: Lane, task: Task): Promise<void> {
+    const { to, blobDir, context } = this.#parts
+    const begunAt = performance.now()
+    const content = new ResultContent(blobDir ?? context.dir)
+    const result = await this.#run(lane, task, content)
+    if (result === undefined) to.send({ type: 'returned', seqs: [task.assignment.command.seq] })
+    else {
+      if (blobDir === undefined)
+        for (const blob of content.blobs)
+          await sendBlob(to, blob, createReadStream(content.pathOf(blob)), () => lane.abort.signal.aborted)
+      to.send(
+        { type: 'result', result, busyMs: performance.now() - begunAt },
+        { canWait: this.#waiting.length > 2 * this.#lanes.size }
+      )
+    }
+    task.lease?.release()
+    if (blobDir === undefined) content.discard()
+  }
+
+  /** Undefined if the command goes back to the coordinator. */
+  async #run(lane: Lane, task: Task, content: ResultContent): Promise<CommandResult | undefined> {
+    const {
+      host,
+      context: { spec }
+    } = this.#parts
+    const { seq } = task.assignment.command
+    const machine = host.state.config.name ?? ''
+    const fetched = await task.lease?.files
+    if (fetched?.errors[0] !== undefined) return failedResult(seq, machine, inputFailure(fetched.errors[0]), Date.now())
+    const invocation = this.#invocation(lane, task, fetched?.paths)
+    const isLimit = spec.memoryMiB !== undefined
+    for (let wantedMiB = spec.memoryMiB; ; task.attempt++) {
+      const { tasks, memoryMiB: totalMiB } = host.state.owner.allowance
+      // with more commands at a time than the machine has slots, each takes a fraction of one
+      const slots = Math.min(spec.cores ?? 1, spec.parallel === undefined ? tasks : tasks / this.#lanes.size)
+      const memoryMiB = Math.min(totalMiB, wantedMiB ?? Math.floor((totalMiB * slots) / tasks))
+      // in place, a command cannot be run again with more
+      const reservedMiB = isLimit ? Math.max(LEAST_MEMORY_MIB, memoryMiB) : spec.inPlace === true ? Infinity : memoryMiB
+      const memory = { reservedMiB, isLimit, usedMiB: 0 }
+      const {
+        gate,
+        givesUp: signal,
+        leave
+      } = host.admission.enter({ platform: 'host', memoryMiB, slots }, lane.abort.signal)
+      try {
+        await opened(gate, signal)
+        task.startedAt = Date.now()
+        const outcome = await lane.slot.run({ ...invocation, content, signal, gate, memory, pool: host.memory })
+        if (outcome !== 'rerun') {
+          if (outcome.failure?.code !== 'MEMORY_EXCEEDED' || isLimit || memoryMiB >= totalMiB)
+            return { ...outcome, seq, machine, slot: lane.number, attempts: task.attempt }
+          wantedMiB = Math.ceil(2 * memory.usedMiB)
+        }
+        content.discard()
+      } catch (error) {
+        content.discard()
+        const canRunAgain = spec.inPlace !== true || task.startedAt === undefined
+        if (!signal.aborted || !canRunAgain) return failedResult(seq, machine, machineFailure(error), Date.now())
+        if (!lane.abort.signal.aborted) await delay(EVICTION_PAUSE_MS)
+        return undefined
+      } finally {
+        leave()
+      }
+    }
+  }
+
+  #invocation(
+    lane: Lane,
+    task: Task,
+    paths?: ReadonlyMap<string, string>
+  ): Pick<Attempt, 'argv' | 'env' | 'inputs' | 'stdin' | 'onOutput'> {
+    const { slotToken, liveOutput, cwd } = this.#parts.context.spec
+    const { command, entries = [], stdinKey = '' } = task.assignment
+    const { seq, argv, stdin } = command
+    const slot = String(lane.number)
+    const fetchedStdin = paths?.get(stdinKey)
+    return {
+      argv: slotToken === undefined ? argv : argv.map(word => word.replaceAll(slotToken, slot)),
+      env: { PARALLEL_SEQ: String(seq), PARALLEL_JOBSLOT: slot, ...command.env },
+      inputs: { paths: command.files ?? [], entries: paths === undefined ? [] : withSources(entries, paths) },
+      stdin: fetchedStdin === undefined ? stdin && (() => readStdin(stdin, cwd)) : () => createReadStream(fetchedStdin),
+      onOutput: (stream, offset, bytes) => {
+        if (liveOutput === true && offset < MAX_LIVE_OUTPUT_BYTES)
+          this.#parts.to.send({
+            type: 'output',
+            seq,
+            attempt: task.attempt,
+            stream,
+            offset,
+            data: bytes.toString('base64')
+          })
+      }
+    }
+  }
+}

@@ -1,0 +1,166 @@
+import { existsSync } from 'node:fs'
+import { realpath } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { findPerl } from '../../execution/commands/launcher.ts'
+import { MemoryPool } from '../../execution/commands/memory.ts'
+import { commandAppName, type CommandJobSpec } from '../../model/command.ts'
+import { errorMessage } from '../../model/errors.ts'
+import type { CommandServer } from '../../network/command-stream.ts'
+import {
+  type ChannelToCoordinator,
+  type CoordinatorMessage,
+  forJob,
+  type WorkerJobMessage,
+  type WorkerOffer
+} from '../../protocol/commands.ts'
+import { removeTree } from '../../util/files/remove-tree.ts'
+import { commandScratch } from '../../util/paths.ts'
+import { appDenied, coordinatorDenied, whyNoNewWork } from '../../worker/owner/allowance.ts'
+import type { WorkerStatus } from '../../worker/reports.ts'
+import type { CommandHost } from './command-queue.ts'
+import { FileCache } from './file-cache.ts'
+import { WorkerJob } from './worker-job.ts'
+
+const IDLE_POLL_MS = 50
+
+interface Session {
+  readonly peer: string
+  readonly channel: ChannelToCoordinator
+  readonly jobs: Map<string, WorkerJob>
+  readonly unsupported: string | undefined
+  /** the last one sent, as JSON */
+  offer?: string
+}
+
+/** Runs the command jobs of a worker's own coordinators. A job ends with the stream that it came on. */
+export class CommandWorker implements CommandServer {
+  readonly #host: CommandHost
+  readonly #sessions = new Set<Session>()
+  readonly #closing = new Set<Promise<void>>()
+
+  static async open(options: Omit<CommandHost, 'cache' | 'memory' | 'forcedView'>): Promise<CommandWorker> {
+    const dataDir = await realpath(options.dataDir)
+    const worker = new CommandWorker({
+      ...options,
+      dataDir,
+      forcedView: process.env['NIGHTSHIFT_COMMAND_VIEW']?.split(',') ?? [],
+      cache: new FileCache(join(commandScratch(dataDir), 'cache')),
+      memory: new MemoryPool(() => options.state.owner.allowance.memoryMiB)
+    })
+    await worker.#removeScratch()
+    return worker
+  }
+
+  private constructor(host: CommandHost) {
+    this.#host = host
+  }
+
+  isOwn(peer: string): boolean {
+    return this.#host.state.config.own?.has(peer) === true
+  }
+
+  serve(peer: string, channel: ChannelToCoordinator): void {
+    // the coordinator has given up on its earlier stream
+    for (const earlier of this.#sessions) if (earlier.peer === peer) this.#end(earlier)
+    const session: Session = { peer, channel, jobs: new Map(), unsupported: this.#whyUnsupported() }
+    this.#sessions.add(session)
+    this.updateOffers()
+    void channel
+      .receive((message, payload) => this.#handle(session, message, payload))
+      .catch((error: unknown) => this.#host.log.debug({ peer, why: errorMessage(error) }, 'a command stream broke'))
+      .finally(() => this.#end(session))
+  }
+
+  /** Tells coordinators when the owner's rules allow more or less than before. */
+  updateOffers(): void {
+    const { state } = this.#host
+    const { tasks, memoryMiB, suspended } = state.owner.allowance
+    for (const session of this.#sessions) {
+      const why = whyNoNewWork(state) ?? coordinatorDenied(state, session.peer)
+      const offer: WorkerOffer = {
+        name: state.config.name ?? '',
+        memoryMiB,
+        isSuspended: suspended,
+        ...(why === undefined ? { slots: tasks } : { slots: 0, reason: why.text }),
+        ...(session.unsupported === undefined ? {} : { unsupported: session.unsupported })
+      }
+      const json = JSON.stringify(offer)
+      if (json !== session.offer) session.channel.send({ type: 'offer', offer })
+      session.offer = json
+    }
+  }
+
+  running(): WorkerStatus['running'] {
+    return [...this.#sessions].flatMap(({ peer, jobs }) =>
+      [...jobs].flatMap(([job, { queue }]) =>
+        (queue?.running ?? []).map(({ seq, attempt, startedAt }) => ({
+          job,
+          chunk: seq,
+          epoch: attempt,
+          coordinator: peer,
+          runningMs: Date.now() - startedAt
+        }))
+      )
+    )
+  }
+
+  /** Resolves when no command runs, or `signal` aborts. */
+  async idle(signal: AbortSignal): Promise<void> {
+    while (this.running().length > 0 && !this.#host.state.owner.allowance.suspended && !signal.aborted)
+      await delay(IDLE_POLL_MS)
+  }
+
+  async close(): Promise<void> {
+    for (const session of this.#sessions) this.#end(session)
+    await Promise.all(this.#closing)
+    await this.#removeScratch()
+  }
+
+  #handle(session: Session, message: CoordinatorMessage, payload: Uint8Array): void {
+    const { jobId } = message
+    if (!this.#sessions.has(session)) return
+    if (message.type === 'close') return this.#closeJob(session, jobId)
+    if (message.type !== 'open') return session.jobs.get(jobId)?.handle(message, payload)
+    const to = forJob<WorkerJobMessage>(session.channel, jobId)
+    const reason = this.#whyRefused(message.spec)
+    if (reason === undefined) session.jobs.set(jobId, new WorkerJob(this.#host, to, message.spec, message.origin))
+    else to.send({ type: 'refused', reason })
+  }
+
+  #whyUnsupported(): string | undefined {
+    if (this.#host.isolation === undefined) return 'it runs containers only; "nightshift doctor" there says why'
+    return findPerl() === undefined ? 'it has no perl; install that package and restart its worker' : undefined
+  }
+
+  #whyRefused({ name, memoryMiB = 0 }: CommandJobSpec): string | undefined {
+    const { state } = this.#host
+    const totalMiB = state.owner.capacity.memoryMiB
+    return memoryMiB > totalMiB
+      ? `it offers ${totalMiB} MiB of memory, less than --memory`
+      : appDenied(state, commandAppName(name))?.text
+  }
+
+  #end(session: Session): void {
+    this.#sessions.delete(session)
+    session.channel.close()
+    for (const jobId of session.jobs.keys()) this.#closeJob(session, jobId)
+  }
+
+  #closeJob({ jobs }: Session, jobId: string): void {
+    const job = jobs.get(jobId)
+    if (job === undefined) return
+    jobs.delete(jobId)
+    const closing: Promise<void> = job
+      .close()
+      .catch((err: unknown) => this.#host.log.warn({ err, job: jobId }, 'the files of a job could not be removed'))
+      .finally(() => this.#closing.delete(closing))
+    this.#closing.add(closing)
+  }
+
+  async #removeScratch(): Promise<void> {
+    const dir = commandScratch(this.#host.dataDir)
+    if (existsSync(dir))
+      await removeTree(dir).catch((err: unknown) => this.#host.log.warn({ err, dir }, 'could not be removed'))
+  }
+}

@@ -1,0 +1,132 @@
+import type { Command, CommandEvent, CommandJobSpec, CommandResult } from '../model/command.ts'
+import { errorMessage } from '../model/errors.ts'
+
+// Messages of command jobs. Only nodes of one owner exchange them, and they trust each other. A receiver ignores types
+// and fields that it does not know; any other change needs a new protocol version.
+
+export const COMMAND_PROTOCOL = '/nightshift/commands/1.0.0'
+
+/** Part of the caller's file system. `path` is absolute and has no symlink before its last component. */
+export type TreeEntry = { readonly path: string } & (
+  | { readonly kind: 'directory'; readonly mode: number; readonly mtimeMs: number }
+  | { readonly kind: 'symlink'; readonly target: string }
+  /** `key` is a hash that identifies this version of the file */
+  | { readonly kind: 'file'; readonly mode: number; readonly mtimeMs: number; readonly key: string }
+)
+
+/** Lets a worker tell whether it runs on the caller's machine, as the caller. */
+export interface JobOrigin {
+  readonly host: string
+  readonly uid: number
+  readonly cwdInode: string
+  readonly dataDir: string
+  readonly blobDir: string
+}
+
+export interface Assignment {
+  readonly command: Command
+  readonly attempt: number
+  /** for another machine: the command's files */
+  readonly entries?: readonly TreeEntry[]
+  /** for another machine: the key of its standard input */
+  readonly stdinKey?: string
+}
+
+export interface WorkerOffer {
+  readonly name: string
+  /** 0 while it takes no work */
+  readonly slots: number
+  readonly memoryMiB: number
+  readonly isSuspended: boolean
+  /** why it takes no work at the moment */
+  readonly reason?: string
+  /** why it never takes commands */
+  readonly unsupported?: string
+}
+
+/** The next bytes of a blob are the payload. */
+export interface BlobPart {
+  readonly type: 'blob'
+  readonly name: string
+  readonly isLast: boolean
+  readonly error?: string
+}
+
+export type SchedulingMessage =
+  | { readonly type: 'grant' | 'revoke'; readonly slot: number }
+  | { readonly type: 'run'; readonly assignment: Assignment }
+  /** give back those that have not started */
+  | { readonly type: 'recall'; readonly seqs: readonly number[] }
+  /** end it and give it back */
+  | { readonly type: 'cancel'; readonly seq: number }
+
+export type CoordinatorJobMessage =
+  | { readonly type: 'open'; readonly spec: CommandJobSpec; readonly origin: JobOrigin }
+  | { readonly type: 'snapshot'; readonly entries: readonly TreeEntry[] }
+  /** a file that the worker sees only if it shares the directory */
+  | { readonly type: 'nonce'; readonly path: string }
+  | { readonly type: 'close' }
+  | SchedulingMessage
+  | BlobPart
+
+export type WorkerJobMessage =
+  /** it needs a snapshot or a nonce */
+  | { readonly type: 'remote' }
+  | { readonly type: 'ready'; readonly isLocal: boolean }
+  | { readonly type: 'refused'; readonly reason: string }
+  | { readonly type: 'released'; readonly slot: number }
+  | { readonly type: 'returned'; readonly seqs: readonly number[] }
+  | { readonly type: 'fetch'; readonly keys: readonly string[] }
+  /** `busyMs` includes the transfer of its files */
+  | { readonly type: 'result'; readonly result: CommandResult; readonly busyMs: number }
+  | Extract<CommandEvent, { type: 'output' | 'notice' }>
+  | BlobPart
+
+export type CoordinatorMessage = CoordinatorJobMessage & { readonly jobId: string }
+export type WorkerMessage =
+  | (WorkerJobMessage & { readonly jobId: string })
+  | { readonly type: 'offer'; readonly offer: WorkerOffer }
+
+export interface Sender<Out> {
+  /** Queues a message. With `canWait` it may be held for a few milliseconds to share a packet with later ones. */
+  readonly send: (message: Out, options?: { readonly payload?: Uint8Array; readonly canWait?: boolean }) => void
+  /** Resolves when little is queued. Rejects once the channel is closed. */
+  readonly drained: () => Promise<void>
+}
+
+/** An ordered stream of messages in both directions. */
+export interface Channel<Out, In> extends Sender<Out> {
+  /** Handles messages until the channel ends. Rejects if it breaks. */
+  readonly receive: (handle: (message: In, payload: Uint8Array) => void) => Promise<void>
+  readonly close: () => void
+}
+
+export type ChannelToWorker = Channel<CoordinatorMessage, WorkerMessage>
+export type ChannelToCoordinator = Channel<WorkerMessage, CoordinatorMessage>
+
+/** Sends a blob in parts. A failure to read it is reported to the receiver. */
+export async function sendBlob(
+  to: Sender<BlobPart>,
+  name: string,
+  data: AsyncIterable<Uint8Array>,
+  isUnwanted: () => boolean
+): Promise<void> {
+  try {
+    for await (const payload of data) {
+      if (isUnwanted()) throw new Error('the transfer was cancelled')
+      to.send({ type: 'blob', name, isLast: false }, { payload, canWait: true })
+      await to.drained()
+    }
+    to.send({ type: 'blob', name, isLast: true })
+  } catch (error) {
+    to.send({ type: 'blob', name, isLast: true, error: errorMessage(error) })
+  }
+}
+
+/** Adds a job's id to each message. */
+export function forJob<Out>(channel: Sender<Out & { readonly jobId: string }>, jobId: string): Sender<Out> {
+  return {
+    send: (message, options) => channel.send({ ...message, jobId }, options),
+    drained: async () => await channel.drained()
+  }
+}

@@ -1,0 +1,102 @@
+import { mkdir, mkdtemp, readFile, realpath } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { Readable } from 'node:stream'
+import type { Command, CommandEvent, CommandJobSpec, CommandResult, Content } from '../../src/model/command.ts'
+import { loadIdentity } from '../../src/network/identity.ts'
+import { removeTree } from '../../src/util/files/remove-tree.ts'
+import { Api, launch, type StartedNode } from '../support/nodes.ts'
+
+export const ROUTES = '/v1/computing/commands'
+/** An ordinary uid without capabilities that can still read the checkout. */
+const UNPRIVILEGED = ['unshare', '--map-user=1000', '--map-group=1000']
+const LOOPBACK = ['--listen', '/ip4/127.0.0.1/tcp/0', '--profile', 'local']
+
+export const shell = (...lines: readonly string[]): Command[] =>
+  lines.map((line, i) => ({ seq: i + 1, argv: ['bash', '-c', line] }))
+export const text = (content: Content | undefined): string =>
+  content !== undefined && 'data' in content ? Buffer.from(content.data, 'base64').toString() : ''
+
+export type Cluster = Awaited<ReturnType<typeof startCluster>>
+
+/** A coordinator with the worker "laptop", and the worker "desktop", which cannot see the projects. */
+export async function startCluster() {
+  const root = await realpath(await mkdtemp(join(tmpdir(), 'nightshift-commands-')))
+  const projects = join(root, 'projects')
+  await mkdir(projects)
+  const own: string[] = []
+  for (const name of ['laptop', 'desktop']) {
+    await mkdir(join(root, name), { mode: 0o700 })
+    own.push('--own', (await loadIdentity(join(root, name))).peerId)
+  }
+  const coordinator = await launch(UNPRIVILEGED, 'coordinator', join(root, 'coordinator'), [...LOOPBACK, ...own])
+  const worker = async (name: string, within: readonly string[]): Promise<StartedNode> => {
+    const args = [
+      '--peer',
+      coordinator.addresses[0] ?? '',
+      '--own',
+      coordinator.peerId,
+      '--name',
+      name,
+      '--slots',
+      '2',
+      '--memory',
+      '0.6'
+    ]
+    return await launch([...within, ...UNPRIVILEGED], 'worker', join(root, name), [...LOOPBACK, ...args], {
+      HOSTNAME: name
+    })
+  }
+  const blind = ['unshare', '-rm', 'sh', '-c', 'mount -t tmpfs none "$0" && exec "$@"', projects]
+  const [laptop, desktop] = await Promise.all([worker('laptop', []), worker('desktop', blind)])
+  const api = await Api.of(coordinator.dataDir)
+  const { url, token } = JSON.parse(await readFile(join(coordinator.dataDir, 'api.json'), 'utf8'))
+  const project = async (): Promise<string> => await mkdtemp(join(projects, 'p-'))
+
+  async function start(
+    given: Partial<CommandJobSpec>,
+    commands: readonly Command[],
+    { close = true, snapshot = [] as string[] } = {}
+  ) {
+    const env = { PATH: '/usr/bin:/bin', HOSTNAME: 'laptop', ...given.env }
+    const spec = { name: 'test', cwd: given.cwd ?? (await project()), ...given, env }
+    const { id, blobDir } = (await api.call('POST', ROUTES, { spec, commands, close })) as {
+      id: string
+      blobDir: string
+    }
+    const events: CommandEvent[] = []
+    const read = async () => {
+      const response = await fetch(`${url}${ROUTES}/${id}/events`, { headers: { authorization: `Bearer ${token}` } })
+      const results: CommandResult[] = []
+      for await (const line of createInterface({ input: Readable.fromWeb(response.body as never) })) {
+        if (line === '') continue
+        const event = JSON.parse(line) as CommandEvent
+        events.push(event)
+        if (event.type === 'result') results.push(event.result)
+        if (event.type === 'snapshot-wanted') await api.call('PUT', `${ROUTES}/${id}/snapshot`, { paths: snapshot })
+        if (event.type === 'end')
+          return { ...event, id, blobDir, events, results: results.sort((a, b) => a.seq - b.seq) }
+      }
+      throw new Error('the events broke off')
+    }
+    const add = async (more: readonly Command[]): Promise<void> =>
+      void (await api.call('POST', `${ROUTES}/${id}/tasks`, { commands: more, close: true }))
+    return { id, events, add, done: read() }
+  }
+
+  return {
+    root,
+    api,
+    coordinator,
+    laptop,
+    desktop,
+    project,
+    start,
+    run: async (...job: Parameters<typeof start>) => await (await start(...job)).done,
+    stop: async () => {
+      await Promise.all([laptop, desktop, coordinator].map(async node => await node.stop('SIGKILL')))
+      await removeTree(root)
+    }
+  }
+}
