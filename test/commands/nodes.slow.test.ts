@@ -9,7 +9,6 @@ import { Api } from '../support/nodes.ts'
 import { type Cluster, ROUTES, shell, startCluster, text } from './cluster.ts'
 import { applyResult, createFixture, LINES, NAMED, runInShell, SNAPSHOT } from './shell-oracle.ts'
 
-vi.setConfig({ testTimeout: 90_000, hookTimeout: 120_000 })
 const PATIENT = { timeout: 60_000 }
 const LOCAL = { placement: 'local' } as const
 let cluster: Cluster
@@ -164,10 +163,10 @@ it('keeps progress over a pause, which does not count towards the timeout', asyn
     shell(`exec perl -e '$SIG{CONT} = sub { sleep 1; exit }; syswrite STDOUT, $$; sleep 99'`)
   )
   const pid = await vi.waitUntil(() => printed(job.events)[0], PATIENT)
-  await node.call('POST', '/v1/node/pause', {})
+  await node.call('POST', '/v1/owner/pause', {})
   await vi.waitUntil(async () => (await processState(pid)) === 'T', PATIENT)
   await delay(5000)
-  await node.call('POST', '/v1/node/resume', {})
+  await node.call('POST', '/v1/owner/resume', {})
   expect((await job.done).results).toMatchObject([{ exitCode: 0, attempts: 1 }])
 })
 

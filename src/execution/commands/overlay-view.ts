@@ -58,6 +58,13 @@ export class OverlayView implements View {
     ]
     this.launcher = new Launcher(sandbox, dir, layout.niceness)
     this.launcher.tell(['unshare'])
+    // one lower layer may not contain another, unless it is wrapped in a file system of its own
+    for (const { id, target, showsReal } of overlays) {
+      if (!showsReal || layout.snapshot === undefined || !isWithin(dir, [target])) continue
+      mkdirSync(join(dir, `${id}/empty`))
+      this.launcher.tell(['mount', 'tmpfs', `${id}/empty`, MS_RDONLY, ''])
+      this.launcher.tell(['mount', 'overlay', `${id}/real`, MS_RDONLY, `userxattr,lowerdir=${id}/real:${id}/empty`])
+    }
   }
 
   async reset({ entries }: CommandInputs): Promise<void> {
