@@ -3,7 +3,6 @@ import { lstat, mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { loadIdentity } from '../network/identity.ts'
 import { createNetworkKey } from '../network/network-key.ts'
 import type { Beside } from '../node/own-cluster.ts'
 import { clusterFile, crewMemberFolder, unisolatedMark } from '../util/paths.ts'
@@ -213,6 +212,7 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
  */
 async function ownMachines(options: ClusterOptions): Promise<readonly Beside[]> {
   if (options.liars > 0) return []
+  const { loadIdentity } = await import('../network/identity.ts')
   const folders = crewsOf(options).flatMap(crew =>
     crew.count === 1
       ? [join(options.dir, folderOf(crew))]

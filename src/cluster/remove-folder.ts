@@ -2,7 +2,6 @@ import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { abortable, connectEngine, findSocket, removeLeftovers } from '../execution/containers/engine.ts'
 import { processesOf, processWords } from '../execution/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
@@ -53,8 +52,10 @@ async function nodesBelow(dir: string): Promise<readonly { readonly pid: number;
 /** Removes the containers of nodes that were killed. Returns what went wrong. */
 async function removeContainers(dir: string): Promise<string | undefined> {
   const names = await readdir(dir).catch((): string[] => [])
+  if (!names.some(name => existsSync(join(dir, name, 'containers')))) return undefined
+  const { abortable, connectEngine, findSocket, removeLeftovers } = await import('../execution/containers/engine.ts')
   const socket = findSocket()
-  if (socket === undefined || !names.some(name => existsSync(join(dir, name, 'containers')))) return undefined
+  if (socket === undefined) return undefined
   const within = deadline(ENGINE_MS)
   try {
     await abortable(removeLeftovers(await connectEngine(socket, within), '', within), within)

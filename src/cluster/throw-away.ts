@@ -5,8 +5,8 @@ import { NightshiftError } from '../model/errors.ts'
 import { throwAwayClusters } from '../util/paths.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
 import { leftFolders, processFolder } from '../util/files/work-folder.ts'
-import { type ClusterOptions, startCluster, stopNodes } from './cluster.ts'
-import { logTail, nodeIsRunning } from './node-process.ts'
+import { type Cluster, localNetwork, startCluster, stopNodes } from './cluster.ts'
+import { logTail, nodeIsRunning, startNodeProcess } from './node-process.ts'
 import { removeClusterFolder } from './remove-folder.ts'
 
 export interface ThrowAwayCluster {
@@ -19,12 +19,31 @@ export interface ThrowAwayCluster {
 /** The nodes of a cluster that is needed no more may finish what they do for this long, milliseconds. */
 const PATIENCE_MS = 500
 
+/** One worker with several slots, in the coordinator's process: the fastest start. */
+interface StandaloneOptions {
+  /** at most `MAX_SLOTS` are used */
+  readonly slots: number
+  /** false skips the self-test of containers, and offers none; default true */
+  readonly containers?: boolean
+  readonly signal?: AbortSignal
+}
+
+/** Separate workers with one slot each, for jobs that compare replicas. */
+interface WorkersOptions {
+  readonly workers: number
+  readonly signal?: AbortSignal
+}
+
+/** The limit of a worker's `--slots`. */
+export const MAX_SLOTS = 256
+
 /** Starts a cluster that ends with this process, in a folder of its own that `close` removes. */
-export async function throwAwayCluster(
-  options: Pick<ClusterOptions, 'workers' | 'slots' | 'signal'>
-): Promise<ThrowAwayCluster> {
+export async function throwAwayCluster(options: StandaloneOptions | WorkersOptions): Promise<ThrowAwayCluster> {
   const dir = await throwAwayFolder()
-  const { coordinator, workers } = await startCluster({ ...options, dir, liars: 0, slow: 0, owned: true })
+  const { coordinator, workers } =
+    'slots' in options
+      ? await startStandalone(dir, options)
+      : await startCluster({ ...options, dir, liars: 0, slow: 0, owned: true })
   const connect = async (): Promise<Nightshift> => {
     const endpoint = await readEndpoint(coordinator.dataDir)
     if (endpoint !== undefined && (await nodeIsRunning(coordinator)))
@@ -43,6 +62,23 @@ export async function throwAwayCluster(
       await stopNodes([...workers, coordinator], PATIENCE_MS).catch(() => undefined)
       await removeClusterFolder(dir)
     }
+  }
+}
+
+async function startStandalone(dir: string, { slots, containers = true, signal }: StandaloneOptions): Promise<Cluster> {
+  try {
+    const args = ['coordinator', '--worker-slots', String(Math.min(slots, MAX_SLOTS)), '--api-port', '0']
+    if (!containers) args.push('--no-containers')
+    const coordinator = await startNodeProcess([...args, ...(await localNetwork(dir))], {
+      dataDir: join(dir, 'coordinator'),
+      logFile: join(dir, 'logs', 'coordinator.log'),
+      owned: true,
+      signal
+    })
+    return { dir, coordinator, workers: [] }
+  } catch (error) {
+    await removeClusterFolder(dir)
+    throw error
   }
 }
 

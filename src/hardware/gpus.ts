@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { readdir, readFile, readlink } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
-import si from 'systeminformation'
+import { graphics } from 'systeminformation/lib/graphics.js'
 import type { Gpu } from '../model/machine.ts'
 
 const run = promisify(execFile)
@@ -50,7 +50,7 @@ async function nvidiaGpus(): Promise<Gpu[]> {
 async function otherGpus(): Promise<Gpu[]> {
   const drivers = process.platform === 'linux' ? await renderDrivers() : undefined
   if (drivers?.size === 0) return []
-  const { controllers } = await si.graphics()
+  const { controllers } = await graphics()
   return controllers
     .filter(({ model, vendor }) => model !== '' && !/nvidia/i.test(`${vendor} ${model}`))
     .flatMap(({ model, vram, busAddress = '', driverVersion }) => {

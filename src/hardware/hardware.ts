@@ -1,5 +1,5 @@
 import os from 'node:os'
-import si from 'systeminformation'
+import { cpu } from 'systeminformation/lib/cpu.js'
 import type { Hardware } from '../model/machine.ts'
 import { freeBytes } from '../util/files/disk-reserve.ts'
 import { type CgroupLimits, cgroupLimits } from './cgroup-limits.ts'
@@ -49,8 +49,13 @@ export function coresWithin({ quotaCores, cpus }: CgroupLimits, schedulable: num
   return Math.max(0.01, Math.floor(Math.min(quotaCores, cpus, schedulable) * 100) / 100)
 }
 
+let described: ReturnType<typeof cpu> | undefined
+
+/** Cached, because it spawns several programs. */
+const describeCpu = (): ReturnType<typeof cpu> => (described ??= cpu())
+
 async function probeCpu(): Promise<string> {
-  const { manufacturer, brand } = await si.cpu()
+  const { manufacturer, brand } = await describeCpu()
   return `${manufacturer} ${brand}`.trim()
 }
 
@@ -90,7 +95,7 @@ const ARM_FEATURES = ['asimd', 'asimddp', 'bf16', 'i8mm', 'sve', 'sve2', 'sme']
  */
 export async function readCpuLevel(arch: string, cpuModel: string): Promise<string> {
   try {
-    const [{ vendor }, flags] = await Promise.all([si.cpu(), si.cpuFlags()])
+    const { vendor, flags } = await describeCpu()
     return cpuLevel(arch, vendor, flags) ?? cpuModel
   } catch {
     // The model serves as well.

@@ -3,7 +3,7 @@ import { type Stats, statSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import si from 'systeminformation'
+import battery from 'systeminformation/lib/battery.js'
 
 const run = promisify(execFile)
 
@@ -125,7 +125,7 @@ async function answer(program: string, args: readonly string[]): Promise<string 
 /** False also when the machine has no battery, or does not tell. */
 export async function isOnBattery(): Promise<boolean> {
   try {
-    const { hasBattery, acConnected } = await si.battery()
+    const { hasBattery, acConnected } = await battery()
     return hasBattery && !acConnected
   } catch {
     return false

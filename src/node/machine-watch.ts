@@ -38,6 +38,7 @@ interface MachineWatched {
   readonly post: (machine: Partial<Machine>) => void
   /** containers are given others from now on */
   readonly onGpus: (gpus: readonly Gpu[]) => void
+  readonly skipBenchmark?: boolean
   /** default `LOOK_MS` */
   readonly lookMs?: number
 }
@@ -77,7 +78,10 @@ export class MachineWatch {
     const known =
       speed !== undefined && speed.key === speedKey(watched.hardware) && Math.abs(Date.now() - speed.at) < SPEED_AGE_MS
     watched.post({ bandwidth: watched.bandwidth(), ...(known ? { speed: speed.score } : {}) })
-    watch.#watching = Promise.all([watch.#watch(), known ? undefined : watch.#speed()])
+    watch.#watching = Promise.all([
+      watch.#watch(),
+      known || watched.skipBenchmark === true ? undefined : watch.#speed()
+    ])
     return watch
   }
 

@@ -327,6 +327,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
         dataDir,
         hardware,
         wanted,
+        skipBenchmark: options.skipBenchmark,
         log,
         bandwidth: () => meter.bytesPerSecond,
         post: machine => loop.post({ kind: 'machine', machine }),

@@ -49,6 +49,8 @@ export interface WorkerOptions {
   readonly sandboxes?: ReadonlyMap<string, Executor>
   /** run apps of the private network although this machine cannot isolate them; never those of strangers */
   readonly allowProcessIsolation: boolean
+  /** do not measure the CPU's speed, which only serves to compare workers; default false */
+  readonly skipBenchmark?: boolean
   /** for test clusters; called with the number of slots */
   readonly hook?: (slots: number) => WorkerHook
   /** what the machine's owner allows; default: all of it, always */

@@ -1,6 +1,7 @@
 import { resolve } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { type Command, Option } from 'commander'
+import type { serveCoordinator } from '../../api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
@@ -49,6 +50,7 @@ export function define(command: Command, run: Run): void {
       '--allow-inner-sources',
       "read and write users' data at addresses inside your own network too. Each user can then reach what is there"
     )
+    .addOption(new Option('--worker-slots <n>').argParser(wholeIn(1, 256)).hideHelp())
     .action(run(runCoordinator))
 }
 
@@ -62,6 +64,8 @@ interface CoordinatorCommand extends NodeCommand, RemoteApiCommand {
   readonly adoptReceipts?: boolean
   readonly allowProcessIsolation?: boolean
   readonly allowInnerSources?: boolean
+  /** also run a worker with this many slots, see `serveStandalone` */
+  readonly workerSlots?: number
 }
 
 async function runCoordinator(given: CoordinatorCommand): Promise<void> {
@@ -71,13 +75,13 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   const command = await withOwnCluster(given, dataDir)
   const remoteApi = await remoteApiOf(command)
   // loaded here because it takes a second: --help and errors in options are answered at once
-  const [{ serveCoordinator }, { keepPort, lastingPort }] = await Promise.all([
-    import('../../api/coordinator.ts'),
+  const [serve, { keepPort, lastingPort }] = await Promise.all([
+    loadServer(command),
     import('../../node/listen-port.ts')
   ])
   const onTurn = crashHook()
   const port = command.listen === undefined ? await lastingPort(dataDir) : undefined
-  const node = await serveCoordinator({
+  const node = await serve({
     ...nodeOptions(command, 'coordinator'),
     ...(port === undefined ? {} : { listen: [`/ip4/0.0.0.0/tcp/${port.port}`] }),
     dataDir,
@@ -115,6 +119,12 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     stopping: 'stopping: everything is on disk, and the jobs go on at the next start',
     close: node.close
   })
+}
+
+async function loadServer({ workerSlots }: CoordinatorCommand): Promise<typeof serveCoordinator> {
+  if (workerSlots === undefined) return (await import('../../api/coordinator.ts')).serveCoordinator
+  const { serveStandalone } = await import('../../api/standalone.ts')
+  return async options => await serveStandalone(options, workerSlots)
 }
 
 function takenLines(port: number | undefined, instead: string): readonly string[] {
