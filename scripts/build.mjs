@@ -5,6 +5,7 @@ import { isBuiltin } from 'node:module'
 import { join, relative, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { rolldown } from 'rolldown'
+import { writeCodeCache } from './code-cache.mjs'
 import { buildDashboard } from './dashboard.mjs'
 import { writeNotices } from './notices.mjs'
 import { fastSpreads } from './spreads.mjs'
@@ -22,7 +23,9 @@ const UNUSED = [
   ...['encoding', 'osx-temperature-sensor', 'macos-temperature-sensor']
 ]
 
-const PROGRAM = { 'cli/main': 'src/cli/main.ts', index: 'src/index.ts' }
+const PROGRAM = { 'cli/main': 'src/cli/main.ts', 'cli/code-cache': 'src/cli/code-cache.ts', index: 'src/index.ts' }
+/** What cli/main loads. It is CommonJS, for which V8's code cache can be used. */
+const COMMANDS = { 'cli/program': 'src/cli/program.ts' }
 /** Each runs in a sandbox, as a process, or beside what it measures: it shares no file with the program. */
 const PROCESSES = {
   'blocks/params-process': 'src/blocks/params-process.ts',
@@ -41,8 +44,9 @@ const PROCESSES = {
 /** Files that a node serves as they are. */
 const SERVED = /^(static|dashboard)[\\/]/
 
-const builds = [PROGRAM, ...Object.entries(PROCESSES).map(([name, file]) => ({ [name]: file }))]
+const builds = [PROGRAM, COMMANDS, ...Object.entries(PROCESSES).map(([name, file]) => ({ [name]: file }))]
 const chunks = (await Promise.all(builds.map(build))).flat()
+const codeCache = await writeCodeCache(dist, chunks)
 const pageModules = await buildDashboard(root, dist)
 await copyPages()
 await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
@@ -53,6 +57,7 @@ await removeOld(
     'sbom.cdx.json',
     'index.d.ts',
     'dashboard.json',
+    ...codeCache,
     ...chunks.flatMap(({ fileName }) => [fileName, `${fileName}.map`])
   ])
 )
@@ -66,11 +71,14 @@ async function build(input) {
     external: id => outside.some(name => id === name || id.startsWith(`${name}/`)),
     resolve: { alias: Object.fromEntries(UNUSED.map(name => [name, false])) }
   })
+  const extension = input === COMMANDS ? 'cjs' : 'js'
   const { output } = await bundle.write({
     dir: dist,
     // a process is started from its text alone
-    codeSplitting: input === PROGRAM,
-    chunkFileNames: 'parts/[name]-[hash].js',
+    codeSplitting: input === PROGRAM || input === COMMANDS,
+    ...(input === COMMANDS ? { format: 'cjs', strict: true, dynamicImportInCjs: false, comments: false } : {}),
+    entryFileNames: `[name].${extension}`,
+    chunkFileNames: `parts/[name]-[hash].${extension}`,
     sourcemap: true,
     sourcemapExcludeSources: true
   })
@@ -82,8 +90,12 @@ async function build(input) {
 
 /** Node looks for a missing package in all folders above the program: in /tmp another user can bring it. */
 function checkRequired({ fileName, code }) {
-  for (const [, name] of code.matchAll(/\b__require\("(?!node:)([^"]+)"\)/g))
-    if (!isBuiltin(name)) throw new Error(`${fileName} looks for the package ${name}: install it, or add it to UNUSED`)
+  const call = fileName.endsWith('.cjs')
+    ? /(?<![\w.'`])require\("(?!node:|\.)([^"]+)"\)/g
+    : /\b__require\("(?!node:)([^"]+)"\)/g
+  for (const [, name] of code.matchAll(call))
+    if (!isBuiltin(name) && !(name in dependencies))
+      throw new Error(`${fileName} looks for the package ${name}: install it, or add it to UNUSED`)
 }
 
 /** Files that a coordinator serves as they are: the page that describes its API. */

@@ -1,7 +1,10 @@
 #!/usr/bin/env node
 import { fstatSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
 import { userInfo } from 'node:os'
 import '../network/polyfill.ts'
+import { builtProgram } from '../util/program-files.ts'
+import { CachedLoader } from './code-cache.ts'
 
 // the reader may close the pipe early, as in "nightshift job list | head"
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
@@ -29,7 +32,12 @@ if (process.env['HOME'] === '')
     process.env['HOME'] = '/'
   }
 
-// stack traces then name lines of the source; this counts only for files that are loaded later
-if (process.env['NIGHTSHIFT_DEBUG'] !== undefined) process.setSourceMapsEnabled(true)
-const { runCommand } = await import('./program.ts')
+function load(file: string): unknown {
+  if (process.env['NIGHTSHIFT_DEBUG'] === undefined) return new CachedLoader(builtProgram('.')).load(file)
+  // stack traces then name lines of the source, which needs Node's own loader
+  process.setSourceMapsEnabled(true)
+  return createRequire(import.meta.url)(file)
+}
+
+const { runCommand } = load(builtProgram('cli/program.cjs')) as typeof import('./program.ts')
 process.exitCode = await runCommand(process.argv)

@@ -1,11 +1,7 @@
+import { createPrivateKey, randomBytes } from 'node:crypto'
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import {
-  generateKeyPair,
-  generateKeyPairFromSeed,
-  privateKeyFromProtobuf,
-  privateKeyToProtobuf
-} from '@libp2p/crypto/keys'
+import { privateKeyFromRaw, privateKeyFromProtobuf, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import type { Ed25519PrivateKey } from '@libp2p/interface'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { NightshiftError } from '../model/errors.ts'
@@ -27,7 +23,7 @@ export async function loadIdentity(dataDir: string): Promise<Identity> {
     throw error
   })
   if (stored === undefined) await checkNew(dataDir)
-  const privateKey = stored === undefined ? await create(file) : await decode(file, stored)
+  const privateKey = stored === undefined ? await create(file) : decode(file, stored)
   return { peerId: peerIdFromPrivateKey(privateKey).toString(), privateKey }
 }
 
@@ -43,15 +39,16 @@ async function checkNew(dataDir: string): Promise<void> {
 }
 
 async function create(file: string): Promise<Ed25519PrivateKey> {
-  const key = await generateKeyPair('Ed25519')
+  const seed = randomBytes(32)
+  const key = privateKeyFromRaw(Uint8Array.from([...seed, ...publicKeyOf(seed)])) as Ed25519PrivateKey
   await replaceFile(file, privateKeyToProtobuf(key))
   return key
 }
 
-async function decode(file: string, bytes: Uint8Array): Promise<Ed25519PrivateKey> {
+function decode(file: string, bytes: Uint8Array): Ed25519PrivateKey {
   try {
     const key = privateKeyFromProtobuf(bytes)
-    if (key.type === 'Ed25519' && (await isPair(key))) return key
+    if (key.type === 'Ed25519' && isPair(key)) return key
   } catch {
     // the error below says it
   }
@@ -63,7 +60,15 @@ async function decode(file: string, bytes: Uint8Array): Promise<Ed25519PrivateKe
 }
 
 /** The file holds both halves of the key: with a flipped bit in one of them peers would reject every signature. */
-async function isPair(key: Ed25519PrivateKey): Promise<boolean> {
-  const { publicKey } = await generateKeyPairFromSeed('Ed25519', key.raw.subarray(0, 32))
-  return publicKey.equals(key.publicKey)
+function isPair(key: Ed25519PrivateKey): boolean {
+  return publicKeyOf(key.raw.subarray(0, 32)).equals(key.publicKey.raw)
+}
+
+/** What precedes the seed in the PKCS #8 form of an Ed25519 key. */
+const PKCS8_HEADER = Buffer.from('302e020100300506032b657004220420', 'hex')
+
+/** Uses OpenSSL: libp2p's own implementation first spends 100 ms on precomputed tables. */
+function publicKeyOf(seed: Uint8Array): Buffer {
+  const key = createPrivateKey({ key: Buffer.concat([PKCS8_HEADER, seed]), format: 'der', type: 'pkcs8' })
+  return Buffer.from(key.export({ format: 'jwk' }).x ?? '', 'base64url')
 }
