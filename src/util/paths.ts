@@ -1,5 +1,6 @@
 import { join, resolve } from 'node:path'
 import envPaths from 'env-paths'
+import { claimMachineRootIn, isSharedRoot, machineRootIn } from './machine-root.ts'
 
 const paths = envPaths('nightshift', { suffix: '' })
 
@@ -12,9 +13,25 @@ function dataRoot(): string {
   return movedTo('NIGHTSHIFT_DATA') ?? paths.data
 }
 
+/** The parent of this machine's nodes. A directory that the user has named is used as it is. */
+export function machineRoot(): string {
+  return dataRoot() === paths.data ? machineRootIn(paths.data) : dataRoot()
+}
+
+/** To be called before a node is created in its default folder. */
+export function claimMachineRoot(): void {
+  if (dataRoot() === paths.data) claimMachineRootIn(paths.data)
+}
+
+/** Whether other machines use the same home directory, and if so whether this one came first. */
+export function homeSharing(): 'none' | 'first' | 'later' {
+  if (dataRoot() !== paths.data || !isSharedRoot(paths.data)) return 'none'
+  return machineRoot() === paths.data ? 'first' : 'later'
+}
+
 /** Default folder for the data of a node, which it must not lose. */
 export function dataFolder(role: 'coordinator' | 'worker'): string {
-  return join(dataRoot(), role)
+  return join(machineRoot(), role)
 }
 
 /** Where commands of the same user put files that a coordinator shall read in place of an upload. */
@@ -29,7 +46,7 @@ export function commandScratch(dataDir: string): string {
 
 /** Default folder of the local cluster that `nightshift cluster up` starts. */
 export function clusterFolder(): string {
-  return movedTo('NIGHTSHIFT_CLUSTER') ?? join(paths.data, 'cluster')
+  return movedTo('NIGHTSHIFT_CLUSTER') ?? join(machineRootIn(paths.data), 'cluster')
 }
 
 /** What `nightshift cluster up` notes in the folder of a cluster. */

@@ -3,7 +3,7 @@ import { setFlagsFromString } from 'node:v8'
 import { type Command, Option } from 'commander'
 import type { serveCoordinator } from '../../api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
-import { dataFolder } from '../../util/paths.ts'
+import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
 import { present } from '../output.ts'
 import { joinLines } from '../machine-lines.ts'
@@ -71,6 +71,7 @@ interface CoordinatorCommand extends NodeCommand, RemoteApiCommand {
 async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   closeToOthers()
   followParent(given)
+  if (given.data === undefined) claimMachineRoot()
   const dataDir = resolve(given.data ?? dataFolder('coordinator'))
   const command = await withOwnCluster(given, dataDir)
   const remoteApi = await remoteApiOf(command)

@@ -8,7 +8,7 @@ import type { WorkerNode } from '../../node/worker-node.ts'
 import type { OwnCluster } from '../../node/own-cluster.ts'
 import { systemRandom } from '../../node/system-services.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
-import { dataFolder } from '../../util/paths.ts'
+import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
 import { say } from '../output.ts'
 import {
@@ -106,6 +106,7 @@ const STOPPING =
 async function runWorker(given: WorkerCommand): Promise<void> {
   closeToOthers()
   followParent(given)
+  if (given.data === undefined) claimMachineRoot()
   const command = await withOwnCluster(given, given.data ?? dataFolder('worker'))
   if (command.crew !== undefined) return await runCrew(command, command.crew)
   // loaded here because it takes a second: --help and errors in options are answered at once

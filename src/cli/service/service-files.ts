@@ -12,7 +12,9 @@ export interface ServiceSpec {
   readonly memoryMax: string
   /** longest time a stop may take */
   readonly stopSeconds: number
-  /** apps get namespaces of their own on this machine */
+  /** the only machine that may start it, where several read the same home directory */
+  readonly host?: string
+  /** systemd may put the node into a user namespace, and bubblewrap still works there */
   readonly namespaces: boolean
   /** bubblewrap is installed set-uid, so the service must be allowed new privileges */
   readonly setuidBwrap: boolean
@@ -32,6 +34,7 @@ export function systemdUnit({
   role,
   command,
   env,
+  host,
   memoryMax,
   stopSeconds,
   namespaces,
@@ -42,6 +45,7 @@ export function systemdUnit({
   return sections({
     Unit: [
       `Description=Nightshift ${role}${worker ? ': lends this machine to batch work' : ''}`,
+      ...(host === undefined ? [] : [`ConditionHost=${host}`]),
       // a full disk or a lost network may take a night to come back: never give up
       'StartLimitIntervalSec=0'
     ],

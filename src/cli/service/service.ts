@@ -1,15 +1,17 @@
 import { spawn } from 'node:child_process'
 import { mkdir, stat } from 'node:fs/promises'
+import { hostname } from 'node:os'
 import { delimiter, dirname, join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { Argument, Command, InvalidArgumentError } from 'commander'
 import { stopBackgroundNode } from '../../cluster/node-process.ts'
+import { appArmorRestrictsNamespaces } from '../../execution/sandbox/diagnosis.ts'
 import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
 import { checkLasting, checkNoTeamFolder, TEAM_FOLDERS } from '../../util/files/private-folder.ts'
-import { cacheFolder, dataFolder, foldersByVariable } from '../../util/paths.ts'
+import { cacheFolder, claimMachineRoot, dataFolder, foldersByVariable, homeSharing } from '../../util/paths.ts'
 import { builtProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
 import { replaceFile } from '../../util/files/replace-file.ts'
 import { logLineText } from '../../util/terminal-text.ts'
@@ -90,11 +92,13 @@ async function install(
 async function installRole(role: ServiceRole, given: readonly string[], command: InstallCommand): Promise<number> {
   const options = given.filter(option => option !== '--dry-run')
   await checkOptions(role, options)
+  const isDryRun = command.dryRun === true || options.length < given.length
+  if (!isDryRun) claimMachineRoot()
   const manager = managerHere()
   const spec = await specOf(role, options, command.memoryMax)
   const text = manager.text(spec)
   const file = manager.file(role)
-  if (command.dryRun === true || options.length < given.length) {
+  if (isDryRun) {
     printResult(command.output, { file, text }, text)
     return EXIT.done
   }
@@ -271,9 +275,22 @@ function memoryLimit(text: string): string {
 /** On top of its drain, a node needs a few seconds to close its files. */
 const STOP_MARGIN_SECONDS = 22
 
+/** Variables of the installing shell that decide which programs a node finds. No others: they may hold secrets. */
+const INHERITED_VARIABLES = [
+  'PATH',
+  'LD_LIBRARY_PATH',
+  'PYTHONPATH',
+  'VIRTUAL_ENV',
+  'CONDA_PREFIX',
+  'JAVA_HOME',
+  TEAM_FOLDERS
+]
+
 async function specOf(role: ServiceRole, options: readonly string[], memoryMax: string): Promise<ServiceSpec> {
   const args = withAbsolutePaths(options)
-  const team = process.env[TEAM_FOLDERS]
+  const inherited = INHERITED_VARIABLES.map(name => [name, process.env[name] ?? ''] as const).filter(
+    ([, value]) => value !== ''
+  )
   const hasData = args.some(arg => arg === '--data' || arg.startsWith('--data='))
   return {
     role,
@@ -285,10 +302,11 @@ async function specOf(role: ServiceRole, options: readonly string[], memoryMax: 
       ...(hasData ? [] : ['--data', resolve(dataFolder(role))])
     ],
     // it must hide those of the other nodes from apps, too
-    env: { ...foldersByVariable(), ...(team === undefined ? {} : { [TEAM_FOLDERS]: team }) },
+    env: { ...foldersByVariable(), ...Object.fromEntries(inherited) },
+    host: homeSharing() === 'none' ? undefined : hostname(),
     memoryMax,
     stopSeconds: Math.ceil(DRAIN_SECONDS) + STOP_MARGIN_SECONDS,
-    namespaces: (await detectIsolation()) === 'namespaces',
+    namespaces: (await detectIsolation()) === 'namespaces' && !appArmorRestrictsNamespaces(),
     setuidBwrap: await isSetuid('bwrap'),
     systemd: await systemdVersion()
   }

@@ -48,9 +48,12 @@ export function diagnoseSandbox(error: string | undefined, root = '/'): SandboxP
         'let this container create namespaces; in Docker: --security-opt seccomp=unconfined ' +
         '--security-opt apparmor=unconfined --security-opt systempaths=unconfined'
     }
-  if (sysctl(root, 'kernel.apparmor_restrict_unprivileged_userns') === '1')
-    return { kind: 'apparmor', cause, remedy: appArmorRemedy() }
+  if (appArmorRestrictsNamespaces(root)) return { kind: 'apparmor', cause, remedy: appArmorRemedy() }
   return { kind: 'other', cause, remedy: `see "Sandbox" in ${join(PROGRAM_FOLDER, 'docs', 'platforms.md')}` }
+}
+
+export function appArmorRestrictsNamespaces(root = '/'): boolean {
+  return sysctl(root, 'kernel.apparmor_restrict_unprivileged_userns') === '1'
 }
 
 function appArmorRemedy(): string {

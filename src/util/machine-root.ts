@@ -1,0 +1,99 @@
+// Machines that share a home directory must not share a node. The first one keeps the data directory itself, as in
+// earlier releases; each other one gets hosts/HOSTNAME below it. A different hostname alone does not mean a different
+// machine, because laptops and containers change theirs: the directory must also be shared.
+import { existsSync, mkdirSync, readdirSync, readFileSync, readlinkSync, statfsSync, writeFileSync } from 'node:fs'
+import os from 'node:os'
+import { join } from 'node:path'
+
+/** Holds the hostname of the first machine. */
+const CLAIM = 'hostname'
+const HOSTS = 'hosts'
+
+/** `f_type` of statfs(2) on Linux. */
+const NETWORK_FILE_SYSTEMS = {
+  nfs: 0x6969,
+  cifs: 0xff534d42,
+  smb2: 0xfe534d42,
+  afs: 0x5346414f,
+  ceph: 0x00c36400,
+  lustre: 0x0bd00bd0,
+  gpfs: 0x47504653,
+  beegfs: 0x19830326,
+  panfs: 0xaad7aaea,
+  gfs2: 0x01161970,
+  ocfs2: 0x7461636f
+}
+
+/** The hostname as a file name. */
+export function hostName(): string {
+  return os.hostname().replaceAll(/[^\w.-]|^\./g, '_')
+}
+
+/** The directory for the nodes of this machine: `root`, or one below it. */
+export function machineRootIn(root: string): string {
+  const own = join(root, HOSTS, hostName())
+  return existsSync(own) || (isOfOtherHost(root) && isSharedRoot(root)) ? own : root
+}
+
+/** Makes the choice of `machineRootIn` permanent. Of machines that do this at the same time, one gets `root`. */
+export function claimMachineRootIn(root: string): void {
+  mkdirSync(root, { recursive: true, mode: 0o700 })
+  const isShared = isSharedRoot(root)
+  // this tells the file server too, for which the directory is local
+  if (isShared) mkdirSync(join(root, HOSTS), { recursive: true, mode: 0o700 })
+  try {
+    if (machineRootIn(root) === root && readText(join(root, CLAIM)) !== hostName())
+      writeFileSync(join(root, CLAIM), `${hostName()}\n`, { flag: isShared ? 'wx' : 'w', mode: 0o600 })
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
+  }
+  mkdirSync(machineRootIn(root), { recursive: true, mode: 0o700 })
+}
+
+export function isSharedRoot(root: string): boolean {
+  if (existsSync(join(root, HOSTS))) return true
+  if (process.platform !== 'linux') return false
+  const type = attempt(() => statfsSync(root).type) ?? 0
+  return Object.values(NETWORK_FILE_SYSTEMS).includes(type) || (isOfOtherHost(root) && runsInOtherContainer(root))
+}
+
+function isOfOtherHost(root: string): boolean {
+  const claimed = readText(join(root, CLAIM))
+  if (claimed !== undefined) return claimed !== hostName()
+  // Earlier releases wrote no claim. `up` noted the hostname, and a worker ends its scratch directory's name with it.
+  const cluster = readJson<{ beside?: object; coordinator?: { name: string } }>(
+    join(root, 'worker', 'own-cluster.json')
+  )
+  const names = attempt(() => readdirSync(join(root, 'worker', 'host')))?.map(name => name.split('.')[2]) ?? []
+  if (cluster?.beside !== undefined) names.push(cluster.coordinator?.name)
+  const tags = names.flatMap(name => name?.replaceAll(/\W/g, '') ?? [])
+  return tags.length > 0 && !tags.includes(os.hostname().replaceAll(/\W/g, ''))
+}
+
+/** Whether a node of `root` runs on this kernel in another UTS namespace. */
+function runsInOtherContainer(root: string): boolean {
+  const namespaceOf = (pid: number): string | undefined => attempt(() => readlinkSync(`/proc/${pid}/ns/uts`))
+  return ['coordinator', 'worker'].some(role => {
+    const { pid = 0, boot } = readJson<{ pid?: number; boot?: string }>(join(root, role, 'api.json')) ?? {}
+    const isNode = readText(`/proc/${pid}/cmdline`)?.split('\0').includes(role) === true
+    return (
+      isNode && boot === readText('/proc/sys/kernel/random/boot_id') && namespaceOf(pid) !== namespaceOf(process.pid)
+    )
+  })
+}
+
+function readJson<T>(file: string): T | undefined {
+  return attempt(() => JSON.parse(readFileSync(file, 'utf8')) as T)
+}
+
+function readText(file: string): string | undefined {
+  return attempt(() => readFileSync(file, 'utf8').trim())
+}
+
+function attempt<T>(read: () => T): T | undefined {
+  try {
+    return read()
+  } catch {
+    return undefined
+  }
+}
