@@ -1,33 +1,51 @@
-import { spawn } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { mkdir, rmdir, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { expect, it, onTestFinished, vi } from 'vitest'
+import { processMark } from '../../src/execution/processes.ts'
 import { ControlGroups } from '../../src/execution/programs/control-groups.ts'
+import { folder } from '../support/folder.ts'
 
 const LIMITS = { memoryBytes: 64 * 1024 ** 2, cores: 1, processes: 16, niceness: 0 }
-/** of a process that has ended */
-const GONE = '4194303-1'
 
-const groups = await ControlGroups.open(GONE)
+const groups = await ControlGroups.open()
+
+/** A process in the cgroup of a node that has just died. Any node on the machine may clean that up from then on. */
+async function orphan(): Promise<{ readonly left: ChildProcess; readonly ended: Promise<unknown> }> {
+  const [node, left] = [spawn('sleep', ['600']), spawn('sleep', ['600'])]
+  onTestFinished(() => [node, left].forEach(child => child.kill()))
+  const ended = once(left, 'exit')
+  const group = await (await ControlGroups.open(processMark(node.pid)))?.make(LIMITS)
+  for (const file of group?.joins ?? []) await writeFile(file, String(left.pid))
+  node.kill()
+  await once(node, 'exit')
+  return { left, ended }
+}
+
+it('limits memory and processes where systemd does not delegate the cpu controller', async () => {
+  const base = { folder: await folder(), isV2: true, depth: 1, controllers: ['memory', 'pids'] }
+  const [delegated] = ControlGroups.candidates([base], '1-1')
+  expect(delegated?.limitsCpu).toBe(false)
+  const group = await delegated?.make(LIMITS)
+  await group?.setCores(2)
+  const dir = dirname(group?.joins[0] ?? '')
+  expect(await readFile(join(dir, 'memory.max'), 'utf8')).toBe(String(LIMITS.memoryBytes))
+  expect((await readdir(dir)).filter(name => !name.startsWith('memory.'))).toEqual(['pids.max'])
+  const above = { ...base, depth: 2, controllers: ['cpu', 'memory', 'pids'] }
+  expect(ControlGroups.candidates([base, above], '1-1').map(found => found.limitsCpu)).toEqual([true, false])
+})
 
 it.skipIf(groups === undefined)('the processes that a killed node left are ended at the next start', async () => {
-  const group = await groups?.make(LIMITS)
-  const left = spawn('sleep', ['600'])
-  await once(left, 'spawn')
-  for (const file of group?.joins ?? []) await writeFile(file, String(left.pid))
-  const ended = once(left, 'exit')
+  const { ended } = await orphan()
   await ControlGroups.open()
   expect(await ended).toEqual([null, 'SIGKILL'])
 })
 
 it.skipIf(groups === undefined)('what the node of another user left does not keep this one from starting', async () => {
-  const group = await groups?.make(LIMITS)
-  const left = spawn('sleep', ['600'])
-  await once(left, 'spawn')
-  for (const file of group?.joins ?? []) await writeFile(file, String(left.pid))
+  const { left } = await orphan()
   const kill = vi.spyOn(process, 'kill').mockImplementation(() => {
     left.kill()
     throw Object.assign(new Error('kill EPERM'), { code: 'EPERM' })
@@ -43,6 +61,7 @@ it.skipIf(groups === undefined)('a group of another program stays, though its na
   await ControlGroups.open()
   expect(existsSync(other)).toBe(true)
   await rmdir(other)
+  await group?.remove()
 })
 
 /** Fills sockets that nobody reads, once it is told to, and prints the MiB in them. */

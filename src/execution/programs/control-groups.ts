@@ -58,11 +58,8 @@ export class ControlGroups {
    */
   static async open(mark = processMark() ?? `${process.pid}-0`): Promise<ControlGroups | undefined> {
     if (process.platform !== 'linux') return undefined
-    const found = await ownCgroups()
-    for (const bases of [basesV1(found), ...basesV2(found)]) {
-      if (bases.length === 0) continue
-      for (const base of bases) await removeLeft(base.folder)
-      const groups = new ControlGroups(bases, mark)
+    for (const groups of ControlGroups.candidates(await ownCgroups(), mark)) {
+      for (const base of groups.#bases) await removeLeft(base.folder)
       try {
         const group = await groups.make({ memoryBytes: 64 * 1024 ** 2, cores: 1, processes: 16, niceness: 0 })
         await group.remove()
@@ -72,6 +69,18 @@ export class ControlGroups {
       }
     }
     return undefined
+  }
+
+  /** The places that have the needed controllers, best first. This user may not be allowed to write there. */
+  static candidates(found: readonly CgroupFolder[], mark: string): readonly ControlGroups[] {
+    return [basesV1(found), ...basesV2(found)]
+      .filter(bases => bases.length > 0)
+      .map(bases => new ControlGroups(bases, mark))
+  }
+
+  /** False under systemd before 252, which delegates only `memory` and `pids` to users. */
+  get limitsCpu(): boolean {
+    return this.#bases.some(hasCpu)
   }
 
   async make(limits: GroupLimits): Promise<ControlGroup> {
@@ -88,7 +97,7 @@ export class ControlGroups {
         // its task may read what its limits are
         await chmod(path, 0o755)
       }
-      const group = this.#bases[0]?.isV2 === true ? new GroupV2(all[0] ?? '') : new GroupV1(folders)
+      const group = this.#bases[0]?.isV2 === true ? new GroupV2(all[0] ?? '', this.limitsCpu) : new GroupV1(folders)
       await group.limit(limits)
       return group
     } catch (error) {
@@ -98,12 +107,14 @@ export class ControlGroups {
   }
 }
 
-const NEEDED = ['memory', 'pids', 'cpu'] as const
+const NEEDED = ['memory', 'pids'] as const
+
+const hasCpu = ({ controllers }: CgroupFolder): boolean => controllers.includes('cpu')
 
 /** In version 1 each controller has a tree of its own, and this process's group may have groups below it. */
 function basesV1(found: readonly CgroupFolder[]): readonly CgroupFolder[] {
   const own = found.filter(({ isV2, depth }) => !isV2 && depth === 0)
-  const wanted = [...NEEDED, 'cpuacct', 'freezer']
+  const wanted = [...NEEDED, 'cpu', 'cpuacct', 'freezer']
   const bases = own.filter(({ controllers }) => controllers.some(name => wanted.includes(name)))
   return wanted.every(name => bases.some(({ controllers }) => controllers.includes(name))) ? bases : []
 }
@@ -114,7 +125,7 @@ function basesV1(found: readonly CgroupFolder[]): readonly CgroupFolder[] {
 function basesV2(found: readonly CgroupFolder[]): readonly (readonly CgroupFolder[])[] {
   return found
     .filter(({ isV2, controllers }) => isV2 && NEEDED.every(name => controllers.includes(name)))
-    .sort((a, b) => a.depth - b.depth)
+    .sort((a, b) => Number(hasCpu(b)) - Number(hasCpu(a)) || a.depth - b.depth)
     .map(base => [base])
 }
 
@@ -236,15 +247,17 @@ class GroupV2 implements ControlGroup {
   readonly joins: readonly string[]
   readonly shown: ControlGroup['shown']
   readonly #folder: string
+  readonly #limitsCpu: boolean
 
-  constructor(folder: string) {
+  constructor(folder: string, limitsCpu: boolean) {
+    this.#limitsCpu = limitsCpu
     this.#folder = folder
     this.joins = [join(folder, 'cgroup.procs')]
     this.shown = [[folder, '/sys/fs/cgroup']]
   }
 
   async limit({ memoryBytes, cores, processes, niceness }: GroupLimits): Promise<void> {
-    await this.#write('cpu.weight', processorShares(niceness, 100))
+    if (this.#limitsCpu) await this.#write('cpu.weight', processorShares(niceness, 100))
     await this.#write('memory.max', memoryBytes)
     // the file is missing on a kernel without swap
     await this.#write('memory.swap.max', 0).catch(() => undefined)
@@ -254,7 +267,7 @@ class GroupV2 implements ControlGroup {
   }
 
   async setCores(cores: number): Promise<void> {
-    await this.#write('cpu.max', `${Math.round(cores * PERIOD_US)} ${PERIOD_US}`)
+    if (this.#limitsCpu) await this.#write('cpu.max', `${Math.round(cores * PERIOD_US)} ${PERIOD_US}`)
   }
 
   async usage(): Promise<GroupUsage> {
