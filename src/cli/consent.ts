@@ -10,7 +10,7 @@ import type { Nightshift } from '../api/client/nightshift.ts'
 import { goesToOthers } from '../api/client/sent-files.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
 import { choosePlatform } from '../execution/platform-choice.ts'
-import { detectIsolation } from '../execution/sandbox/isolation.ts'
+import { detectIsolation, sandboxProblem } from '../execution/sandbox/isolation.ts'
 import type { Recipe } from '../images/recipes/recipe.ts'
 import { addressOf, isRemote } from '../model/address.ts'
 import { askedForBy, type DataLocation, type Template } from '../model/block.ts'
@@ -61,8 +61,10 @@ export async function saysYes(question: string): Promise<boolean> {
 
 /** Says what apps may do on a machine that cannot isolate them. Says nothing on any other. */
 export async function warnOfApps(): Promise<void> {
-  if ((await detectIsolation()) === 'process')
-    say('this machine cannot isolate apps: this app can do everything you can. To change that, install bubblewrap')
+  const problem = await sandboxProblem()
+  if (problem === undefined) return
+  say(`this machine cannot isolate apps (${problem.cause}): this app can do everything you can`)
+  say(`  to get a sandbox: ${problem.remedy}`)
 }
 
 /**

@@ -18,8 +18,7 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
   const stopped: string[] = []
   for (const role of ['worker', 'coordinator'] as const)
     if (await stopBackgroundNode(role, dataFolder(role))) stopped.push(role)
-  const place = await placeHere()
-  const left = command.leave === true && place !== undefined
+  const left = command.leave === true && (await placeHere()) !== undefined
   // it would start the worker again, without the key of its network and for any coordinator; so it goes first
   const manager = left ? await managerOf('worker', dataFolder('worker')) : undefined
   if (manager !== undefined) await removeService(manager, 'worker')

@@ -1,13 +1,21 @@
 import { spawn } from 'node:child_process'
 import type { Command } from 'commander'
-import { joinWith, newJoinCode, placeHere, startWorkerHere, workerHere } from '../cluster/own-machine.ts'
+import {
+  joinWith,
+  newJoinCode,
+  placeHere,
+  setUnsandboxed,
+  startWorkerHere,
+  workerHere
+} from '../cluster/own-machine.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { dataFolder } from '../util/paths.ts'
+import { claimMachineRoot, dataFolder } from '../util/paths.ts'
 import { builtProgram } from '../util/program-files.ts'
 import { readSecret } from './user-input.ts'
 import { type Run, someTime, withOutput } from './options.ts'
 import { type CommandOptions, EXIT, printResult, say } from './output.ts'
 import { goesOnLines, nextMachineLines, workerLine } from './machine-lines.ts'
+import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } from './sandbox-consent.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -16,10 +24,11 @@ export function define(command: Command, run: Run): void {
     .option('--foreground', 'stay in this terminal, and end with it')
     .option('--new', 'on the first machine: print another code')
     .option('--expires <time>', 'with --new: how long the code is good for, like 10m or 7d; default 1h', someTime)
+    .addOption(allowProcessIsolationOption())
     .action(run(join))
 }
 
-interface JoinCommand extends CommandOptions {
+interface JoinCommand extends CommandOptions, SandboxFlags {
   readonly name?: string
   readonly foreground?: boolean
   readonly new?: boolean
@@ -37,17 +46,20 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
     return EXIT.done
   }
   const { name, foreground, output } = command
+  claimMachineRoot()
   const place = await placeHere()
   if (code === undefined && place?.kind !== 'joined')
     throw new NightshiftError('NS_E_USAGE', 'a machine joins with a code', {
       remedy: '"nightshift up" prints it on the first machine, "nightshift join --new" another one'
     })
+  const isUnsandboxed = await decideUnsandboxed(command)
   let coordinator = place?.kind === 'joined' ? place.coordinator : ''
   if (code !== undefined) {
     say('joining …')
     coordinator = (await joinWith(code, name)).name
     say(`this machine belongs to ${coordinator} now`)
   }
+  await setUnsandboxed(isUnsandboxed)
   if (foreground === true) return await workInForeground()
   await startWorkerHere()
   const status = await workerHere()

@@ -1,15 +1,18 @@
+import type { ServedWorkerStatus } from '../api/worker.ts'
 import { counted } from '../model/words.ts'
 import type { WorkerStatus } from '../worker/reports.ts'
 import { formatBytes, formatDuration, present, reasonText } from './output.ts'
 
 /** What the worker of this machine lends, or why it lends nothing now. */
-export function workerLine(status: WorkerStatus | undefined): string {
+export function workerLine(status: (WorkerStatus & Pick<ServedWorkerStatus, 'failedSelfTests'>) | undefined): string {
   if (status === undefined) return 'the worker of this machine has ended: "nightshift doctor" says why'
   const { state, reason, allowance, coordinators } = status
   if (!coordinators.some(({ admitted }) => admitted))
     return 'this machine is ready to work, and does not reach its coordinator yet: "nightshift status" says why'
   if (reason !== undefined && (state === 'suspended' || state === 'finishing' || state === 'draining'))
     return `this machine takes no work now: ${reasonText(reason)}`
+  const failure = status.failedSelfTests?.['host']
+  if (failure !== undefined) return `this machine cannot run commands; "nightshift doctor" says more. ${failure}`
   const cores = Math.round(allowance.cores * 10) / 10
   return (
     `this machine works: ${cores === 1 ? 'a core' : `${cores} cores`} and ` +

@@ -5,6 +5,7 @@ import { claimOwnFolders, claimTemporaryFolder, enterCurrentFolder } from '../ut
 import { VERSION } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson } from './output.ts'
+import { requireSupportedPlatform } from './platform.ts'
 import { searchNoCurrentFolder } from './search-path.ts'
 
 /** A file that defines one noun of the command line, and does what its commands say. */
@@ -61,18 +62,18 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   version: ['the version', async () => await import('./version.ts')]
 }
 
+/** Users need these most when something is wrong. `doctor` reports what `checkSurroundings` would refuse. */
+const ALWAYS_RUN = ['doctor', 'down']
+
 /** Parses a command line, runs its command, and returns the exit code. */
 export async function runCommand(argv: readonly string[]): Promise<number> {
   let exitCode: number = EXIT.done
   const run: Run =
     action =>
     async (...args) => {
+      requireSupportedPlatform(argv[2] ?? '')
       searchNoCurrentFolder()
-      // in this order, as the shell may have looked into another folder than the one that its path names
-      await checkNoFiles(argv.slice(2))
-      enterCurrentFolder()
-      await claimOwnFolders()
-      await claimTemporaryFolder()
+      if (!ALWAYS_RUN.includes(argv[2] ?? '')) await checkSurroundings(argv)
       // the last argument is commander's own object
       exitCode = (await action(...(args.slice(0, -1) as never[]))) ?? EXIT.done
     }
@@ -91,6 +92,14 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
       printJson({ error: errorView(new NightshiftError('NS_E_USAGE', error.message.replace(/^error: /, ''))) })
     return EXIT.usage
   }
+}
+
+async function checkSurroundings(argv: readonly string[]): Promise<void> {
+  // in this order, as the shell may have looked into another folder than the one that its path names
+  await checkNoFiles(argv.slice(2))
+  enterCurrentFolder()
+  await claimOwnFolders()
+  await claimTemporaryFolder()
 }
 
 /** Any write of any command can meet a full disk, which is no defect of the program. */

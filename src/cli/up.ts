@@ -1,22 +1,34 @@
 import type { Command } from 'commander'
 import { findCoordinator } from '../api/client/connect.ts'
-import { newJoinCode, placeHere, startFirstMachine, startWorkerHere, workerHere } from '../cluster/own-machine.ts'
+import {
+  newJoinCode,
+  placeHere,
+  setUnsandboxed,
+  startFirstMachine,
+  startWorkerHere,
+  workerHere
+} from '../cluster/own-machine.ts'
+import { NightshiftError } from '../model/errors.ts'
 import { readOwnCluster } from '../node/own-cluster.ts'
-import { dataFolder } from '../util/paths.ts'
+import { claimMachineRoot, dataFolder } from '../util/paths.ts'
 import { pageLink, tunnelLines } from './open.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
 import { goesOnLines, nextMachineLines, workerLine } from './machine-lines.ts'
+import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } from './sandbox-consent.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
     .option('--name <name>', 'what this machine is called in lists; default its host name')
+    .addOption(allowProcessIsolationOption())
     .action(run(up))
 }
 
 /** Starts what this machine was before: the first one of its owner, unless it joined another. */
-async function up(command: CommandOptions & { readonly name?: string }): Promise<void> {
+async function up(command: CommandOptions & SandboxFlags & { readonly name?: string }): Promise<void> {
+  claimMachineRoot()
   const place = await placeHere()
+  await setUnsandboxed(await decideUnsandboxed(command))
   say('starting …')
   if (place?.kind === 'joined') {
     await startWorkerHere()
@@ -30,7 +42,7 @@ async function up(command: CommandOptions & { readonly name?: string }): Promise
     )
     return
   }
-  await startFirstMachine(command.name)
+  await startUnlessInterrupted(command.name)
   const data = dataFolder('coordinator')
   const [status, join, page] = await Promise.all([workerHere(), newJoinCode(), pageLink({ data })])
   printResult(
@@ -51,6 +63,18 @@ async function up(command: CommandOptions & { readonly name?: string }): Promise
     ...(await nextSteps()),
     ...goesOnLines()
   )
+}
+
+/** The nodes are detached, so Ctrl-C would not reach them and leave half a start. */
+async function startUnlessInterrupted(name: string | undefined): Promise<void> {
+  const interrupted = new AbortController()
+  const abort = (): void => interrupted.abort(new NightshiftError('NS_E_ABORTED', 'the start was interrupted'))
+  process.once('SIGINT', abort).once('SIGTERM', abort)
+  try {
+    await startFirstMachine(name, interrupted.signal)
+  } finally {
+    process.off('SIGINT', abort).off('SIGTERM', abort)
+  }
 }
 
 /** A first job, or the way to those there are. */

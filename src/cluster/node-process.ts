@@ -1,13 +1,13 @@
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
-import { mkdir, readFile, rename, stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { mkdir, readFile, readlink, rename, stat } from 'node:fs/promises'
+import { dirname, isAbsolute, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { ApiClient } from '../api/client/api-client.ts'
 import { type Endpoint, readEndpoint } from '../api/endpoint.ts'
-import { processWords } from '../execution/processes.ts'
+import { processesOf, processWords } from '../execution/processes.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import { requireDatabaseSpace } from '../util/files/disk-reserve.ts'
@@ -33,9 +33,18 @@ interface Ready {
   readonly crew?: readonly Omit<NodeProcess, 'pid'>[]
 }
 
-/** The first start on a machine also makes the snapshot of the Python interpreter. */
+/** A coordinator reads its whole ledger first. */
 const START_MS = 120_000
 const LOG_TAIL_CHARS = 2000
+
+interface StartOptions {
+  readonly dataDir: string
+  readonly logFile: string
+  readonly owned: boolean
+  readonly signal?: AbortSignal
+  /** a worker loads its code at once, but reads its settings only when this has resolved */
+  readonly after?: Promise<unknown>
+}
 
 /**
  * Starts `nightshift <args>` and waits until it is ready. With `owned` the node ends with this process, even when this
@@ -44,24 +53,24 @@ const LOG_TAIL_CHARS = 2000
  */
 export async function startNodeProcess(
   args: readonly string[],
-  {
-    dataDir,
-    logFile,
-    owned,
-    signal: stop
-  }: { readonly dataDir: string; readonly logFile: string; readonly owned: boolean; readonly signal?: AbortSignal }
+  { dataDir, logFile, owned, signal: stop, after }: StartOptions
 ): Promise<StartedProcess> {
   await mkdir(dirname(logFile), { recursive: true })
   // the node would wait for space, and say so only in its log
   await requireDatabaseSpace(dirname(logFile))
   const log = openSync(logFile, 'a', 0o600)
-  const child = spawn(
-    process.execPath,
-    [builtProgram('cli/main.js'), ...args, '--data', dataDir, ...(owned ? ['--exit-with-parent'] : [])],
-    { stdio: ['ignore', log, log, 'ipc'], detached: true }
-  )
+  const flags = [...(owned ? ['--exit-with-parent'] : []), ...(after === undefined ? [] : ['--wait-for-parent'])]
+  const child = spawn(process.execPath, [builtProgram('cli/main.js'), ...args, '--data', dataDir, ...flags], {
+    stdio: ['ignore', log, log, 'ipc'],
+    detached: true
+  })
   closeSync(log)
   const waiting = new AbortController()
+  // a failure to send means that it has exited, which is reported below
+  after?.then(
+    () => child.send('start', () => undefined),
+    () => waiting.abort()
+  )
   try {
     const signal = deadline(START_MS, waiting.signal, ...(stop === undefined ? [] : [stop]))
     const [ready] = await Promise.race([
@@ -77,7 +86,7 @@ export async function startNodeProcess(
     const { peerId, addresses, crew } = ready
     return { pid, peerId, addresses, dataDir, crew: crew?.map(worker => ({ pid, ...worker })) }
   } catch (error) {
-    child.kill('SIGKILL')
+    if (child.pid !== undefined && child.kill('SIGKILL')) await once(child, 'exit')
     stop?.throwIfAborted()
     throw new NightshiftError(
       'NS_E_CLUSTER',
@@ -104,7 +113,6 @@ export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>):
   } catch {
     return false
   }
-  if (process.platform === 'win32') return true
   const argv = await wordsOf(node.pid)
   // nor may such a file name a shell by its first word
   if (!argv.includes('--data')) return false
@@ -152,7 +160,7 @@ export async function stopNodeProcess(
       // it has just ended; or it may not be touched, and the last line says so
     }
     const end = Date.now() + ms
-    while (Date.now() < end && (await nodeIsRunning(node))) await delay(50)
+    while (Date.now() < end && (await nodeIsRunning(node))) await delay(20)
   }
   if (await nodeIsRunning(node))
     throw new NightshiftError('NS_E_CLUSTER', `process ${node.pid} does not end`, { remedy: `kill -9 ${node.pid}` })
@@ -182,7 +190,11 @@ export async function runningNode(role: Role, dataDir: string): Promise<Endpoint
  * Starts a node that lives on when this process ends. It reads its settings from its folder.
  * @throws the error that the node ended with
  */
-export async function startBackgroundNode(role: Role, dataDir: string): Promise<StartedProcess> {
+export async function startBackgroundNode(
+  role: Role,
+  dataDir: string,
+  options: Pick<StartOptions, 'after' | 'signal'> = {}
+): Promise<StartedProcess> {
   const logFile = logOf(dataDir)
   const size = await stat(logFile).then(
     found => found.size,
@@ -190,7 +202,7 @@ export async function startBackgroundNode(role: Role, dataDir: string): Promise<
   )
   if (size > MOST_LOG_BYTES) await rename(logFile, `${logFile}.old`)
   try {
-    return await startNodeProcess([role, '--log-format', 'text'], { dataDir, logFile, owned: false })
+    return await startNodeProcess([role, '--log-format', 'text'], { ...options, dataDir, logFile, owned: false })
   } catch (error) {
     const last = lastErrorIn(errorMessage(error))
     throw last === undefined ? error : new NightshiftError(last.code as ErrorCode, last.message, last)
@@ -210,7 +222,8 @@ export function lastErrorIn(
  * @throws NS_E_CLUSTER when the one that runs there was started in another way
  */
 export async function stopBackgroundNode(role: Role, dataDir: string): Promise<boolean> {
-  const pid = (await runningNode(role, dataDir))?.pid
+  const pid =
+    (await findBackgroundNode(role, dataDir)) ?? (await runningNode(role, dataDir).catch(() => undefined))?.pid
   if (pid === undefined) return false
   if (!(await nodeIsRunning({ pid, dataDir })))
     throw new NightshiftError('NS_E_CLUSTER', `the ${role} of this machine was started in a terminal: process ${pid}`, {
@@ -218,4 +231,18 @@ export async function stopBackgroundNode(role: Role, dataDir: string): Promise<b
     })
   await stopNodeProcess({ pid, dataDir }, PATIENCE_MS)
   return true
+}
+
+/** Finds a node by its command line, so also one that hangs or whose files are unreadable. Linux only. */
+async function findBackgroundNode(role: Role, dataDir: string): Promise<number | undefined> {
+  // in another working directory a relative path is another node
+  if (!isAbsolute(dataDir)) return undefined
+  const mountsOf = async (pid: number): Promise<string> => await readlink(`/proc/${pid}/ns/mnt`).catch(() => '')
+  for (const pid of await processesOf([Number(process.getuid?.())])) {
+    const [, program = '', command, ...args] = await processWords(pid)
+    const isNode = program.endsWith('/cli/main.js') && command === role && args[args.indexOf('--data') + 1] === dataDir
+    // and so is the same path in a container
+    if (isNode && (await mountsOf(pid)) === (await mountsOf(process.pid))) return pid
+  }
+  return undefined
 }

@@ -1,24 +1,25 @@
 import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
 import { existsSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
+import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { ApiClient } from '../api/client/api-client.ts'
 import { readEndpoint } from '../api/endpoint.ts'
+import type { ServedWorkerStatus } from '../api/worker.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { machineName } from '../model/machine.ts'
 import type { OwnerSettings } from '../model/owner-rules.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { type JoinCode, readJoinCode } from '../network/join-code.ts'
-import { joinCoordinator, type Joined } from '../network/joining.ts'
+import type { Joined } from '../network/joining.ts'
 import { writeNetworkKey } from '../network/network-key.ts'
 import { forgetOwnCluster, networkKeyFile, readOwnCluster, writeOwnCluster } from '../node/own-cluster.ts'
 import { ownerFile, writeOwnerSettings, writtenSettings } from '../node/owner-watch.ts'
-import { dataFolder } from '../util/paths.ts'
+import { dataFolder, machineRoot, unisolatedMark } from '../util/paths.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
-import type { WorkerStatus } from '../worker/reports.ts'
-import { runningNode, startBackgroundNode, stopBackgroundNode } from './node-process.ts'
+import { removeFile } from '../util/files/remove-tree.ts'
+import { runningNode, startBackgroundNode, stopBackgroundNode, stopNodeProcess } from './node-process.ts'
 
 /** What this machine is among those of its owner: the first one, with the coordinator, or one that joined another. */
 type MachinePlace = { readonly kind: 'first' } | { readonly kind: 'joined'; readonly coordinator: string }
@@ -36,34 +37,63 @@ export async function placeHere(): Promise<MachinePlace | undefined> {
 /**
  * Starts the coordinator and the worker of this machine, unless they run. The worker joins as every other machine does;
  * and each of the two finds the other's content in its folder.
+ * If either fails, neither is left running, except one that ran before.
  */
-export async function startFirstMachine(name?: string): Promise<void> {
+export async function startFirstMachine(name?: string, signal?: AbortSignal): Promise<void> {
   const [coordinatorDir, workerDir] = [dataFolder('coordinator'), dataFolder('worker')]
   await Promise.all([privateFolder(coordinatorDir), privateFolder(workerDir)])
-  const worker = await loadIdentity(workerDir)
-  if ((await runningNode('coordinator', coordinatorDir)) === undefined) {
-    // one that served others before stays open to them
-    const isNew = !existsSync(join(coordinatorDir, 'identity.key'))
-    const key = networkKeyFile(coordinatorDir)
-    // a first start that failed, as on a full disk, has left one
-    if (isNew && !existsSync(key)) await writeNetworkKey(key, randomBytes(32))
-    await writeOwnCluster(coordinatorDir, {
-      ownOnly: isNew || (await readOwnCluster(coordinatorDir))?.ownOnly === true,
-      beside: { peer: worker.peerId, dataDir: workerDir }
-    })
-    await startBackgroundNode('coordinator', coordinatorDir)
-  }
-  if ((await runningNode('worker', workerDir)) !== undefined) return
+  const hasCoordinator = (await runningNode('coordinator', coordinatorDir)) !== undefined
+  const hasWorker = (await runningNode('worker', workerDir)) !== undefined
+  if (!hasCoordinator) await configureCoordinator(coordinatorDir, workerDir)
+  const coordinator = hasCoordinator ? undefined : startBackgroundNode('coordinator', coordinatorDir, { signal })
+  if (hasWorker) return void (await coordinator)
+  const joined = joinLocalCoordinator(coordinator, name)
+  const worker = startBackgroundNode('worker', workerDir, { after: joined, signal })
+  const results = await Promise.allSettled([coordinator, joined, worker])
+  const failure = results.find(result => result.status === 'rejected')
+  if (failure === undefined) return
+  const started = await coordinator?.catch(() => undefined)
+  if (started !== undefined) await stopNodeProcess(started)
+  throw failure.reason
+}
+
+async function configureCoordinator(coordinatorDir: string, workerDir: string): Promise<void> {
+  // one that served others before stays open to them
+  const isNew = !existsSync(join(coordinatorDir, 'identity.key'))
+  const key = networkKeyFile(coordinatorDir)
+  // a first start that failed, as on a full disk, has left one
+  if (isNew && !existsSync(key)) await writeNetworkKey(key, randomBytes(32))
+  await writeOwnCluster(coordinatorDir, {
+    ownOnly: isNew || (await readOwnCluster(coordinatorDir))?.ownOnly === true,
+    beside: { peer: (await loadIdentity(workerDir)).peerId, dataDir: workerDir }
+  })
+}
+
+async function joinLocalCoordinator(starting: Promise<unknown> | undefined, name?: string): Promise<void> {
+  await starting
+  const coordinatorDir = dataFolder('coordinator')
   const address = `/ip4/127.0.0.1/tcp/${(await readFile(join(coordinatorDir, 'port'), 'utf8')).trim()}`
-  const before = await readOwnCluster(workerDir)
+  const before = await readOwnCluster(dataFolder('worker'))
   // it has joined at an earlier start, and the coordinator remembers that
   const { peerId } = await loadIdentity(coordinatorDir)
-  const isKnown = name === undefined && before?.coordinator?.addresses[0] === `${address}/p2p/${peerId}`
-  if (!isKnown) {
-    const code = { ...readJoinCode((await newJoinCode()).code), addresses: [address] }
-    await enter(code, name, coordinatorDir)
-  }
-  await startBackgroundNode('worker', workerDir)
+  if (name === undefined && before?.coordinator?.addresses[0] === `${address}/p2p/${peerId}`) return
+  await enter({ ...readJoinCode((await newJoinCode()).code), addresses: [address] }, name, coordinatorDir)
+}
+
+/** Whether the owner has agreed to run their own jobs on this machine without a sandbox. */
+export function runsUnsandboxed(): boolean {
+  return existsSync(unisolatedMark(machineRoot()))
+}
+
+/** Records that decision. Nodes read it when they start, so a change stops those of `up` and `join`. */
+export async function setUnsandboxed(isAllowed: boolean): Promise<void> {
+  if (isAllowed === runsUnsandboxed()) return
+  const place = await placeHere()
+  if (place !== undefined) await stopBackgroundNode('worker', dataFolder('worker'))
+  if (place?.kind === 'first') await stopBackgroundNode('coordinator', dataFolder('coordinator'))
+  if (!isAllowed) return await removeFile(unisolatedMark(machineRoot()))
+  await privateFolder(dataFolder('worker'))
+  await writeFile(unisolatedMark(machineRoot()), '', { mode: 0o600 })
 }
 
 /** A code with which other machines join the coordinator of this one. */
@@ -86,6 +116,8 @@ async function enter(code: JoinCode, name?: string, besides?: string): Promise<J
   const known = await readOwnCluster(workerDir)
   const own = name === undefined ? known?.name : machineName(name)
   const { profile, coordinators } = await writtenSettings(ownerFile(workerDir))
+  // libp2p is large, and only the first start needs it
+  const { joinCoordinator } = await import('../network/joining.ts')
   const joined = await joinCoordinator(code, {
     identity: await loadIdentity(workerDir),
     name: own ?? hostname(),
@@ -128,7 +160,9 @@ export async function joinWith(text: string, name?: string): Promise<Joined> {
   const before = await readOwnCluster(workerDir)
   if (before?.beside !== undefined)
     throw new NightshiftError('NS_E_JOIN', 'this machine has a coordinator of its own, from "nightshift up"', {
-      remedy: '"nightshift down --leave" ends it and keeps its jobs; then join again'
+      remedy:
+        '"nightshift down --leave" ends it and keeps its jobs; then join again. ' +
+        `But if another machine uses ${machineRoot()} too, set NIGHTSHIFT_DATA to a directory for this one instead`
     })
   const isSame = before?.coordinator?.addresses.some(known =>
     code.addresses.some(address => known.startsWith(`${address}/`))
@@ -159,6 +193,7 @@ export async function leaveCluster(): Promise<void> {
   const workerDir = dataFolder('worker')
   const { coordinator, before } = (await readOwnCluster(workerDir)) ?? {}
   await forgetOwnCluster(workerDir)
+  await removeFile(unisolatedMark(machineRoot()))
   if (coordinator === undefined) return
   await changeRules(workerDir, ({ profile, coordinators = {}, ...settings }) => {
     const { allow = [], deny = [] } = coordinators
@@ -172,15 +207,15 @@ export async function leaveCluster(): Promise<void> {
 }
 
 const CONNECT_MS = 15_000
-const LOOK_MS = 100
+const LOOK_MS = 30
 
 /** What the worker of this machine does, as soon as it is known to its coordinator; else after a while. */
-export async function workerHere(): Promise<WorkerStatus | undefined> {
+export async function workerHere(): Promise<ServedWorkerStatus | undefined> {
   const endpoint = await readEndpoint(dataFolder('worker'))
   if (endpoint === undefined) return undefined
   const client = new ApiClient(endpoint, 'worker')
   for (const end = Date.now() + CONNECT_MS; ; await delay(LOOK_MS)) {
-    const status = await client.get<WorkerStatus>('/v1/computing/status')
+    const status = await client.get<ServedWorkerStatus>('/v1/computing/status')
     if (status.coordinators.some(({ admitted }) => admitted) || Date.now() > end) return status
   }
 }

@@ -107,6 +107,8 @@ export interface CoordinatorOptions {
   readonly containers?: ContainerOptions
   /** run apps here, to check results, although this machine cannot isolate them; default false */
   readonly allowProcessIsolation?: boolean
+  /** the same for the owner's jobs only; default false */
+  readonly unsandboxedForOwner?: boolean
   /** users' data may come from addresses inside this coordinator's own network; default false */
   readonly allowInnerSources?: boolean
   /** for test clusters */
@@ -302,6 +304,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
       blobs,
       transport: { ...transport, fetch: fetchBeside(transport.fetch, blobs, options.beside ?? []) },
       executors,
+      unsandboxedForOwner: options.allowProcessIsolation !== true,
       memoryMiB,
       images,
       blocks: new BlockRegistry(store, blobs, credentials, reserve),
@@ -391,16 +394,16 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
 
 /** What this machine is, and the sandboxes that have worked on it. */
 async function tryMachine(
-  { dataDir, allowProcessIsolation, log }: CoordinatorOptions,
+  { dataDir, allowProcessIsolation, unsandboxedForOwner, log }: CoordinatorOptions,
   { record: onSelfTest }: SelfTests,
   signal: AbortSignal
 ) {
   const [isolation, hardware] = await Promise.all([detectIsolation(), readHardware(dataDir)])
-  if (isolation === 'process' && allowProcessIsolation !== true) {
+  if (isolation === 'process' && allowProcessIsolation !== true && unsandboxedForOwner !== true) {
     log.warn(
       {},
       'this coordinator runs no apps to check results, because nothing would isolate them: ' +
-        'install bubblewrap, or add --allow-process-isolation when you trust every app as yourself'
+        'see "nightshift doctor", or add --allow-process-isolation when you trust every app as yourself'
     )
     return { hardware, sandboxes: new Map<string, Executor>() }
   }

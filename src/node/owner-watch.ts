@@ -1,7 +1,7 @@
 import { readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { foldersOfStrangers } from '../execution/containers/owner-settings.ts'
+import { untrustedFolders } from '../execution/containers/folders.ts'
 import { inputWatch, isOnBattery } from '../hardware/owner-activity.ts'
 import { CpuLoad, folderSize } from '../hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -228,7 +228,7 @@ export class OwnerWatch {
     const { dataDir } = this.#watched
     this.#freeBytes = free
     this.#beganAtLook = look
-    this.#measuring = folderSize(dataDir, [...foldersOfStrangers(dataDir), commandScratch(dataDir)], this.#stop.signal)
+    this.#measuring = folderSize(dataDir, [...untrustedFolders(dataDir), commandScratch(dataDir)], this.#stop.signal)
       .then(bytes => {
         this.#countedFreeBytes = free
         this.#seen = { ...this.#seen, diskBytes: bytes + this.#watched.containersBytes() }

@@ -158,7 +158,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     // apps step back behind everything else as far as the owner says at the moment they start
     const niceness = (): number => state.owner.rules?.nice ?? 0
     if (isolation === undefined)
-      log.warn({}, 'this machine runs container apps only, because it cannot isolate others: install bubblewrap')
+      log.warn({}, 'this machine runs container apps only, because it has no sandbox: see "nightshift doctor"')
     const selfTests = new SelfTests()
     const sandboxes =
       isolation === undefined
@@ -191,9 +191,10 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       log
     })
     opened.add('containers', containers)
-    let works = containerOptions.enabled && (await passesSelfTest(containers, log, new AbortController().signal))
+    let works = containerOptions.enabled && (await passesSelfTest(containers, log, signal, selfTests.record))
     const executors = new Map<string, Executor>([...sandboxes, [containers.platform, containers]])
-    const offered = (): Offered => offeredBy(selfTests.usable(sandboxes.keys()), works && containers, options)
+    const offered = (): Offered =>
+      offeredBy(selfTests.usable(sandboxes.keys()), works && containers, isolation, options)
     state.offered = offered()
 
     let fail: (error: Error) => void = () => undefined
@@ -353,6 +354,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
         'engine watch',
         new EngineWatch(containers, works, log, working => {
           works = working
+          if (works) selfTests.record('docker', undefined)
           selfTests.onChange()
         })
       )

@@ -1,4 +1,5 @@
 import type { ContainerExecutor } from '../execution/containers/container-executor.ts'
+import type { RunnerIsolation } from '../execution/sandbox/isolation.ts'
 import type { Offered } from '../worker/state.ts'
 import type { WorkerOptions } from './worker-options.ts'
 
@@ -8,17 +9,21 @@ export const NOTHING_OFFERED: Offered = { platforms: [], runtimes: [], egress: f
 export function offeredBy(
   platforms: readonly string[],
   containers: ContainerExecutor | false,
-  { reach, log, containers: options }: Pick<WorkerOptions, 'reach' | 'log' | 'containers'>
+  isolation: RunnerIsolation | undefined,
+  { reach, log, containers: options, allowProcessIsolation }: WorkerOptions
 ): Offered {
-  if (containers === false) return { ...NOTHING_OFFERED, platforms }
+  const isPrivate = reach?.networkKey !== undefined
+  const ownerOnly = isolation === 'process' && !(allowProcessIsolation && isPrivate) ? platforms : []
+  if (containers === false) return { ...NOTHING_OFFERED, platforms, ownerOnly }
   const { exposure } = containers
   const level = options?.ofOthers === true ? 'warn' : 'info'
   if (exposure !== undefined)
     log[level]({ remedy: exposure.remedy }, `this machine takes no containers of other people: ${exposure.text}`)
   return {
     platforms: [containers.platform, ...platforms],
+    ownerOnly,
     runtimes: containers.features?.runtimes ?? [],
     egress: containers.features?.egress === true,
-    ...(exposure === undefined ? {} : { exposure: exposure.text, isPrivate: reach?.networkKey !== undefined })
+    ...(exposure === undefined ? {} : { exposure: exposure.text, isPrivate })
   }
 }

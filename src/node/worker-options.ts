@@ -1,6 +1,6 @@
 import type { ContainerOptions } from '../execution/containers/owner-settings.ts'
 import { findSocket } from '../execution/containers/engine.ts'
-import { detectIsolation, type RunnerIsolation } from '../execution/sandbox/isolation.ts'
+import { type RunnerIsolation, sandboxProblem } from '../execution/sandbox/isolation.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Executor } from '../model/task.ts'
 import type { ReachOptions } from '../network/transport.ts'
@@ -49,6 +49,8 @@ export interface WorkerOptions {
   readonly sandboxes?: ReadonlyMap<string, Executor>
   /** run apps of the private network although this machine cannot isolate them; never those of strangers */
   readonly allowProcessIsolation: boolean
+  /** the same for the jobs of this machine's owner only, in any network; default false */
+  readonly unsandboxedForOwner?: boolean
   /** do not measure the CPU's speed, which only serves to compare workers; default false */
   readonly skipBenchmark?: boolean
   /** for test clusters; called with the number of slots */
@@ -70,19 +72,19 @@ export interface WorkerHook extends TaskHook {
  */
 export async function isolationFor({
   allowProcessIsolation,
+  unsandboxedForOwner,
   reach,
   containers
-}: Pick<WorkerOptions, 'allowProcessIsolation' | 'reach' | 'containers'>): Promise<RunnerIsolation | undefined> {
-  const isolation = await detectIsolation()
-  if (isolation === 'namespaces' || (allowProcessIsolation && reach?.networkKey !== undefined)) return isolation
+}: Pick<WorkerOptions, 'allowProcessIsolation' | 'unsandboxedForOwner' | 'reach' | 'containers'>): Promise<
+  RunnerIsolation | undefined
+> {
+  const problem = await sandboxProblem()
+  if (problem === undefined) return 'namespaces'
+  if (unsandboxedForOwner === true || (allowProcessIsolation && reach?.networkKey !== undefined)) return 'process'
   if (containers?.enabled === true && (containers.socket ?? findSocket()) !== undefined) return undefined
-  throw new NightshiftError(
-    'NS_E_ISOLATION',
-    "this machine cannot isolate strangers' apps, so an app could do everything you can",
-    {
-      remedy:
-        'install the package "bubblewrap", or Docker or Podman for container apps; ' +
-        'a private network of your own machines may do without, with --network-key and --allow-process-isolation'
-    }
-  )
+  throw new NightshiftError('NS_E_ISOLATION', `this machine cannot sandbox apps: ${problem.cause}`, {
+    remedy:
+      `${problem.remedy}. Your own jobs can run without a sandbox: pass --allow-process-isolation ` +
+      'to "up" or "join", or together with --network-key to "worker"'
+  })
 }

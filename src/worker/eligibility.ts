@@ -39,7 +39,9 @@ export function needsOf({ requirements }: Announce): RequirementsView {
 /** Programs of this machine are for apps of its owner alone, and so are containers that could harm it. */
 function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember = false): Reason | undefined {
   if (platform === 'host') return programsRefused(state, peer, ofMember)
-  const { exposure, isPrivate } = state.offered
+  const { exposure, isPrivate, ownerOnly = [] } = state.offered
+  if (ownerOnly.includes(platform) && (ofMember || !isOwn(state, peer)))
+    return reason('NOT_OWN_MACHINE', "this machine has no sandbox, so it runs only its owner's jobs")
   if (platform !== 'docker' || exposure === undefined) return undefined
   if (!ofMember && (isPrivate === true || isOwn(state, peer))) return undefined
   return reason(

@@ -131,6 +131,8 @@ export interface Offered {
   readonly platforms: readonly string[]
   readonly runtimes: readonly string[]
   readonly egress: boolean
+  /** platforms that have no sandbox here, and so run only the owner's jobs */
+  readonly ownerOnly?: readonly string[]
   /** why containers are for jobs of the owner alone */
   readonly exposure?: string
   /** true in a private network, whose coordinators count as the owner's for that */

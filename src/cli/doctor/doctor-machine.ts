@@ -2,10 +2,11 @@ import { existsSync } from 'node:fs'
 import { access, constants, open, readdir } from 'node:fs/promises'
 import os from 'node:os'
 import { dirname, join, resolve } from 'node:path'
+import { runsUnsandboxed } from '../../cluster/own-machine.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../execution/containers/engine.ts'
 import { exposureToContainers, OUT_OF_REACH } from '../../execution/containers/exposure.ts'
 import { ControlGroups } from '../../execution/programs/control-groups.ts'
-import { detectIsolation } from '../../execution/sandbox/isolation.ts'
+import { detectIsolation, sandboxProblem } from '../../execution/sandbox/isolation.ts'
 import { readHardware } from '../../hardware/hardware.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { isLendable } from '../../model/machine.ts'
@@ -128,11 +129,15 @@ function nodeVersion(): Finding {
 }
 
 async function isolation(): Promise<Finding> {
-  if ((await detectIsolation()) === 'namespaces') return ok('ISOLATION', "strangers' apps get namespaces of their own")
+  const problem = await sandboxProblem()
+  if (problem === undefined) return ok('ISOLATION', 'apps run in a bubblewrap sandbox')
+  const { cause, remedy } = problem
+  if (runsUnsandboxed())
+    return warning('ISOLATION', `your own jobs run without a sandbox, and others are refused: ${cause}`, remedy)
   return broken(
     'ISOLATION',
-    "apps cannot be isolated here, so they could do everything you can: a worker refuses strangers' apps",
-    'install the package "bubblewrap"'
+    `this machine cannot sandbox apps: ${cause}`,
+    `${remedy}; or run your own jobs without a sandbox: "nightshift up --allow-process-isolation"`
   )
 }
 
@@ -141,13 +146,13 @@ async function containers(): Promise<readonly Finding[]> {
   const socket = findSocket()
   const runsDirectly = (await detectIsolation()) === 'namespaces'
   if (socket === undefined && runsDirectly)
-    return [ok('ENGINE', 'containers run in bubblewrap, without an engine'), ...(await exposure())]
+    return [ok('ENGINE', 'no container engine: containers use bubblewrap'), ...(await exposure())]
   if (socket === undefined)
     return [
       note(
         'ENGINE',
-        'no container engine answers: this machine runs python-wasm and wasm only',
-        'to run containers too, install the package "bubblewrap", or Docker or Podman'
+        'no container engine answers: this machine runs no containers',
+        'to run containers, get the sandbox to work, or install Docker or Podman'
       )
     ]
   try {
@@ -178,7 +183,7 @@ async function exposure(engine?: EngineInfo): Promise<readonly Finding[]> {
   const found =
     engine?.name === 'podman' && process.platform !== 'linux'
       ? OUT_OF_REACH
-      : exposureToContainers(engine?.limitsMemory ?? (await ControlGroups.open()) !== undefined)
+      : exposureToContainers(engine?.limitsMemory ?? (await ControlGroups.open())?.limitsCpu === true)
   if (found === undefined)
     return [ok('EXPOSURE', 'a node here takes containers of other people only with --containers-of-others')]
   const text = `a node here takes no containers of other people, even with --containers-of-others: ${found.text}`

@@ -146,7 +146,7 @@ export function checkCoordinator({ condition, workers, away }: CoordinatorStatus
       : note(
           'NO_WORKERS',
           'no worker is connected',
-          'start one with "nightshift worker --peer ADDRESS"; "nightshift status" prints the address'
+          '"nightshift up" starts one on this machine; "nightshift status" says how others connect'
         )
   ]
 }
@@ -158,14 +158,14 @@ function checkAway(machine: AwayMachine, now: number): Finding {
 }
 
 /** What stops a running worker from working, or slows it. */
-export function checkWorker(status: WorkerStatus): readonly Finding[] {
+export function checkWorker(status: WorkerStatus, hasJoined = false): readonly Finding[] {
   const { platforms } = status
   return [
     checkOwnerRules(status),
-    ...checkCoordinators(status),
+    ...checkCoordinators(status, hasJoined),
     platforms.length === 0
-      ? broken('NO_PLATFORM', 'no platform passed its self-test: no app can run here', 'its log says why each failed')
-      : ok('PLATFORMS', `tested to run ${platforms.join(', ')}`)
+      ? broken('NO_PLATFORM', 'no platform passed its self-test: no app can run here', 'fix the failed self-tests')
+      : ok('PLATFORMS', `offers ${platforms.join(', ')}`)
   ]
 }
 
@@ -181,7 +181,7 @@ function checkOwnerRules({ reason, state, until }: WorkerStatus): Finding {
     : warning('OWNER_STOPS', `takes no work: ${text}`, remedy)
 }
 
-function checkCoordinators({ coordinators }: WorkerStatus): readonly Finding[] {
+function checkCoordinators({ coordinators }: WorkerStatus, hasJoined: boolean): readonly Finding[] {
   const admitted = coordinators.filter(coordinator => coordinator.admitted).map(({ peer }) => shortPeer(peer))
   return [
     admitted.length > 0
@@ -189,7 +189,9 @@ function checkCoordinators({ coordinators }: WorkerStatus): readonly Finding[] {
       : broken(
           'NO_COORDINATOR',
           'no coordinator to work for is connected',
-          'name one with --peer, and see that its address can be reached from here'
+          hasJoined
+            ? 'run "nightshift up" on the first machine, and check that it can be reached from here'
+            : 'name one with --peer, and see that its address can be reached from here'
         ),
     ...coordinators.flatMap(({ peer, rejection }) =>
       rejection === undefined

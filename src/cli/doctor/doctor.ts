@@ -4,7 +4,8 @@ import type { Command } from 'commander'
 import { ApiClient } from '../../api/client/api-client.ts'
 import { readEndpoint } from '../../api/endpoint.ts'
 import type { ServedWorkerStatus } from '../../api/worker.ts'
-import { NightshiftError } from '../../model/errors.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { readOwnCluster } from '../../node/own-cluster.ts'
 import type { PeerIntroduction } from '../../protocol/transport.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { VERSION } from '../../util/program-files.ts'
@@ -26,6 +27,7 @@ import {
   type DialResult,
   type SeenAuction
 } from './doctor-node.ts'
+import { failedSelfTest, runSelfTests } from './doctor-self-tests.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -43,13 +45,22 @@ interface Report {
 export async function doctor(command: CommandOptions): Promise<number> {
   const folders = command.data === undefined ? usedFolders() : [command.data]
   const reports: Report[] = await Promise.all([
-    checkMachine().then(findings => ({ findings })),
-    ...folders.map(async dataDir => ({ dataDir, findings: await checkNode(dataDir) }))
+    findingsOf(checkMachine(), runSelfTests()).then(findings => ({ findings })),
+    ...folders.map(async dataDir => ({ dataDir, findings: await findingsOf(checkNode(dataDir)) }))
   ])
   const checks = reports.flatMap(({ dataDir, findings }) => findings.map(finding => ({ ...finding, dataDir })))
   const isBroken = checks.some(({ severity }) => severity === 'broken')
   printResult(command.output, { broken: isBroken, checks }, ...reports.flatMap(reportLines))
   return isBroken ? EXIT.error : EXIT.done
+}
+
+/** A check that throws becomes a finding, so that the others are still reported. */
+async function findingsOf(...checks: readonly Promise<readonly Finding[]>[]): Promise<readonly Finding[]> {
+  const asFinding = (error: unknown): Finding => {
+    const remedy = error instanceof NightshiftError ? error.remedy : 'fix that, and run "nightshift doctor" again'
+    return broken('CHECK_FAILED', errorMessage(error), remedy)
+  }
+  return (await Promise.all(checks.map(async check => await check.catch(asFinding)))).flat()
 }
 
 /** Folders in which a node was started before; without any, the one of a future worker. */
@@ -86,16 +97,10 @@ async function checkNode(dataDir: string): Promise<readonly Finding[]> {
 async function askNode(dataDir: string): Promise<{ readonly findings: readonly Finding[]; readonly pid?: number }> {
   try {
     const endpoint = await readEndpoint(dataDir)
+    const hasJoined = (await readOwnCluster(dataDir)) !== undefined
     if (endpoint === undefined)
-      return {
-        findings: await notRunning(
-          dataDir,
-          `no node runs on ${dataDir}`,
-          `start it with "nightshift worker --data ${dataDir}", ` +
-            'or "nightshift coordinator" if that is what it is, or as a service with "nightshift service install"'
-        )
-      }
-    return { findings: await checkRunning(new ApiClient(endpoint)), pid: endpoint.pid }
+      return { findings: await notRunning(dataDir, `no node runs on ${dataDir}`, startAdvice(dataDir, hasJoined)) }
+    return { findings: await checkRunning(new ApiClient(endpoint), hasJoined), pid: endpoint.pid }
   } catch (error) {
     if (!(error instanceof NightshiftError)) throw error
     if (error.code !== 'NS_E_NO_COORDINATOR') return { findings: [broken('NODE_SICK', error.message, error.remedy)] }
@@ -110,6 +115,17 @@ async function askNode(dataDir: string): Promise<{ readonly findings: readonly F
   }
 }
 
+function startAdvice(dataDir: string, hasJoined: boolean): string {
+  const isDefault = [dataFolder('worker'), dataFolder('coordinator')].includes(dataDir)
+  if (isDefault && hasJoined) return 'start it with "nightshift up"'
+  if (isDefault && !existsSync(join(dataDir, 'identity.key')))
+    return 'run "nightshift up" on your first machine, and "nightshift join CODE" on the others'
+  return (
+    `start it with "nightshift worker --data ${dataDir}", ` +
+    'or "nightshift coordinator" if that is what it is, or as a service with "nightshift service install"'
+  )
+}
+
 async function notRunning(dataDir: string, text: string, usualRemedy: string): Promise<readonly Finding[]> {
   const isCoordinator = basename(dataDir) === 'coordinator'
   const service = await stoppedServiceOf(dataDir)
@@ -121,7 +137,7 @@ async function notRunning(dataDir: string, text: string, usualRemedy: string): P
   return [broken('NOT_RUNNING', text, remedy), ...(isCoordinator ? [] : await checkOwnerFile(dataDir, Date.now()))]
 }
 
-async function checkRunning(api: ApiClient): Promise<readonly Finding[]> {
+async function checkRunning(api: ApiClient, hasJoined: boolean): Promise<readonly Finding[]> {
   const status = await api.get<CoordinatorStatus | ServedWorkerStatus>('/v1/computing/status')
   const role = status.role ?? 'coordinator'
   const { peers } = await api.get<{ readonly peers: readonly PeerIntroduction[] }>('/v1/computing/peers')
@@ -133,6 +149,10 @@ async function checkRunning(api: ApiClient): Promise<readonly Finding[]> {
     ...checkVersions(peers, status.version, VERSION)
   ]
   if (status.role !== 'worker') return [...common, ...checkCoordinator(status)]
+  const failures = Object.entries(status.failedSelfTests ?? {}).map(([platform, why]) => failedSelfTest(platform, why))
+  const findings = [...common, ...checkWorker(status, hasJoined), ...failures]
+  // own machines do not compete for work
+  if (hasJoined) return findings
   const { auctions } = await api.get<{ readonly auctions: readonly SeenAuction[] }>('/v1/owner/auctions')
-  return [...common, ...checkWorker(status), ...checkAuctions(auctions, Date.now())]
+  return [...findings, ...checkAuctions(auctions, Date.now())]
 }

@@ -95,6 +95,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     keepJobsDays: command.keepJobs,
     adoptReceipts: command.adoptReceipts === true,
     allowProcessIsolation: command.allowProcessIsolation === true,
+    unsandboxedForOwner: command.unsandboxedForOwner,
     allowInnerSources: command.allowInnerSources === true,
     onTurn
   })

@@ -1,4 +1,6 @@
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
+import { dirname, resolve } from 'node:path'
 import { format } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { type Command, InvalidArgumentError, Option } from 'commander'
@@ -9,6 +11,7 @@ import { DEFAULT_IMAGE_RULES, type OwnerProfile } from '../../model/owner-rules.
 import type { ReachOptions } from '../../network/transport.ts'
 import { type Beside, networkKeyFile, type OwnCluster, readOwnCluster } from '../../node/own-cluster.ts'
 import { createLogger, type Logger } from '../../util/logger.ts'
+import { unisolatedMark } from '../../util/paths.ts'
 import { logLineText } from '../../util/terminal-text.ts'
 import { numberIn, repeatable, wholeIn, withOutput } from '../options.ts'
 import { type Format, printResult, say } from '../output.ts'
@@ -39,6 +42,8 @@ export interface NodeCommand {
   readonly metricsAddress: string
   readonly beside?: readonly Beside[]
   readonly exitWithParent?: boolean
+  /** not an option: the answer that `up` or `join` has recorded */
+  readonly unsandboxedForOwner?: boolean
   readonly output: Format
 }
 
@@ -123,6 +128,7 @@ export async function withOwnCluster<T extends NodeCommand>(
   return {
     ...command,
     ownCluster,
+    unsandboxedForOwner: existsSync(unisolatedMark(dirname(resolve(dataDir)))),
     ...(ownCluster.beside === undefined ? {} : { beside: [ownCluster.beside] }),
     ...(ownCluster.coordinator === undefined ? {} : { peer: ownCluster.coordinator.addresses }),
     ...(command.networkKey === undefined && existsSync(key) ? { networkKey: key } : {})
@@ -283,4 +289,12 @@ export function followParent({ exitWithParent }: NodeCommand): void {
   }
   process.stdin.once('end', exitNow).once('close', exitNow).resume()
   if ('unref' in process.stdin) process.stdin.unref()
+}
+
+/** Resolves at the parent's first message. Exits if the parent goes away before that. */
+export async function waitForParent(): Promise<void> {
+  if (!process.connected) exitNow()
+  process.once('disconnect', exitNow)
+  await once(process, 'message')
+  process.off('disconnect', exitNow)
 }

@@ -18,6 +18,7 @@ import {
   reportReady,
   serveUntilStopped,
   speaksText,
+  waitForParent,
   withNodeOptions,
   withOwnCluster,
   closeToOthers
@@ -76,6 +77,7 @@ export function define(command: Command, run: Run): void {
     .addOption(
       hidden('--faults <json>', 'for tests: how it misbehaves').argParser(text => JSON.parse(text) as WorkerFaults)
     )
+    .addOption(hidden('--wait-for-parent', 'load the program, then start at a message from the parent process'))
     .action(run(runWorker))
 }
 
@@ -96,6 +98,7 @@ interface WorkerCommand extends NodeCommand {
   readonly config?: string
   readonly simulate?: string
   readonly crew?: number
+  readonly waitForParent?: boolean
   readonly faults?: WorkerFaults
 }
 
@@ -107,10 +110,11 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   closeToOthers()
   followParent(given)
   if (given.data === undefined) claimMachineRoot()
+  // loaded here because it is large: --help and errors in options are answered at once
+  const { serveWorker } = await import('../../api/worker.ts')
+  if (given.waitForParent === true) await waitForParent()
   const command = await withOwnCluster(given, given.data ?? dataFolder('worker'))
   if (command.crew !== undefined) return await runCrew(command, command.crew)
-  // loaded here because it takes a second: --help and errors in options are answered at once
-  const { serveWorker } = await import('../../api/worker.ts')
   const node = await serveWorker(workerOptions(command))
   reportReady(command, { peerId: node.peerId, addresses: node.addresses() }, [
     `worker ${node.peerId}`,
@@ -174,6 +178,7 @@ function workerOptions(command: WorkerCommand & { readonly ownCluster?: OwnClust
     memoryMiB: memory === undefined ? undefined : Math.round(memory * 1024),
     own: [...(command.own ?? []), ...(ownCluster?.coordinator === undefined ? [] : [ownCluster.coordinator.peer])],
     allowProcessIsolation: command.allowProcessIsolation === true,
+    unsandboxedForOwner: command.unsandboxedForOwner,
     ...ownerOptions(command),
     hook: count => faultyWorker(faults, systemRandom, count)
   }

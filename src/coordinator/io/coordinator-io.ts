@@ -34,6 +34,8 @@ export interface CoordinatorIo {
   readonly transport: Transport
   /** what this coordinator can run itself, by platform */
   readonly executors: ReadonlyMap<string, Executor>
+  /** executors without a sandbox serve only the owner's jobs */
+  readonly unsandboxedForOwner?: boolean
   /** most that a block may use here, whatever it asks for */
   readonly memoryMiB: number
   readonly images: ImageLibrary

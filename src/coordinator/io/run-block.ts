@@ -42,7 +42,7 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   const secrets = secretsOf(block)
   const user = io.state.jobs.get(run.env.jobId)?.record.user
   // a job outlasts a restart, and may be why the owner takes such containers no more
-  if (user !== undefined) requireContainersFor(io, user, block)
+  if (user !== undefined) requireSandboxFor(io, user, block)
   const task: Task = {
     id: run.id,
     kind: manifest.type,
@@ -70,8 +70,14 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   })
 }
 
-/** @throws NS_E_FORBIDDEN where a block in a job of this user is a container that could harm the coordinator */
-export function requireContainersFor(io: CoordinatorIo, user: string, { manifest, isMembersContainer }: Block): void {
+/** @throws NS_E_FORBIDDEN where a block in a job of this user could harm the coordinator */
+export function requireSandboxFor(io: CoordinatorIo, user: string, { manifest, isMembersContainer }: Block): void {
+  // whatever the block's platform: built-in engines would parse the job's files without a sandbox too
+  const isUnsandboxed = [...io.executors.values()].some(({ isolation }) => isolation === 'process')
+  if (isUnsandboxed && io.unsandboxedForOwner === true && user !== io.state.config.user)
+    throw new NightshiftError('NS_E_FORBIDDEN', "this coordinator has no sandbox, so it runs only its owner's jobs", {
+      remedy: 'ask its operator to follow the advice of "nightshift doctor"'
+    })
   const exposure = io.executors.get('docker')?.exposure
   if (manifest.platform !== 'docker' || exposure === undefined) return
   if (isMembersContainer === true)

@@ -16,7 +16,7 @@ import { REMOVED } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { blocksOf, resolveImages } from './job-images.ts'
 import { checkProgram } from './run-engine.ts'
-import { requireContainersFor } from './run-block.ts'
+import { requireSandboxFor } from './run-block.ts'
 
 /** Who a job is for: by default the owner of this coordinator. */
 export interface Submitter {
@@ -297,7 +297,7 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
  * containers that could end this coordinator: it runs engines, and some chunks of any app.
  */
 function checkPlatforms(io: CoordinatorIo, spec: JobSpec, user: string): void {
-  for (const block of blocksOf(spec)) requireContainersFor(io, user, block)
+  for (const block of blocksOf(spec)) requireSandboxFor(io, user, block)
   if (user === io.state.config.user) return
   const block = blocksOf(spec).find(({ manifest }) => manifest.platform === 'host')
   if (block === undefined) return

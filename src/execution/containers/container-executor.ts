@@ -133,7 +133,7 @@ export class ContainerExecutor implements Executor {
   get exposure(): Exposure | undefined {
     if (this.#options.ofOthers !== true) return NOT_OPENED
     const workspace = this.#workspace
-    if (workspace === undefined) return exposureToContainers(this.#direct?.limitsMemory === true)
+    if (workspace === undefined) return exposureToContainers(this.#direct?.hasKernelLimits === true)
     if (!this.#canEndAll) return OUT_OF_REACH
     return exposureToContainers(workspace.engine.info.limitsMemory && workspace.sockets.hold)
   }

@@ -17,7 +17,8 @@ import type { Slots } from '../../util/waiting-line.ts'
 import { type AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { CONTAINER_GROUP, directCommand } from './direct-sandbox.ts'
-import { FolderImageStore, IMAGES_FOLDER } from './folder-image-store.ts'
+import { FolderImageStore } from './folder-image-store.ts'
+import { IMAGES_FOLDER } from './folders.ts'
 import type { ReadyImage } from './image-store.ts'
 import { TaskImages } from './task-images.ts'
 import type { KernelWatch } from './kernel-watch.ts'
@@ -82,9 +83,11 @@ export class DirectContainers {
   static async open(options: DirectOptions): Promise<DirectContainers> {
     const { scratchDir, rules, imageNames, log } = options
     if ((await detectIsolation()) !== 'namespaces')
-      throw new NightshiftError('NS_E_PLATFORM', 'this machine has neither bubblewrap nor a container engine', {
-        remedy: 'install the package "bubblewrap", Docker or Podman'
-      })
+      throw new NightshiftError(
+        'NS_E_PLATFORM',
+        'this machine has neither a working bubblewrap nor a container engine',
+        { remedy: 'see "nightshift doctor", or install Docker or Podman' }
+      )
     await mkdir(scratchDir, { recursive: true, mode: 0o700 })
     const shared = await openSharedFolder(scratchDir)
     try {
@@ -105,9 +108,9 @@ export class DirectContainers {
     }
   }
 
-  /** Whether the kernel holds containers to their memory. Else they are watched from outside. */
-  get limitsMemory(): boolean {
-    return this.#groups !== undefined
+  /** Whether the kernel holds containers to their memory and cores. Else they are watched from outside. */
+  get hasKernelLimits(): boolean {
+    return this.#groups?.limitsCpu === true
   }
 
   /** For the self-test. */

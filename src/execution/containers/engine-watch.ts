@@ -1,7 +1,7 @@
 import { errorMessage } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
-import { SELF_TEST_MS } from '../executors.ts'
+import { SELF_TEST_MS, type SelfTestListener } from '../executors.ts'
 import type { ContainerExecutor } from './container-executor.ts'
 
 /** Time between two checks of the engine, milliseconds. */
@@ -67,13 +67,15 @@ export class EngineWatch {
 export async function passesSelfTest(
   executor: ContainerExecutor,
   log: Logger | undefined,
-  signal: AbortSignal
+  signal: AbortSignal,
+  onFailure?: SelfTestListener
 ): Promise<boolean> {
   try {
     await executor.selfTest(deadline(SELF_TEST_MS, signal))
     return true
   } catch (error) {
     if (!signal.aborted) log?.info({ platform: 'docker', why: errorMessage(error) }, 'containers are not offered')
+    onFailure?.('docker', errorMessage(error))
     return false
   }
 }

@@ -15,9 +15,6 @@ import { passableFolder } from '../task-folders.ts'
 import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
 import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
 
-/** Their place in the folder of containers. */
-export const IMAGES_FOLDER = 'unpacked'
-
 const HASH = /^[0-9a-f]{64}$/
 
 /** What is kept of an image beside its files. */

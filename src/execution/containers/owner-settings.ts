@@ -4,8 +4,7 @@ import { type Gpu, isLendable } from '../../model/machine.ts'
 import { DEFAULT_IMAGE_RULES, type ImageRules, type OwnerRules } from '../../model/owner-rules.ts'
 import type { Logger } from '../../util/logger.ts'
 import { ContainerExecutor } from './container-executor.ts'
-import { IMAGES_FOLDER } from './folder-image-store.ts'
-import { RESULTS_FOLDER } from './workspace.ts'
+import { SCRATCH_FOLDER } from './folders.ts'
 
 /** The settings of a machine's owner for containers. */
 export interface ContainerOptions {
@@ -59,16 +58,6 @@ interface ContainerHost {
   /** the public addresses at which peers say that they see this machine; default: none */
   readonly seenAt?: () => readonly string[]
   readonly log: Logger
-}
-
-const SCRATCH_FOLDER = 'containers'
-
-/**
- * What a walk through a node's files has to leave out. A file of an image would count with each of its names, which may
- * be millions, and an app could make the walk fail or never end. Both are counted on their own.
- */
-export function foldersOfStrangers(dataDir: string): readonly string[] {
-  return [IMAGES_FOLDER, RESULTS_FOLDER].map(name => join(dataDir, SCRATCH_FOLDER, name))
 }
 
 export function createContainerExecutor(

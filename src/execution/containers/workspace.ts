@@ -9,15 +9,12 @@ import { AppFolders, passableFolder } from '../task-folders.ts'
 import { EngineImageStore } from './engine-image-store.ts'
 import { connectEngine, type ContainerEngine, guardContainers, removeLeftovers } from './engine.ts'
 import { type Egress, openEgress } from './egress/egress-network.ts'
-import { IMAGES_FOLDER } from './folder-image-store.ts'
+import { IMAGES_FOLDER, RESULTS_FOLDER } from './folders.ts'
 import { NETWORK_FILES } from './image-setup.ts'
 import { SocketLimits } from './socket-limits.ts'
 import { TaskImages } from './task-images.ts'
 import { UsageReader } from './usage.ts'
 import { removeLeftSelfTests } from './self-test.ts'
-
-/** Where containers write, in their folder. */
-export const RESULTS_FOLDER = 'results'
 
 /**
  * Removes what an earlier process left in the folder of containers, except images. Makes one for results in it.
