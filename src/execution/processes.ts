@@ -1,18 +1,26 @@
-import { createReadStream, readFileSync } from 'node:fs'
+import { createReadStream, existsSync, readFileSync } from 'node:fs'
 import { readdir, readFile, stat as statOf, writeFile } from 'node:fs/promises'
 import { setPriority } from 'node:os'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
+import { processExists } from '../util/files/work-folder.ts'
 
 /** The id of a process and the time of its start, because the system gives its id to a later process. */
 export function processMark(pid: number = process.pid): string | undefined {
   return look(pid)?.mark
 }
 
-/** Whether the process with this mark still runs. */
+/** False on macOS, and where /proc is not mounted. */
+export function hasProcfs(): boolean {
+  return existsSync('/proc/self/stat')
+}
+
+/** Whether the process with this mark still runs. Without /proc a reused pid counts too, which only delays cleanup. */
 export function isAlive(mark: string): boolean {
   const pid = Number(mark.split('-')[0])
-  const seen = Number.isSafeInteger(pid) && pid > 0 ? look(pid) : undefined
+  if (!Number.isSafeInteger(pid) || pid <= 0) return false
+  if (!hasProcfs()) return processExists(pid)
+  const seen = look(pid)
   // one that has ended stays in the list until its parent, or who took its place, has looked at it
   return seen?.mark === mark && seen.state !== 'Z'
 }

@@ -2,8 +2,9 @@ import { readdir, stat } from 'node:fs/promises'
 import pLimit from 'p-limit'
 import { cpuMsOf } from '../../hardware/usage.ts'
 import { freeBytes } from '../../util/files/disk-reserve.ts'
-import { processFile, signalProcess } from '../processes.ts'
+import { hasProcfs, processFile, signalProcess } from '../processes.ts'
 import type { GroupUsage } from './control-groups.ts'
+import { treeFromPs } from './ps.ts'
 
 const PAGE_BYTES = 4096
 /** of all processes together */
@@ -14,7 +15,7 @@ const MOST_ROUNDS = 64
 /** A file for each thread of an app at once would leave the node no descriptor for its database. */
 const READ_AT_ONCE = 32
 
-/** A process with all that it started, where no control group holds them together. Linux only; empty elsewhere. */
+/** A process with all that it started, where no control group holds them together. */
 export class ProcessTree {
   readonly #root: number
   readonly #inTurn = pLimit(READ_AT_ONCE)
@@ -28,7 +29,9 @@ export class ProcessTree {
 
   /** Processor time that the kernel knows of so far, and memory at the moment. */
   async measure(): Promise<GroupUsage & { readonly processes: number; readonly threads: number }> {
-    const all = await this.#inTurn.map(await this.#list(), measureOne)
+    const all = hasProcfs()
+      ? await this.#inTurn.map(await this.#list(), measureOne)
+      : (await treeFromPs(this.#root)).map(listed => ({ ...listed, threads: 1 }))
     return {
       processes: all.length,
       threads: all.reduce((sum, { threads }) => sum + threads, 0),
@@ -85,6 +88,7 @@ export class ProcessTree {
   }
 
   async #list(): Promise<readonly number[]> {
+    if (!hasProcfs()) return (await treeFromPs(this.#root)).map(({ pid }) => pid)
     const found = [this.#root]
     for (const pid of found) {
       if (found.length > MOST_PROCESSES) break

@@ -28,7 +28,7 @@ export async function leftFolders(parent: string): Promise<readonly string[]> {
   })
 }
 
-function processExists(pid: number): boolean {
+export function processExists(pid: number): boolean {
   try {
     process.kill(pid, 0)
     return true
