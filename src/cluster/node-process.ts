@@ -1,7 +1,7 @@
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
-import { mkdir, readFile, readlink, rename, stat } from 'node:fs/promises'
+import { mkdir, readFile, rename, stat } from 'node:fs/promises'
 import { dirname, isAbsolute, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
@@ -237,12 +237,16 @@ export async function stopBackgroundNode(role: Role, dataDir: string): Promise<b
 async function findBackgroundNode(role: Role, dataDir: string): Promise<number | undefined> {
   // in another working directory a relative path is another node
   if (!isAbsolute(dataDir)) return undefined
-  const mountsOf = async (pid: number): Promise<string> => await readlink(`/proc/${pid}/ns/mnt`).catch(() => '')
+  const inodeFor = async (pid: number): Promise<string> =>
+    await stat(`/proc/${pid}/root${dataDir}`).then(
+      ({ dev, ino }) => `${dev}:${ino}`,
+      () => `unknown to ${pid}`
+    )
   for (const pid of await processesOf([Number(process.getuid?.())])) {
     const [, program = '', command, ...args] = await processWords(pid)
     const isNode = program.endsWith('/cli/main.js') && command === role && args[args.indexOf('--data') + 1] === dataDir
     // and so is the same path in a container
-    if (isNode && (await mountsOf(pid)) === (await mountsOf(process.pid))) return pid
+    if (isNode && (await inodeFor(pid)) === (await inodeFor(process.pid))) return pid
   }
   return undefined
 }

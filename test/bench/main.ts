@@ -2,6 +2,7 @@ import '../../src/network/polyfill.ts'
 import { type Figure, printFigures } from './figure.ts'
 
 const BENCHES: Readonly<Record<string, () => Promise<readonly Figure[]>>> = {
+  start: async () => await (await import('./start.ts')).benchStart(),
   noop: async () => await (await import('./noop.ts')).benchNoop(),
   blobs: async () => await (await import('./blob-transfer.ts')).benchBlobTransfer(),
   containers: async () => await (await import('./containers.ts')).benchContainers(),

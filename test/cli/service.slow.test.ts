@@ -141,13 +141,21 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     expect(stdout).not.toMatch(/token/i)
   })
 
-  it('tells the node of all its folders, which it hides from apps, and of no other variable', async () => {
+  it('tells the node of all its folders, and of the PATH, but of no secret', async () => {
     const dir = await folder()
     const names = ['DATA', 'CONFIG', 'CLUSTER', 'CACHE'].map(
       name => [`NIGHTSHIFT_${name}`, join(dir, `${name} $1 50%`)] as const
     )
-    const { stdout } = await nightshift(Object.fromEntries(names), 'install', '--dry-run', 'worker')
-    expect(stdout.match(/^Environment=.*/gm)).toEqual(names.map(([name, path]) => `Environment="${name}=${path}%"`))
+    const shell = {
+      PATH: `${dir}/venv/bin:/usr/bin:/bin`,
+      VIRTUAL_ENV: `${dir}/venv`,
+      AWS_SECRET_ACCESS_KEY: 'hunter2'
+    }
+    const { stdout } = await nightshift({ ...Object.fromEntries(names), ...shell }, 'install', '--dry-run', 'worker')
+    for (const [name, path] of names) expect(stdout).toContain(`Environment="${name}=${path}%"`)
+    for (const name of ['PATH', 'VIRTUAL_ENV'] as const)
+      expect(stdout).toContain(`Environment="${name}=${shell[name]}"`)
+    expect(stdout).not.toContain('hunter2')
   })
 
   it('without a role installs what "up" or "join" has put to work, and says so where they have not', async () => {
@@ -259,7 +267,7 @@ exit 0
     expect((await nightshift(env, 'logs', 'worker')).stdout).toMatch(
       /^\d\d:\d\d:\d\d a line \(peer p\)\nerror NS_E_DISK/
     )
-    const doctor = await run(process.execPath, [MAIN, 'doctor', '--data', join(dir, 'worker')], {
+    const doctor = await run(process.execPath, [MAIN, 'doctor', '--no-self-tests', '--data', join(dir, 'worker')], {
       env: { ...process.env, ...env }
     }).catch((error: unknown) => error as { stdout: string })
     expect(doctor.stdout).toContain('"nightshift service start worker"')

@@ -48,6 +48,7 @@ describe('nightshift doctor', () => {
       MAIN,
       ...words,
       'doctor',
+      ...(words.length === 0 ? ['--no-self-tests'] : []),
       '--data',
       folder,
       '--output',

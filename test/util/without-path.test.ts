@@ -24,9 +24,9 @@ test.runIf(process.platform === 'linux').each(['/usr/bin:/bin:', '.:/usr/bin:/bi
     const programs = { 'nvidia-smi': program, 'bin/nvidia-smi': program }
     const cwd = await folder(programs)
     for (const name of Object.keys(programs)) chmodSync(join(cwd, name), 0o755)
-    const { stdout } = spawnSync(process.execPath, [resolve('dist/cli/main.js'), 'doctor'], {
+    const { stdout } = spawnSync(process.execPath, [resolve('dist/cli/main.js'), 'doctor', '--no-self-tests'], {
       cwd,
-      env: { PATH, HOME }
+      env: { PATH, HOME, DOCKER_HOST: 'none' }
     })
     expect(String(stdout)).toContain('this machine')
     expect(readdirSync(ran)).toEqual([])

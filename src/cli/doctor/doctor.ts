@@ -32,6 +32,7 @@ import { failedSelfTest, runSelfTests } from './doctor-self-tests.ts'
 export function define(command: Command, run: Run): void {
   withOutput(command)
     .option('--data <dir>', 'data folder of the node; default: every node of your user on this machine')
+    .option('--no-self-tests', 'do not run a test task on each platform, which takes a few seconds')
     .action(run(doctor))
 }
 
@@ -42,10 +43,11 @@ interface Report {
 }
 
 /** Checks the machine and its nodes. The exit code is 1 when something is broken. */
-export async function doctor(command: CommandOptions): Promise<number> {
+export async function doctor(command: CommandOptions & { readonly selfTests?: boolean }): Promise<number> {
   const folders = command.data === undefined ? usedFolders() : [command.data]
+  const selfTests = command.selfTests === false ? [] : [runSelfTests()]
   const reports: Report[] = await Promise.all([
-    findingsOf(checkMachine(), runSelfTests()).then(findings => ({ findings })),
+    findingsOf(checkMachine(), ...selfTests).then(findings => ({ findings })),
     ...folders.map(async dataDir => ({ dataDir, findings: await findingsOf(checkNode(dataDir)) }))
   ])
   const checks = reports.flatMap(({ dataDir, findings }) => findings.map(finding => ({ ...finding, dataDir })))

@@ -1,0 +1,20 @@
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { CachedLoader } from '../../src/cli/code-cache.ts'
+import { folder } from '../support/folder.ts'
+
+it('caches parts but not the entry, and ignores a cache that V8 rejects', async () => {
+  const entry = (n: number): string => `exports.sum = ${n} + require('../parts/a-hash.cjs').n`
+  const dist = await folder({ 'cli/entry.cjs': entry(10), 'parts/a-hash.cjs': 'exports.n = 1' })
+  const file = join(dist, 'cli/entry.cjs')
+  const builder = new CachedLoader(dist)
+  expect(builder.load(file)).toEqual({ sum: 11 })
+  const [cache = ''] = builder.save()
+  // an edit of the same length shows which code runs
+  await writeFile(file, entry(20))
+  await writeFile(join(dist, 'parts/a-hash.cjs'), 'exports.n = 2')
+  expect(new CachedLoader(dist).load(file)).toEqual({ sum: 21 })
+  await writeFile(cache, 'damaged')
+  expect(new CachedLoader(dist).load(file)).toEqual({ sum: 22 })
+})
