@@ -55,8 +55,6 @@ export interface ClusterOptions extends ClusterSize {
   readonly dir: string
   /** the nodes end with this process */
   readonly owned: boolean
-  /** per worker; default 1 */
-  readonly slots?: number
   /** gives up the start */
   readonly signal?: AbortSignal
 }
@@ -192,8 +190,7 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
     const workers = await waitForAll(
       crewsOf(options).map(async crew => {
         const { count, behaviour } = crew
-        const worker = options.slots === undefined ? WORKER : ['worker', '--slots', String(options.slots)]
-        const args = [...worker, ...flagsOf(behaviour), ...peers]
+        const args = [...WORKER, ...flagsOf(behaviour), ...peers]
         const node = await start(folderOf(crew), count === 1 ? args : [...args, '--crew', String(count)])
         return (node.crew ?? [node]).map(worker => ({ ...worker, behaviour }))
       })

@@ -70,14 +70,22 @@ async function configureCoordinator(coordinatorDir: string, workerDir: string): 
 }
 
 async function joinLocalCoordinator(starting: Promise<unknown> | undefined, name?: string): Promise<void> {
-  await starting
+  const before = await readOwnCluster(dataFolder('worker'))
+  await Promise.all([starting, before === undefined && preloadJoining()])
   const coordinatorDir = dataFolder('coordinator')
   const address = `/ip4/127.0.0.1/tcp/${(await readFile(join(coordinatorDir, 'port'), 'utf8')).trim()}`
-  const before = await readOwnCluster(dataFolder('worker'))
   // it has joined at an earlier start, and the coordinator remembers that
   const { peerId } = await loadIdentity(coordinatorDir)
   if (name === undefined && before?.coordinator?.addresses[0] === `${address}/p2p/${peerId}`) return
   await enter({ ...readJoinCode((await newJoinCode()).code), addresses: [address] }, name, coordinatorDir)
+}
+
+const SPAWN_MS = 50
+
+/** Loads libp2p while the nodes start. Loading blocks this process, so it first lets them be spawned. */
+async function preloadJoining(): Promise<void> {
+  await delay(SPAWN_MS)
+  await import('../network/joining.ts')
 }
 
 /** Whether the owner has agreed to run their own jobs on this machine without a sandbox. */

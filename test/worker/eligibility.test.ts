@@ -1,4 +1,6 @@
 import { expect, it } from 'vitest'
+import { offeredBy } from '../../src/node/worker-offer.ts'
+import type { WorkerOptions } from '../../src/node/worker-options.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
 it('a stranger does not learn which programs a machine has, and gets no bid that keeps a list of them', () => {
@@ -26,4 +28,19 @@ it("nor does a member of the owner's coordinator learn it", () => {
   }
   expect(refusalOf('gpg', {})).toBe('PROGRAM_MISSING')
   for (const program of ['gpg', 'ssh']) expect(refusalOf(program, { member: 'eve' })).toBe('NOT_OWN_MACHINE')
+})
+
+it.each([
+  { isOwn: true, whose: {}, answer: 'bid' },
+  { isOwn: true, whose: { member: 'eve' }, answer: 'NOT_OWN_MACHINE' },
+  { isOwn: false, whose: {}, answer: 'NOT_OWN_MACHINE' }
+])("without a sandbox only the owner's jobs get a bid: %j", ({ isOwn, whose, answer }) => {
+  const bench = new Bench()
+  const { config, offered } = bench.state
+  bench.state = { ...bench.state, config: { ...config, own: new Set(isOwn ? [bench.peer] : []) } }
+  const options = { allowProcessIsolation: false, reach: { networkKey: 'key' } } as WorkerOptions
+  bench.turn({ kind: 'offered', offered: offeredBy(offered.platforms, false, 'process', options) })
+  bench.meet()
+  const reply = bench.say({ announce: { ...announceOf(JOB), ...whose } }).at(-1)
+  expect(reply?.bid === undefined ? reply?.noBid?.reason?.code : 'bid').toBe(answer)
 })

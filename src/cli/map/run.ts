@@ -116,7 +116,9 @@ async function startCluster({ request, mode }: Call, signal: AbortSignal): Promi
   const cores = availableParallelism()
   // an isolated job exceeds the cores only with more workers
   const size =
-    mode === 'isolated' ? { workers: Math.min(request.jobs ?? cores, MAX_WORKERS) } : { workers: 1, slots: cores }
+    mode === 'isolated'
+      ? { workers: Math.min(request.jobs ?? cores, MAX_WORKERS) }
+      : { slots: cores, containers: false }
   say('no coordinator runs: starting one for this call; "nightshift up" keeps one')
   await (await import('../consent.ts')).warnOfApps()
   return await (await import('../../cluster/throw-away.ts')).throwAwayCluster({ ...size, signal })

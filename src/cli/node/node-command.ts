@@ -216,6 +216,9 @@ interface RunningNode {
 /** Long enough to stay out of the way of the command that started the node. */
 const PIN_RUNTIMES_AFTER_MS = 3000
 
+/** For the command to print its error and set the exit code. */
+const EXIT_MS = 10
+
 /** Keeps a node running until it is told to stop, or fails. */
 export async function serveUntilStopped(command: NodeCommand, node: RunningNode): Promise<void> {
   // V8 counts on idle cores for its compiler, which took a third of a node's time in its first thousands of chunks
@@ -231,6 +234,8 @@ export async function serveUntilStopped(command: NodeCommand, node: RunningNode)
   const end = await Promise.race([stopSignal(hurry), node.failed])
   if (end === undefined) say(node.stopping)
   await node.close(hurry.signal)
+  // libp2p leaves a timer that would delay the exit by a second
+  setTimeout(() => process.exit(), EXIT_MS).unref()
   if (end !== undefined) throw end
 }
 

@@ -2,6 +2,7 @@ import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
 import type { ServedWorkerOptions } from '../../api/worker.ts'
 import { faultyWorker, type WorkerFaults } from '../../cluster/chaos/faults.ts'
+import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import { parseByc } from '../../model/bytechip.ts'
 import { PROFILES } from '../../model/owner-rules.ts'
 import type { WorkerNode } from '../../node/worker-node.ts'
@@ -112,7 +113,8 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   if (given.data === undefined) claimMachineRoot()
   // loaded here because it is large: --help and errors in options are answered at once
   const { serveWorker } = await import('../../api/worker.ts')
-  if (given.waitForParent === true) await waitForParent()
+  // the probe's result is kept, so the wait pays for it
+  if (given.waitForParent === true) await Promise.all([waitForParent(), detectIsolation()])
   const command = await withOwnCluster(given, given.data ?? dataFolder('worker'))
   if (command.crew !== undefined) return await runCrew(command, command.crew)
   const node = await serveWorker(workerOptions(command))
