@@ -90,8 +90,9 @@ async function build(input) {
 
 /** Node looks for a missing package in all folders above the program: in /tmp another user can bring it. */
 function checkRequired({ fileName, code }) {
+  // libraries also quote such calls in their messages
   const call = fileName.endsWith('.cjs')
-    ? /(?<![\w.'`])require\("(?!node:|\.)([^"]+)"\)/g
+    ? /(?<![\w.'`[])require\("(?!node:|\.)([^"]+)"\)/g
     : /\b__require\("(?!node:)([^"]+)"\)/g
   for (const [, name] of code.matchAll(call))
     if (!isBuiltin(name) && !(name in dependencies))
