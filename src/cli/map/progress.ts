@@ -1,5 +1,5 @@
 import { escapeControls, formatDuration, say } from '../output.ts'
-import { LiveText, Pace, progressBar } from '../progress.ts'
+import type { LiveText } from '../progress.ts'
 import type { Counts } from './option-values.ts'
 
 /** Without a terminal, a shorter run gets no progress lines. */
@@ -8,9 +8,11 @@ const REFRESH_MS = 250
 
 /** Counts commands, and shows on stderr how far they are and why they wait. */
 export class MapProgress implements Counts {
-  readonly #live = LiveText.on(process.stderr)
-  readonly #pace = new Pace()
-  readonly #timer = setInterval(() => this.#show(), REFRESH_MS).unref()
+  #live: LiveText | undefined
+  #timer: NodeJS.Timeout | undefined = setTimeout(
+    () => void this.#start(),
+    process.stderr.isTTY ? 2 * REFRESH_MS : QUIET_MS
+  )
   readonly #startedAt = Date.now()
   readonly #name: string
   #reason = ''
@@ -33,7 +35,7 @@ export class MapProgress implements Counts {
   setWaiting(reason = ''): void {
     const before = this.#reason
     this.#reason = reason
-    if (this.#live === undefined && this.#reason !== '' && this.#reason !== before) say(this.#line())
+    if (!process.stderr.isTTY && this.#reason !== '' && this.#reason !== before) say(this.#line())
   }
 
   /** @param isMidLine the output that follows leaves a line open, which redrawing would erase */
@@ -45,15 +47,22 @@ export class MapProgress implements Counts {
 
   close(): void {
     clearInterval(this.#timer)
+    this.#timer = undefined
     this.clear()
   }
 
-  #show(): void {
-    if (this.#isMidLine) return
-    this.#isVisible = true
-    if (this.#live !== undefined)
-      this.#live.show(`${progressBar(this.succeeded + this.failed, this.total)}  ${this.#line()}`)
-    else if (this.elapsedMs > QUIET_MS && this.#pace.isDue(Date.now())) say(this.#line())
+  /** A short run never loads the terminal code, which would add a tenth to its start-up time. */
+  async #start(): Promise<void> {
+    const { LiveText, Pace, progressBar } = await import('../progress.ts')
+    if (this.#timer === undefined) return
+    const pace = new Pace()
+    this.#live = LiveText.on(process.stderr)
+    this.#timer = setInterval(() => {
+      if (this.#isMidLine) return
+      this.#isVisible = true
+      this.#live?.show(`${progressBar(this.succeeded + this.failed, this.total)}  ${this.#line()}`)
+      if (this.#live === undefined && pace.isDue(Date.now())) say(this.#line())
+    }, REFRESH_MS)
   }
 
   #line(): string {
