@@ -1,0 +1,168 @@
+import { readFileSync } from 'node:fs'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { SLOW } from '../../support/full.ts'
+import { UserMachines } from '../../support/user-machines.ts'
+
+let machines: UserMachines
+beforeAll(async () => {
+  machines = await UserMachines.make()
+  await machines.up()
+})
+afterAll(async () => await machines.close())
+
+const PRELUDE = `map() { timeout 200 nightshift map "$@"; }
+await() { for _ in $(seq 1200); do eval "$1" && return; sleep 0.1; done; echo "never true: $1"; }`
+let scripts = 0
+
+/** Runs a script in a new directory, compares its standard output, and returns its standard error. */
+async function expectOutput(script: string, ...lines: readonly (string | number)[]): Promise<string> {
+  const { stdout, stderr } = await machines.run(`${PRELUDE}\n${script}`, { cwd: `${++scripts}/work` })
+  expect(stdout.split('\n').slice(0, -1), stderr).toEqual(lines.map(String))
+  return stderr
+}
+
+it('commits results, keeps replaced files, and names failures with their machine', async () => {
+  const stderr = await expectOutput(
+    `mkdir in; for name in plain "it's" -dash; do echo "$name" >"in/$name.txt"; done; echo mine >plain.up
+    echo 'tr a-z A-Z <"$1" | tee "$2"; [ "$1" != in/-dash.txt ] || exit 4' >upper.sh
+    map 'in/*.txt' -j 2 -- sh upper.sh {} {/.}.up; echo $?; cat plain.up plain.up.old`,
+    '-DASH',
+    "IT'S",
+    'PLAIN',
+    3,
+    'PLAIN',
+    'mine'
+  )
+  expect(stderr).toMatch(/sh upper.sh in\/-dash.txt .\/-dash.up: exit code 4.*laptop/)
+  expect(stderr).toContain("nightshift map --resume-failed 'in/*.txt' -j 2 -- sh upper.sh {} {/.}.up")
+})
+
+it('runs a Python project unchanged, and resumes it after a change', async () => {
+  const stderr = await expectOutput(
+    `${readFileSync(new URL('python-project.sh', import.meta.url), 'utf8')}
+    . .venv/bin/activate; PATH=$PATH:~/bin
+    map 'data/*.csv' -- python analyse.py {}
+    echo 5 >data/s3.csv
+    map --resume 'data/*.csv' -- python analyse.py {}
+    echo 'scale: 100' >config.yaml
+    map --resume 'data/*.csv' -- python analyse.py {}
+    map data/s1.csv -- 'analyse {} > {.}.txt'; cat ~/scratch/data/s1.txt
+    echo results/*; find . -name __pycache__`,
+    's1 50',
+    's2 250',
+    's3 250',
+    's1 500',
+    's2 2500',
+    's3 2500',
+    's1 500',
+    'ACGT',
+    'results/s1.json results/s2.json results/s3.json'
+  )
+  expect(stderr).toContain('config.yaml')
+})
+
+it('exits with 141 on a closed pipe, and with an error code on a full disk', async () => {
+  const stderr = await expectOutput(
+    `map 'seq 100000; : {}' ::: 1 2 3 | head -1; echo \${PIPESTATUS[0]}
+    map echo ::: 1 2 >/dev/full; echo $?`,
+    1,
+    141,
+    1
+  )
+  expect(stderr).toContain('NS_E_DISK')
+})
+
+it('prints lines while a command runs in place', async () => {
+  await expectOutput(
+    `map --in-place --lb --tag 'echo one; until [ -e {} ]; do sleep 0.1; done; echo two' ::: go >out &
+    await '[ -s out ]'; cat out; touch go; wait; cat out`,
+    'go\tone',
+    'go\tone',
+    'go\ttwo'
+  )
+})
+
+it('treats results as untrusted after login', async () => {
+  await expectOutput(
+    `read -r url key < <(nightshift key create other --output json | node -p 'const k = JSON.parse(fs.readFileSync(0)); k.url + " " + k.key')
+    mkdir ../home; export HOME=$(realpath ../home); echo "$key" | nightshift login "$url" >&2
+    echo mine >mine.txt; echo theirs >../input
+    map ../input -- 'cp {} .bashrc; cp {} mine.txt; cp {} $(echo json).py; echo {}'
+    cat mine.txt mine.txt.new; ls -A from-others; ls -a | grep -c bashrc`,
+    'from-outside/input',
+    'mine',
+    'theirs',
+    'json.py',
+    0
+  )
+})
+
+describe.runIf(SLOW)('in the slow tier', () => {
+  it('keeps every version of a contested file', async () => {
+    await expectOutput(
+      `for i in $(seq 40); do mkdir -p s/$i; echo $i >s/$i/p.txt; done
+      map 's/**' -- cp {} {/.}.out; cat p*out* | sort -u | wc -l
+      map 'echo {} >> tmp; wc -l < tmp' ::: $(seq 12) | uniq; echo $(cat tmp)`,
+      40,
+      1,
+      '1 2 3 4 5 6 7 8 9 10 11 12'
+    )
+  })
+
+  it('applies an edit once across retries and resumes', async () => {
+    await expectOutput(
+      `seq 3 >t; map 'sed -i 1d {}; wc -l <{}; [ -e f ] || { touch f; false; }' ::: t
+      seq 3 >a; map --overwrite sed -i 1d ::: a b
+      seq 3 >b; map --resume-failed --overwrite sed -i 1d ::: a b; echo $(cat a b)`,
+      2,
+      '2 3 2 3'
+    )
+  })
+
+  it('writes outside the project only where allowed', async () => {
+    const stderr = await expectOutput(
+      `mkdir ../side; echo 'echo $1 >../side/$1' >write.sh
+      map sh write.sh ::: a; echo $?
+      map --write ../side sh write.sh ::: b; ls ../side`,
+      3,
+      'b'
+    )
+    expect(stderr).toContain('--write')
+  })
+
+  it('allows the network when every input is a URL', async () => {
+    await expectOutput(
+      `node -e 'http.createServer((q, a) => a.end(q.url)).listen(0, "127.0.0.1", function () { console.log("" + this.address().port) })' >../port &
+      await '[ -s ../port ]'; url=http://127.0.0.1:$(cat ../port)
+      echo 'console.log(await (await fetch(process.argv[2])).text())' >get.mjs
+      map node get.mjs ::: $url/a
+      map --retries 1 node get.mjs $url/{} ::: b; echo $?; kill $!`,
+      '/a',
+      3
+    )
+  })
+
+  it('fails when output cannot be stored in full', async () => {
+    const script = `ulimit -f 16; map --results saved 'head -c {} /dev/zero' ::: 17000 >/dev/null; echo $?`
+    expect(await expectOutput(script, 3)).toContain('EFBIG')
+  })
+
+  it('starts its own cluster where no coordinator runs', async () => {
+    await expectOutput(`mkdir ../home; HOME=$(realpath ../home) map 'echo {} > {}.out' ::: a b; cat *.out`, 'a', 'b')
+  })
+
+  it.each(['client', 'worker', 'coordinator'])('applies each edit once when the %s is killed', async victim => {
+    const cwd = `kill-${victim}`
+    await machines.output('for i in $(seq 20); do seq 3 >$i.txt; done', { cwd })
+    const line = `--overwrite -j2 --joblog ../${victim}.log '*.txt' -- 'sed -i 1d {}; sleep 0.2'`
+    const client = machines.start(`exec nightshift map ${line} 2>/dev/null`, { cwd })
+    const exited = new Promise(resolve => client.once('exit', resolve))
+    await machines.output(`${PRELUDE}\nawait '[ "$(cat ${victim}.log | wc -l)" -gt 2 ]'`)
+    if (victim === 'client') client.kill('SIGKILL')
+    else await machines.kill(victim)
+    expect(await machines.output('cat *.txt', { cwd })).toContain('1')
+    if (victim !== 'client') await machines.up()
+    await exited
+    expect(await machines.output(`nightshift map --resume ${line}; cat *`, { cwd })).toBe('2\n3\n'.repeat(20))
+  })
+})
