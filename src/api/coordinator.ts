@@ -23,6 +23,8 @@ export interface ServedCoordinator {
   readonly remoteApiUrl?: string
   /** the port that the API would have, if another program had not taken it */
   readonly apiPortTaken?: number
+  /** of the connected workers */
+  readonly slots: () => number
   /** resolves, with the reason, only when the node can no longer work */
   readonly failed: Promise<Error>
   readonly close: () => Promise<void>
@@ -57,6 +59,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
       apiUrl: server.url,
       ...(remote === undefined ? {} : { remoteApiUrl: remote.url }),
       ...(taken === undefined ? {} : { apiPortTaken: taken }),
+      slots: () => node.service.coordinator.figures().workers.slots,
       failed: node.failed,
       close
     }

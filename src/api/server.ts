@@ -180,6 +180,8 @@ function validatorCompiler(role: Role): (route: { schema: unknown }) => Validate
     allErrors: true,
     verbose: true,
     strict: false,
+    // the schemas are our own, and compiling the meta-schema would delay the first request
+    validateSchema: false,
     addUsedSchema: false
   })
   addFormats.default(ajv)

@@ -1,8 +1,12 @@
 import { dirname, join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { loadIdentity } from '../network/identity.ts'
 import { startWorker } from '../node/worker-node.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
 import { serveCoordinator, type ServedCoordinator, type ServedCoordinatorOptions } from './coordinator.ts'
+
+const CONNECT_MS = 10_000
+const POLL_MS = 5
 
 /**
  * A coordinator and its only worker in one process, for a cluster that lasts one command. Most of a node's start is
@@ -30,6 +34,9 @@ export async function serveStandalone(options: ServedCoordinatorOptions, slots: 
       beside: [{ peer: coordinator.peerId, dataDir: options.dataDir }],
       skipBenchmark: true
     })
+    // a job that came earlier would report that no machine is connected
+    const end = Date.now() + CONNECT_MS
+    while (coordinator.slots() === 0 && Date.now() < end) await delay(POLL_MS)
     return {
       ...coordinator,
       failed: Promise.race([coordinator.failed, worker.failed]),

@@ -52,6 +52,18 @@ it("a member's container needs the owner's yes also in a job of the owner", asyn
   await expect(submit(NOT_OPENED, await push('app'))).resolves.toBeDefined()
 })
 
+it("a coordinator without a sandbox refuses a member's job", async () => {
+  const { bench, push } = await openBench()
+  const executors = new Map([['host', { isolation: 'process' } as Executor]])
+  const io = { ...bench.io, executors, unsandboxedForOwner: true }
+  const engines = { partitioner: 'passthrough', assembler: 'passthrough' }
+  const request = { ...simulatedJob(ID).spec, ...engines, source: [], app: await push('app', 'eve') }
+  const asMember = { id: ID, user: 'eve' }
+  await expect(resolveJobRequest(io, request, asMember)).rejects.toMatchObject({ code: 'NS_E_FORBIDDEN' })
+  await expect(resolveJobRequest(io, request, { id: ID })).resolves.toBeDefined()
+  await expect(resolveJobRequest({ ...io, unsandboxedForOwner: false }, request, asMember)).resolves.toBeDefined()
+})
+
 it('and runs no more once the yes is taken back', async () => {
   const { bench, run, ioWith, push, submit } = await openBench()
   const job = newJob(await submit(undefined, await push('app', 'eve')))
