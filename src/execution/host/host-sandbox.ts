@@ -1,4 +1,4 @@
-import { existsSync, lstatSync, readlinkSync, realpathSync } from 'node:fs'
+import { existsSync, lstatSync, readdirSync, readlinkSync, realpathSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { HostTask } from '../../model/task.ts'
@@ -24,11 +24,9 @@ import type { ProgramCommand } from '../programs/program-run.ts'
 const SYSTEM_SETTINGS = [
   '/etc/alternatives',
   '/etc/ca-certificates',
+  '/etc/crypto-policies',
   '/etc/fonts',
   '/etc/ghostscript',
-  '/etc/ImageMagick-6',
-  '/etc/ImageMagick-7',
-  '/etc/java',
   '/etc/ld.so.cache',
   '/etc/ld.so.conf',
   '/etc/ld.so.conf.d',
@@ -42,6 +40,7 @@ const SYSTEM_SETTINGS = [
   '/etc/paperspecs',
   '/etc/perl',
   '/etc/pki/ca-trust',
+  '/etc/pki/java',
   '/etc/pki/tls/certs',
   '/etc/protocols',
   '/etc/R',
@@ -55,6 +54,15 @@ const SYSTEM_SETTINGS = [
   '/var/lib/texmf',
   '/sys/devices/system'
 ] as const
+
+/** Directories in /etc whose names carry a version, such as java-17-openjdk. */
+const VERSIONED_SETTINGS = /^(java|ImageMagick|python3)([-.\d]|$)/
+
+function versionedSettings(): readonly string[] {
+  return readdirSync('/etc')
+    .filter(name => VERSIONED_SETTINGS.test(name))
+    .map(name => `/etc/${name}`)
+}
 
 /** Only where a task may use the network. */
 const NETWORK_SETTINGS = ['/etc/resolv.conf', '/etc/gai.conf'] as const
@@ -114,7 +122,7 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
   const shownAndHidden = [...needs.map(path => ['--ro-bind', path, path]), ...hidden.map(path => ['--tmpfs', path])]
     .sort((a, b) => (a.at(-1) ?? '').length - (b.at(-1) ?? '').length)
     .flat()
-  const shown = [...SYSTEM_SETTINGS, ...(host.network === 'none' ? [] : NETWORK_SETTINGS)]
+  const shown = [...SYSTEM_SETTINGS, ...versionedSettings(), ...(host.network === 'none' ? [] : NETWORK_SETTINGS)]
   const [file = '', ...first] = bubblewrapFor()
   return {
     file,

@@ -45,9 +45,13 @@ interface PythonFacts {
 }
 
 const PYTHON_FACTS = `
-import json, pkgutil, site, sys
+import json, os, pkgutil, site, sys
 names = set(sys.builtin_module_names) | set(getattr(sys, "stdlib_module_names", ()))
 names |= {m.name for m in pkgutil.iter_modules()}
+# namespace packages: directories without __init__.py
+for p in sys.path:
+  if os.path.isdir(p) and os.access(p, os.R_OK):
+    names |= {e.name for e in os.scandir(p) if e.name.isidentifier() and e.name != "__pycache__" and e.is_dir()}
 print(json.dumps({"executable": sys.executable, "prefixes": [sys.prefix, sys.base_prefix, sys.exec_prefix],
   "path": [p for p in sys.path if p], "userBase": site.getuserbase(), "modules": sorted(names)}))`
 
@@ -60,7 +64,8 @@ const ANSWER_MS = 20_000
  */
 export class MachinePrograms {
   readonly #folders: readonly string[]
-  readonly #shims: readonly string[]
+  /** all of PATH, in its order */
+  readonly #path: readonly string[]
   readonly #home: string
   #state = ''
   #reading: Promise<MachineTools> | undefined
@@ -70,14 +75,14 @@ export class MachinePrograms {
     const folders = path.split(delimiter).filter(folder => folder.startsWith('/'))
     // shims ask a version manager which program is meant, and that needs the whole home folder
     this.#folders = [...new Set(folders.filter(folder => basename(folder) !== 'shims'))]
-    this.#shims = folders.filter(folder => basename(folder) === 'shims')
+    this.#path = folders
     this.#home = home
   }
 
   /** Names of all programs, and of the modules that `python3` can import. */
   async tools(): Promise<MachineTools> {
     const python = await (this.#python ??= this.#askPython())
-    const state = await changedAt([...this.#folders, ...this.#shims, ...(python?.path ?? [])])
+    const state = await changedAt([...this.#path, ...(python?.path ?? [])])
     if (this.#reading === undefined || state !== this.#state) {
       this.#state = state
       this.#python = this.#reading === undefined ? this.#python : this.#askPython()
@@ -111,7 +116,7 @@ export class MachinePrograms {
 
   async #askPython(): Promise<PythonFacts | undefined> {
     for (const name of ['python3', 'python']) {
-      for (const folder of [...this.#shims, ...this.#folders]) {
+      for (const folder of this.#path) {
         const path = join(folder, name)
         if (!existsSync(path)) continue
         try {
