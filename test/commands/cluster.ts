@@ -1,4 +1,4 @@
-import { mkdir, mkdtemp, readFile, realpath } from 'node:fs/promises'
+import { mkdir, mkdtemp, readFile, realpath, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -25,6 +25,8 @@ export async function startCluster() {
   const root = await realpath(await mkdtemp(join(tmpdir(), 'nightshift-commands-')))
   const projects = join(root, 'projects')
   await mkdir(projects)
+  const settings = join(root, 'settings.json')
+  await writeFile(settings, JSON.stringify({ profile: 'server' }))
   const own: string[] = []
   for (const name of ['laptop', 'desktop']) {
     await mkdir(join(root, name), { mode: 0o700 })
@@ -44,9 +46,13 @@ export async function startCluster() {
       '--memory',
       '0.6'
     ]
-    return await launch([...within, ...UNPRIVILEGED], 'worker', join(root, name), [...LOOPBACK, ...args], {
-      HOSTNAME: name
-    })
+    return await launch(
+      [...within, ...UNPRIVILEGED],
+      'worker',
+      join(root, name),
+      [...LOOPBACK, ...args, '--config', settings],
+      { HOSTNAME: name }
+    )
   }
   const blind = ['unshare', '-rm', 'sh', '-c', 'mount -t tmpfs none "$0" && exec "$@"', projects]
   const [laptop, desktop] = await Promise.all([worker('laptop', []), worker('desktop', blind)])

@@ -171,7 +171,7 @@ it('keeps progress over a pause, which does not count towards the timeout', asyn
 })
 
 it("refuses an API key, even the owner's", async () => {
-  const { apiKey } = await cluster.api.call('POST', '/v1/auth/api-keys', { name: 'test' })
+  const { apiKey } = await cluster.api.call('POST', '/v1/auth/api_key', { name: 'test' })
   const answer = await cluster.api
     .as(String(apiKey))
     .request('POST', ROUTES, { spec: { name: 'x', cwd: cluster.root, env: {} } })

@@ -28,7 +28,7 @@ const ByBlob = Type.Object({ ...ById.properties, blob: Type.String({ pattern: '^
 export function commandRoutes(server: Routes, { commands }: Service): void {
   const bodyLimit = COMMAND_LIMITS.requestBytes
   server.addHook('onRequest', async ({ user, keyId, tokenId }) => {
-    // an administrator can issue a key in the owner's name
+    // an API key lets a program elsewhere run jobs; it must not open the owner's home directory
     if (user.id === OWNER && keyId === undefined && tokenId === undefined) return
     throw new NightshiftError('NS_E_FORBIDDEN', "command jobs are for the coordinator's owner, on its machine", {
       remedy: 'use the token in api.json of its data directory, or submit an ordinary job'

@@ -13,6 +13,15 @@ export function missedSomething({ stderr, exitCode }: CommandResult): boolean {
   return exitCode === 127 || MISSING.test(inlineText(stderr))
 }
 
+/** Explains a missing file or program on a machine that has only the snapshot. */
+export function withRemoteHint(result: CommandResult): CommandResult {
+  if (!missedSomething(result)) return result
+  const hint =
+    `a file or program was not found on ${result.machine}, which uses its own programs and gets no dotfiles, ` +
+    'ignored files or inputs of other commands; send files with --basefile'
+  return { ...result, notes: [...(result.notes ?? []), hint] }
+}
+
 export function describeFailure({ failure, exitCode, stderr }: CommandResult): string {
   const lastLine = inlineText(stderr).trim().split('\n').at(-1)?.slice(0, MAX_ERROR_CHARS) ?? ''
   return failure?.message ?? `exit code ${exitCode}${lastLine === '' ? '' : `: ${lastLine}`}`

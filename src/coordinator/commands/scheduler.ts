@@ -10,6 +10,8 @@ const MAX_CONTRADICTIONS = 2
 const MAX_SUSPENDED_MS = 60_000
 /** Weight of the latest run time in a machine's mean. */
 const SMOOTHING = 0.2
+/** Of several failures the one on the caller's machine is reported, because the user can reproduce it. */
+const LOCAL_RANK = 2
 const LOST_IN_PLACE: CommandFailure = {
   code: 'WORKER_LOST',
   message: 'the machine was lost, and the command may have run in part or in full',
@@ -126,15 +128,16 @@ export class CommandScheduler {
     task.attempts = Math.max(task.attempts, result.attempts)
     machine.meanMs = busyMs * SMOOTHING + (machine.meanMs ?? busyMs) * (1 - SMOOTHING)
     const isExcused = this.#isMachineAtFault(machine, task, result)
-    if (result.exitCode === 0 && !isExcused) {
+    // a failure on the caller's machine stands against a success for which something was missing
+    const isDoubtful = !machine.isLocal && missedSomething(result)
+    if (result.exitCode === 0 && !isExcused && !(isDoubtful && task.held?.rank === LOCAL_RANK)) {
       machine.succeeded++
       if (task.failedOn !== undefined && !missedSomething(result)) this.#contradict(task.failedOn, machine)
       return this.#finish(task, result, machine)
     }
     machine.failed++
     task.failedOn = (task.failedOn ?? new Map<Machine, string>()).set(machine, describeFailure(result))
-    // the caller's machine shows the error that the user can reproduce
-    const reported = this.#hold(task, result, isExcused ? 0 : machine.isLocal ? 2 : 1)
+    const reported = this.#hold(task, result, isExcused ? 0 : machine.isLocal ? LOCAL_RANK : 1)
     if (!isExcused) task.failures++
     const tries = this.#spec.tries ?? (this.#spec.inPlace === true ? 1 : DEFAULT_TRIES)
     const isHopeless = !isExcused && result.failure?.code === 'MEMORY_EXCEEDED'

@@ -16,22 +16,25 @@ export interface Version {
   readonly stats: Stats
 }
 
-/** Python writes these as a side effect of importing, and parallel commands would conflict over them. */
-export function isBytecodeCache(path: string, stats: Stats): boolean {
-  return stats.isDirectory() && basename(path) === '__pycache__'
-}
-
 /** Builds the change set of one attempt from the paths that a view found touched. */
 export class ChangeSet {
   readonly changes: Change[] = []
   readonly notes: string[] = []
   readonly discarded: string[] = []
   readonly #prefix: string
+  readonly #argv: readonly string[]
   readonly #content: ResultContent
 
-  constructor(cwd: string, content: ResultContent) {
+  constructor(cwd: string, argv: readonly string[], content: ResultContent) {
+    this.#argv = argv
     this.#prefix = `${cwd}/`
     this.#content = content
+  }
+
+  /** Python writes these as a side effect of importing. They are left out, unless the command is about them. */
+  isBytecodeCache(path: string, stats: Stats): boolean {
+    if (!stats.isDirectory() || basename(path) !== '__pycache__') return false
+    return !this.#argv.some(word => /compileall|py_compile|__pycache__|\.pyc/.test(word))
   }
 
   remove(path: string): void {

@@ -2,7 +2,7 @@ import { accessSync, constants, lstatSync, mkdirSync, type Stats } from 'node:fs
 import { basename, join } from 'node:path'
 import { osPath } from '../../util/os-string.ts'
 import { isWithin } from '../host/machine-programs.ts'
-import { type ChangeSet, isBytecodeCache } from './change-set.ts'
+import { type ChangeSet } from './change-set.ts'
 import { Launcher } from './launcher.ts'
 import { sandboxArgs } from './sandbox.ts'
 import { directoryEntries, isSameEntry, type SourcedEntry, StagingArea } from './staging-area.ts'
@@ -77,7 +77,7 @@ export class CopyView implements View {
         const stats = lstatSync(osPath(dir + path))
         const before = staged.get(path)?.stats
         if (before?.isDirectory() === stats.isDirectory()) kept.add(path)
-        if (kept.has(parent) && isBytecodeCache(path, stats)) caches.push(path)
+        if (kept.has(parent) && changes.isBytecodeCache(path, stats)) caches.push(path)
         else {
           if (before === undefined || !isUntouched(before, stats)) touched.push({ path, stats })
           if (!stats.isDirectory()) continue

@@ -19,6 +19,9 @@ sub slurp { open(my $file, '<', $_[0]) or return ''; local $/; scalar <$file> }
 # The worker's database leaves its descriptors open across exec.
 for my $fd (grep { $_ > 2 } names('/dev/fd')) { my $file; open($file, '<&=', $fd) and close $file }
 
+# When memory runs out, the kernel should end a command rather than the user's other programs.
+if (open my $score, '>', '/proc/self/oom_score_adj') { print $score 500 }
+
 sub descendants {
   my %children;
   my $has_proc = -e "/proc/$$/task/$$/children";

@@ -76,6 +76,9 @@ export class OverlayView implements View {
       )
     ])
     const restaged = new Set(changed?.map(path => this.#mounts.findLast(({ target }) => isWithin(path, [target]))))
+    // a bytecode cache may belong to inputs that are gone now
+    for (const mount of restaged)
+      if (mount?.role === 'recorded') mount.dirty = listNames(`${this.#dir}/${mount.id}/upper`)
     const isStale = (mount: Mount): boolean =>
       mount.mountedAt === undefined ||
       mount.dirty.length > 0 ||

@@ -113,7 +113,7 @@ export class Slot {
       this.#fallBack('a command renames a directory, or changes files of another user or group')
       return 'rerun'
     }
-    const changeSet = new ChangeSet(spec.cwd, content)
+    const changeSet = new ChangeSet(spec.cwd, argv, content)
     if (exit.failure === undefined) await view.collect(changeSet)
     const { changes, discarded } = changeSet
     const notes = [

@@ -1,6 +1,6 @@
 import { lstatSync } from 'node:fs'
 import { osPath } from '../../util/os-string.ts'
-import { type ChangeSet, isBytecodeCache, type Version } from './change-set.ts'
+import { type ChangeSet, type Version } from './change-set.ts'
 import { listNames, lstatIfExists } from './tree.ts'
 
 export interface Layers {
@@ -43,7 +43,7 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
   const visit = async (relative: string, parent: 'merged' | 'opaque' | 'new'): Promise<boolean> => {
     const [path, file] = [`${target}/${relative}`, `${upper}/${relative}`]
     const stats = lstatSync(osPath(file))
-    if (parent === 'merged' && isBytecodeCache(path, stats)) return false
+    if (parent === 'merged' && changes.isBytecodeCache(path, stats)) return false
     // a whiteout
     if (stats.isCharacterDevice() && stats.rdev === 0) {
       remove(path)

@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { appendFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import type { Machine } from '../../coordinator/commands/placement.ts'
-import { failedResult, inputFailure } from '../../coordinator/commands/results.ts'
+import { failedResult, inputFailure, withRemoteHint } from '../../coordinator/commands/results.ts'
 import { CommandScheduler, type Effect } from '../../coordinator/commands/scheduler.ts'
 import { hiddenDirectories } from '../../execution/commands/environment.ts'
 import { machineFailure } from '../../execution/commands/supervise.ts'
@@ -265,7 +265,11 @@ export class CommandJob {
     const result =
       broken === undefined ? sent : failedResult(sent.seq, sent.machine, machineFailure(broken), Date.now())
     this.#recorder.attempt(machine.peer, result)
-    this.#scheduler.result(machine, result, busyMs)
+    this.#scheduler.result(
+      machine,
+      machine.isLocal || this.spec.inPlace === true ? result : withRemoteHint(result),
+      busyMs
+    )
   }
 
   #planSoon(): void {
