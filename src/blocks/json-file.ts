@@ -9,6 +9,8 @@ import { isTooDeep, MOST_LEVELS } from '../util/json-memory.ts'
 export type JsonObject = Record<string, unknown>
 
 const JSON_BYTES = 1024 * 1024
+/** Windows PowerShell saves text as UTF-16. */
+const BYTE_ORDER_MARKS: Readonly<Record<string, string>> = { fffe: 'utf-16le', feff: 'utf-16be' }
 
 /**
  * Reads a JSON object from a file of at most 1 MiB; undefined when the file does not exist. Every other error has
@@ -25,7 +27,7 @@ export async function readJsonObject(
     // a stranger's file may be a link to a device, which has no size and no end
     const bytes = await buffer(fileBytes(path, { end: JSON_BYTES }))
     if (bytes.length > JSON_BYTES) throw new Error(`it has more than the ${JSON_BYTES} bytes that are allowed`)
-    text = bytes.toString('utf8').replace(/^\uFEFF/, '')
+    text = new TextDecoder(BYTE_ORDER_MARKS[bytes.toString('hex', 0, 2)]).decode(bytes)
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw new NightshiftError(code, `cannot read ${path}: ${errorMessage(error)}`, { cause: error })
@@ -37,10 +39,19 @@ export async function readJsonObject(
     return { value, text }
   } catch (error) {
     throw new NightshiftError(code, `${path} is not a JSON object: ${errorMessage(error)}`, {
-      remedy: 'correct the file; a trailing comma is the usual cause',
+      remedy: syntaxRemedy(text),
       cause: error
     })
   }
+}
+
+function syntaxRemedy(text: string): string {
+  if (text.trim() === '') return 'the file is empty: write a JSON object into it'
+  if (text.includes('\0')) return 'the file is not in UTF-8: save it as UTF-8'
+  const syntax = text.replaceAll(/\\./g, '').replaceAll(/"[^"\n]*"/g, '""')
+  if (/\/[/*]|#/.test(syntax)) return 'remove the comments: JSON has none'
+  if (/['“”]/.test(syntax)) return 'put names and strings in straight double quotes'
+  return /,\s*[\]}]/.test(syntax) ? 'remove the trailing comma' : 'correct the file at that place'
 }
 
 export function isObject(value: unknown): value is JsonObject {
