@@ -1,6 +1,8 @@
 import type { ProgramEngine } from '../model/block.ts'
+import { TABLE_INPUT, TIMEZONE } from './input/parameters.ts'
 import { describe, FORMAT_SELECTION, SELECTION } from './parameters.ts'
 import { rowsPartitioner } from './tables.ts'
+import { PERIODS } from './values/times.ts'
 
 // Engines for tables larger than memory. What they do is in programs/tables.ts and programs/records.ts.
 
@@ -10,8 +12,18 @@ const COLUMN = { ...NAME, description: 'Name of the column; in JSON Lines with d
 const COLUMNS = { anyOf: [NAME, { type: 'array', items: NAME, minItems: 1, maxItems: 64 }] } as const
 const COMBINE = { enum: ['same', 'first', 'last', 'sum', 'min', 'max'] } as const
 
+const VALUES = {
+  format: {
+    anyOf: [NAME, { type: 'object', maxProperties: 256, additionalProperties: NAME }],
+    description:
+      'How values are written, where the column leaves it open: "%d/%m/%Y" as for strptime, "1,234.5", "1.234,5" ' +
+      'or "text"; or by column: {"date": "%m/%d/%y"}'
+  },
+  timezone: TIMEZONE
+} as const
+
 const KINDS = `CSV, TSV, JSON Lines and Parquet are known by their extensions; a chunk is of the same kind, CSV with
-its header. Rows keep their order and their values.`
+its header. gzip, zstd and xlsx are read too. Rows keep their order and their values.`
 
 const WITH_DUCKDB = 'Needs DuckDB: "nightshift engine install tables" brings it.'
 
@@ -32,12 +44,11 @@ ${WITH_DUCKDB}`,
       params: {
         column: COLUMN,
         every: {
-          anyOf: [
-            { enum: ['minute', 'hour', 'day', 'week', 'month', 'quarter', 'year'] },
-            { type: 'number', exclusiveMinimum: 0 }
-          ],
+          anyOf: [{ enum: PERIODS }, { type: 'number', exclusiveMinimum: 0 }],
           description: 'Width of a range: minute, hour, day, week, month, quarter, year, or a number'
-        }
+        },
+        ...VALUES,
+        ...TABLE_INPUT
       },
       rules: { required: ['column', 'every'] },
       example: `--partitioner range --param partitioner.column=date \\
@@ -62,7 +73,8 @@ ${WITH_DUCKDB}`,
           minimum: 1,
           maximum: 100_000,
           description: 'Number of chunks; one for each value if not given'
-        }
+        },
+        ...TABLE_INPUT
       },
       rules: { required: ['column'] },
       example: `--partitioner key --param partitioner.column=customer \\
@@ -78,10 +90,12 @@ ${WITH_DUCKDB}`,
       summary: 'Tables of all results in one, in order of some columns',
       about: `Joins result tables and sorts their rows, however many there are. Numbers come first, by their
 size, then dates, then texts. Rows with equal values stay in chunk order.
-All tables need the same columns. ${WITH_DUCKDB}`,
+Columns are united by name. ${WITH_DUCKDB}`,
       params: {
         by: { ...COLUMNS, description: 'Column, or list of columns; "price desc" begins with the largest' },
-        ...FORMAT_SELECTION
+        ...FORMAT_SELECTION,
+        ...VALUES,
+        ...TABLE_INPUT
       },
       rules: { required: ['by'] },
       example: '--partitioner rows --assembler sorted --param assembler.by=date --input data.csv'
@@ -104,7 +118,9 @@ ${WITH_DUCKDB}`,
           default: 'same',
           description: 'same, first, last, sum, min or max for all columns, or for some: {"count": "sum"}'
         },
-        ...FORMAT_SELECTION
+        ...FORMAT_SELECTION,
+        ...VALUES,
+        ...TABLE_INPUT
       },
       rules: { required: ['key'] },
       example: `--partitioner rows --assembler merge --param assembler.key=word \\
@@ -130,7 +146,8 @@ does not fit ends the job with its place, or goes where "invalid" says.`,
           default: 'fail',
           description: 'What becomes of others: fail, drop, or separate, into invalid.jsonl with the reason'
         },
-        ...SELECTION
+        ...SELECTION,
+        ...TABLE_INPUT
       },
       rules: { required: ['schema'] },
       example: `--assembler schema --input pages/ \\

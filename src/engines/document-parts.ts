@@ -1,6 +1,6 @@
 import MarkdownIt from 'markdown-it'
 import { NightshiftError } from '../model/errors.ts'
-import { MAX_RECORD_BYTES } from './records.ts'
+import { MAX_RECORD_BYTES } from './input/records.ts'
 
 /** A piece of a document that belongs together. All parts, one after the other, are the document. */
 export interface DocumentPart {

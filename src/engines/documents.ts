@@ -1,8 +1,11 @@
 import type { Assembler, ChunkData, Partitioner, ResultSet, SourceFile } from '../model/block.ts'
 import type { DocumentPart } from './document-parts.ts'
-import { textOf } from './heads.ts'
-import { describe, outputName, selectFiles, SELECTION } from './parameters.ts'
+import { dataFiles, uncompressedName } from './input/file-names.ts'
+import { inputOptions, TEXT_INPUT } from './input/parameters.ts'
+import { readText } from './input/text.ts'
+import { describe, SELECTION } from './parameters.ts'
 import { parseSize, SIZE } from './quantities.ts'
+import { textOutputName, textResults } from './text-results.ts'
 
 export const documentPartitioner: Partitioner = {
   kind: 'partitioner',
@@ -28,12 +31,13 @@ Without level and size, Markdown is cut at level 2, and text into pieces of 64 K
         enum: ['auto', 'markdown', 'text'],
         default: 'auto',
         description: "How sections are marked: markdown, text, or auto by the file's extension"
-      }
+      },
+      ...TEXT_INPUT
     },
     example: '--partitioner document --param partitioner.size=8KiB --input book.md'
   }),
   async *partition(source, params, { signal }) {
-    for (const file of source) yield* cutDocument(file, params, signal)
+    for (const file of dataFiles(source)) yield* cutDocument(file, params, signal)
   }
 }
 
@@ -43,16 +47,16 @@ const DEFAULT_BYTES = 64 * 1024
 
 async function* cutDocument(
   file: SourceFile,
-  { level, size, format }: Readonly<Record<string, unknown>>,
+  { level, size, format, ...params }: Readonly<Record<string, unknown>>,
   signal: AbortSignal
 ): AsyncIterable<ChunkData> {
-  const isMarkdown = format === 'markdown' || (format === 'auto' && MARKDOWN.test(file.path))
+  const isMarkdown = format === 'markdown' || (format === 'auto' && MARKDOWN.test(uncompressedName(file.path)))
   const isDefault = level === undefined && size === undefined
   const mostBytes = size !== undefined ? parseSize(size) : isDefault && !isMarkdown ? DEFAULT_BYTES : Infinity
   const mostLevel = level !== undefined ? Number(level) : isDefault ? DEFAULT_LEVEL : 0
   // loaded here because it brings a parser of Markdown with it
   const { endOfPiece, markdownParts, textParts } = await import('./document-parts.ts')
-  const data = textOf(file.open(), file.path)
+  const data = readText(file.open(), file.path, { ...inputOptions(params), keepsBom: true })
   const parts = isMarkdown ? markdownParts(data, file.path) : textParts(data)
   const pieces = (async function* (): AsyncGenerator<DocumentPart, void> {
     for await (const part of parts) {
@@ -109,7 +113,7 @@ break is put there, so that no heading or word runs into the text before it.`,
     example: '--partitioner document --assembler document --input book.md --out translated'
   }),
   async assemble(results, out, params, { signal }) {
-    await out.write(await outputName(results, params), stitched(results, params, signal))
+    await out.write(await textOutputName(results, params), stitched(results, params, signal))
   }
 }
 
@@ -119,10 +123,10 @@ async function* stitched(
   signal: AbortSignal
 ): AsyncIterable<Uint8Array> {
   let last: number | undefined
-  for await (const { file } of selectFiles(results, params)) {
+  for await (const { path, open } of textResults(results, params)) {
     signal.throwIfAborted()
     let isFirst = true
-    for await (const bytes of results.open(file)) {
+    for await (const bytes of readText(open(), path, { keepsBom: last === undefined })) {
       if (bytes.length === 0) continue
       if (isFirst && last !== undefined && !isBlank(last) && !isBlank(bytes[0] as number)) yield Buffer.from('\n')
       isFirst = false

@@ -8,15 +8,17 @@ import {
 } from './any-data.ts'
 import { filesPartitioner, tarAssembler, zipAssembler } from './archives.ts'
 import { codeAssembler, codePartitioner } from './code-trees.ts'
+import { csvAssembler } from './csv-assembler.ts'
 import { databaseEngines, parquetRows } from './databases.ts'
 import { documentAssembler, documentPartitioner } from './documents.ts'
 import { extractPartitioner } from './json-elements.ts'
-import { logsAssembler, timePartitioner } from './logs.ts'
+import { logsAssembler } from './logs/logs-assembler.ts'
+import { timePartitioner } from './logs/time-partitioner.ts'
 import { mediaEngines } from './media.ts'
 import { paramsPartitioner } from './parameter-grid.ts'
 import { imagesAssembler, mosaicAssembler, tilesPartitioner } from './pictures.ts'
 import { sumAssembler } from './sums.ts'
-import { csvAssembler, linesPartitioner, PARQUET, rowsPartitioner } from './tables.ts'
+import { linesPartitioner, PARQUET, rowsPartitioner } from './tables.ts'
 
 export type Engine = Partitioner | Assembler | ProgramEngine
 

@@ -2,9 +2,13 @@ import { Tokenizer, TokenType } from '@streamparser/json'
 import type { Partitioner } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { MOST_NAME_LENGTH } from '../util/json-memory.ts'
+import { dataFiles, extensionOf } from './input/file-names.ts'
+import { inputOptions, TEXT_INPUT } from './input/parameters.ts'
+import { MAX_RECORD_BYTES, type RecordBlock } from './input/records.ts'
+import { peek } from './input/streams.ts'
+import { decodeUtf8, HEAD_BYTES, readText } from './input/text.ts'
 import { describe } from './parameters.ts'
 import { SIZE } from './quantities.ts'
-import { BOM, MAX_RECORD_BYTES, type RecordBlock } from './records.ts'
 import { cutOf, cutRecords } from './tables.ts'
 
 export const extractPartitioner: Partitioner = {
@@ -15,7 +19,8 @@ export const extractPartitioner: Partitioner = {
     summary: 'The objects within a JSON file, one a line',
     about: `Takes the elements of a list out of JSON files of any size, and cuts them into
 chunks. A chunk is JSON Lines: an element a line, its numbers and texts as they
-were written. Of an object the members are taken, each as {"name": value}.`,
+were written. Of an object the members are taken, each as {"name": value}.
+In JSON Lines each record is an element, unless "path" leads into the records.`,
     params: {
       path: {
         type: 'string',
@@ -24,27 +29,38 @@ were written. Of an object the members are taken, each as {"name": value}.`,
         description: 'Where the list is, as a JSON Pointer such as /data/items; the whole file if not given'
       },
       count: { type: 'integer', minimum: 1, maximum: 1e12, description: 'Elements per chunk' },
-      size: { ...SIZE, description: 'Bytes per chunk at most; 1 MiB without count and size' }
+      size: { ...SIZE, description: 'Bytes per chunk at most; 1 MiB without count and size' },
+      ...TEXT_INPUT
     },
     alternatives: ['count', 'size'],
     example: '--partitioner extract --param partitioner.path=/items --input export.json'
   }),
   async *partition(source, params, { signal }) {
     const pointer = (params['path'] ?? '') as string
-    for (const file of source) yield* cutRecords(elements(file.open(), pointer, file.path), cutOf(params), signal)
+    for (const file of dataFiles(source)) {
+      const { head, data } = await peek(readText(file.open(), file.path, inputOptions(params)), HEAD_BYTES)
+      // within one JSON value, a comma would stand between two objects
+      const isSequence =
+        /^\.(jsonl|ndjson)$/.test(extensionOf(file.path)) || /\}[ \t]*[\r\n]\s{0,99}\{/.test(String(head))
+      const finder = new ElementFinder(pointer, isSequence && pointer === '')
+      yield* cutRecords(elements(data, finder, file.path), cutOf(params), signal, { file: file.path })
+    }
   }
 }
 
 /** Most objects and lists in an element: the node waits for it, and each takes a hundred times its text in memory. */
 const MOST_INNER = 1_000_000
 
-/** The elements at `pointer`, a line each. JSON Lines are read too: then the pointer leads into every line. */
-async function* elements(data: AsyncIterable<Uint8Array>, pointer: string, file: string): AsyncIterable<RecordBlock> {
-  const finder = new ElementFinder(pointer)
+/** The elements that the finder finds, a line each. */
+async function* elements(
+  data: AsyncIterable<Uint8Array>,
+  finder: ElementFinder,
+  file: string
+): AsyncIterable<RecordBlock> {
   let start = 0
   let rest: Buffer = Buffer.alloc(0)
-  for await (const piece of withoutMark(data)) {
-    const spans = finder.write(piece, file)
+  for await (const piece of withFinalNewline(data)) {
+    const spans = finder.write(piece, file).concat(piece === FINAL_NEWLINE ? finder.end(file) : [])
     if (finder.longestName > MOST_NAME_LENGTH)
       throw new NightshiftError(
         'NS_E_INPUT_UNREADABLE',
@@ -68,7 +84,6 @@ async function* elements(data: AsyncIterable<Uint8Array>, pointer: string, file:
     if (rest.length > MAX_RECORD_BYTES || finder.sinceToken > MAX_RECORD_BYTES)
       throw tooLarge(file, `${MAX_RECORD_BYTES} bytes`)
   }
-  finder.end(file)
 }
 
 function tooLarge(file: string, most: string): NightshiftError {
@@ -77,26 +92,17 @@ function tooLarge(file: string, most: string): NightshiftError {
   })
 }
 
-/** Leaves the byte order mark out, which the tokenizer does not count. */
-async function* withoutMark(data: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
-  let head: Uint8Array | undefined = new Uint8Array()
-  for await (const piece of data) {
-    if (head === undefined) {
-      yield piece
-      continue
-    }
-    head = Buffer.concat([head, piece])
-    if (head.length < BOM.length) continue
-    yield head.subarray(BOM.every((byte, i) => byte === head?.[i]) ? BOM.length : 0)
-    head = undefined
-  }
-  if (head !== undefined && head.length > 0) yield head
+/** The tokenizer reports a number only when something follows it. */
+const FINAL_NEWLINE = Buffer.from('\n')
+
+async function* withFinalNewline(data: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+  yield* data
+  yield FINAL_NEWLINE
 }
 
 /** A line break in JSON is always between values: a text cannot hold one. Undefined where an empty list has nothing. */
 function lineOf(bytes: Buffer, isMember: boolean, file: string): Buffer | undefined {
-  const text = bytes
-    .toString('utf8')
+  const text = decodeUtf8(bytes, file)
     .trim()
     .replace(/[\r\n][ \t\r\n]*/g, '')
   if (text === '') return undefined
@@ -111,7 +117,7 @@ function lineOf(bytes: Buffer, isMember: boolean, file: string): Buffer | undefi
 
 function notJson(file: string, why: string): NightshiftError {
   return new NightshiftError('NS_E_INPUT_UNREADABLE', `${file} is not JSON: ${why}`, {
-    remedy: 'mend the file at that place; a program such as jq shows where it breaks'
+    remedy: 'fix the file at that place; a program such as jq shows where it breaks'
   })
 }
 
@@ -151,7 +157,12 @@ class ElementFinder {
   #textLength = 0
   longestName = 0
 
-  constructor(pointer: string) {
+  readonly #takesRecords: boolean
+  #isEmpty = true
+
+  /** @param takesRecords whether the top-level values themselves are the elements */
+  constructor(pointer: string, takesRecords: boolean) {
+    this.#takesRecords = takesRecords
     this.#pointer = pointer
     this.#wanted = pointer
       .split('/')
@@ -161,7 +172,9 @@ class ElementFinder {
       this.#tokenAt = offset
       if (token === TokenType.STRING) this.#textLength = (value as string).length
       else if (token === TokenType.COLON) this.longestName = Math.max(this.longestName, this.#textLength)
-      this.#next(token, value, offset)
+      this.#isEmpty = false
+      if (takesRecords) this.#nextOfRecord(token, offset)
+      else this.#next(token, value, offset)
     }
   }
 
@@ -172,7 +185,7 @@ class ElementFinder {
 
   /** where the element begins that is being read */
   get neededFrom(): number {
-    return this.#isInside() ? this.#elementStart : this.#written
+    return this.#takesRecords || this.#isInside() ? this.#elementStart : this.#written
   }
 
   write(piece: Uint8Array, file: string): readonly Span[] {
@@ -187,10 +200,13 @@ class ElementFinder {
     return this.#spans
   }
 
-  end(file: string): void {
-    if (this.#written === 0) return
+  /** @returns the last record, if records are taken */
+  end(file: string): readonly Span[] {
+    if (this.#isEmpty) return []
     if (this.#way.length > 0 || this.#depth > 0) throw notJson(file, 'it ends in the middle of a value')
-    if (this.#found) return
+    this.#spans = []
+    if (this.#takesRecords) this.#takeRecord(this.#written)
+    if (this.#found || this.#takesRecords) return this.#spans
     const there = [...this.#seen].slice(0, 10).join(', ')
     throw new NightshiftError(
       'NS_E_INPUT_UNREADABLE',
@@ -201,6 +217,21 @@ class ElementFinder {
 
   #isInside(): boolean {
     return this.#way.length === this.#wanted.length + 1
+  }
+
+  /** A record ends where the next begins. */
+  #nextOfRecord(token: TokenType, offset: number): void {
+    if (this.#depth === 0) this.#takeRecord(offset)
+    if (token === TokenType.RIGHT_BRACE || token === TokenType.RIGHT_BRACKET) this.#depth--
+    else if (token === TokenType.LEFT_BRACE || token === TokenType.LEFT_BRACKET) {
+      this.#depth++
+      this.#inner++
+    }
+  }
+
+  #takeRecord(end: number): void {
+    this.#take(end)
+    this.#elementStart = end
   }
 
   #next(token: TokenType, value: unknown, offset: number): void {

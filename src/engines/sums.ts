@@ -1,17 +1,22 @@
 import { Readable } from 'node:stream'
 import type { Assembler } from '../model/block.ts'
-import { NightshiftError } from '../model/errors.ts'
+import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { MOST_NAME_LENGTH } from '../util/json-memory.ts'
-import { describe, OUTPUT, selectFiles, SELECTION } from './parameters.ts'
+import { inputOptions, TEXT_INPUT } from './input/parameters.ts'
+import { decodeUtf8, readText } from './input/text.ts'
+import { describe, OUTPUT, SELECTION } from './parameters.ts'
+import { textResults } from './text-results.ts'
+import { add, formatDecimal, parseDecimal } from './values/decimal.ts'
+import { JsonNumber, parseExactJson } from './values/json.ts'
 
 /** Largest result file. */
-const MOST_BYTES = 64 * 1024 * 1024
+const MAX_BYTES = 64 * 1024 * 1024
 /** Most values in a result file: a short one takes a hundred times its length in memory, and the node waits for it. */
-const MOST_VALUES = 500_000
+const MAX_VALUES = 500_000
 /** Objects and lists within each other. */
-const MOST_DEPTH = 100
+const MAX_DEPTH = 100
 /** Largest total. It is held in memory, where a name or value takes so much beside its text. */
-const MOST_TOTAL_BYTES = 256 * 1024 * 1024
+const MAX_TOTAL_BYTES = 256 * 1024 * 1024
 const VALUE_BYTES = 64
 const FIELDS_BYTES = 192
 
@@ -21,20 +26,23 @@ export const sumAssembler: Assembler = {
     name: 'sum',
     data: 'text',
     summary: 'One JSON file with the numbers of all results added up',
-    about: `Adds up JSON results: numbers of the same name, in objects within objects too.
+    about: `Adds up JSON results exactly: numbers of the same name, in objects within objects too.
 Lists are joined, in chunk order. Text must be the same in every result.
-Without "file" and "extension" all .json files are taken.`,
-    params: { ...SELECTION, output: { ...OUTPUT, default: 'total.json', description: 'Name of the output' } },
+Without "file" and "extension" all .json files are taken. Empty ones are skipped.`,
+    params: {
+      ...SELECTION,
+      output: { ...OUTPUT, default: 'total.json', description: 'Name of the output' },
+      ...TEXT_INPUT
+    },
     example: '--partitioner lines --assembler sum --input FILE --out results'
   }),
   async assemble(results, out, params, { signal }) {
     const total = new Total()
     const selected = params['file'] === undefined ? { extension: '.json', ...params } : params
-    for await (const { chunk, file } of selectFiles(results, selected)) {
+    for await (const { path, open } of textResults(results, selected)) {
       signal.throwIfAborted()
-      const from = `${file.path} of chunk ${chunk}`
-      if (file.size > MOST_BYTES) throw unfit(`${from} has more than ${MOST_BYTES} bytes`)
-      total.add(parse(await read(results.open(file), from), from), from)
+      const text = await read(readText(open(), path, inputOptions(params)), path)
+      if (text.trim() !== '') total.add(parse(text, path), path)
     }
     await out.write(params['output'] as string, Readable.from(jsonPieces(total.value ?? {})))
   }
@@ -44,14 +52,17 @@ Without "file" and "extension" all .json files are taken.`,
 async function read(data: AsyncIterable<Uint8Array>, from: string): Promise<string> {
   const size = new JsonSize()
   const parts: Uint8Array[] = []
+  let bytes = 0
   for await (const part of data) {
+    bytes += part.length
+    if (bytes > MAX_BYTES) throw unfit(`${from} has more than ${MAX_BYTES} bytes`)
     size.add(part)
-    if (size.values > MOST_VALUES) throw unfit(`${from} has more than ${MOST_VALUES} names and values`)
-    if (size.deepest > MOST_DEPTH) throw unfit(`${from} has more than ${MOST_DEPTH} objects or lists within each other`)
+    if (size.values > MAX_VALUES) throw unfit(`${from} has more than ${MAX_VALUES} names and values`)
+    if (size.deepest > MAX_DEPTH) throw unfit(`${from} has more than ${MAX_DEPTH} objects or lists within each other`)
     if (size.longestName > MOST_NAME_LENGTH) throw unfit(`${from} has a name of more than ${MOST_NAME_LENGTH} bytes`)
     parts.push(part)
   }
-  return Buffer.concat(parts).toString('utf8')
+  return decodeUtf8(Buffer.concat(parts), from)
 }
 
 const [QUOTE, BACKSLASH, COMMA, COLON] = [0x22, 0x5c, 0x2c, 0x3a]
@@ -91,9 +102,9 @@ class JsonSize {
 
 function parse(text: string, from: string): unknown {
   try {
-    return JSON.parse(text) as unknown
-  } catch {
-    throw unfit(`${from} is not JSON`)
+    return parseExactJson(text)
+  } catch (error) {
+    throw unfit(`${from} is not JSON: ${errorMessage(error)}`)
   }
 }
 
@@ -102,8 +113,8 @@ class Fields extends Map<string, unknown> {
   /** As a plain object has them: numbers first, by their size. */
   names(): readonly string[] {
     const names = [...this.keys()]
-    const isNumber = (name: string): boolean => /^(0|[1-9]\d{0,9})$/.test(name)
-    return [...names.filter(isNumber).sort((a, b) => Number(a) - Number(b)), ...names.filter(name => !isNumber(name))]
+    const isIndex = (name: string): boolean => /^(0|[1-9]\d{0,9})$/.test(name)
+    return [...names.filter(isIndex).sort((a, b) => Number(a) - Number(b)), ...names.filter(name => !isIndex(name))]
   }
 }
 
@@ -119,7 +130,9 @@ class Total {
   #sum(sum: unknown, value: unknown, name: string, from: string): unknown {
     if (isObject(value) && (sum === undefined || sum instanceof Fields)) return this.#addFields(sum, value, name, from)
     if (sum === undefined) return this.#kept(value)
-    if (typeof sum === 'number' && typeof value === 'number') return sum + value
+    if (typeof sum === 'number' && typeof value === 'number' && Number.isSafeInteger(sum + value)) return sum + value
+    const [a, b] = [sum, value].map(term => (isNumber(term) ? parseDecimal(String(term)) : undefined))
+    if (a !== undefined && b !== undefined) return new JsonNumber(formatDecimal(add(a, b)))
     if (Array.isArray(sum) && Array.isArray(value)) {
       for (const entry of value as unknown[]) sum.push(this.#kept(entry))
       return sum
@@ -151,8 +164,8 @@ class Total {
   }
 
   #count(value: unknown): void {
-    this.#bytes += VALUE_BYTES + (typeof value === 'string' ? value.length : 0)
-    if (this.#bytes > MOST_TOTAL_BYTES) throw unfit(`the total takes more than ${MOST_TOTAL_BYTES} bytes of memory`)
+    this.#bytes += VALUE_BYTES + (typeof value === 'string' || value instanceof JsonNumber ? String(value).length : 0)
+    if (this.#bytes > MAX_TOTAL_BYTES) throw unfit(`the total takes more than ${MAX_TOTAL_BYTES} bytes of memory`)
   }
 }
 
@@ -181,7 +194,7 @@ export function* jsonPieces(root: unknown): Iterable<Uint8Array> {
       const keys = Array.isArray(value) ? undefined : value instanceof Fields ? value.names() : Object.keys(value)
       open.push({ value: value as Level['value'], keys, length: (keys ?? (value as unknown[])).length, at: 0 })
       text += keys === undefined ? '[' : '{'
-    } else text += JSON.stringify(value)
+    } else text += value instanceof JsonNumber ? value.text : JSON.stringify(value)
     let level = open.at(-1)
     while (level !== undefined && level.at === level.length) {
       open.pop()
@@ -203,11 +216,15 @@ export function* jsonPieces(root: unknown): Iterable<Uint8Array> {
 type JsonObject = Record<string, unknown>
 
 function isObject(value: unknown): value is JsonObject {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
+  return typeof value === 'object' && value !== null && !Array.isArray(value) && !isNumber(value)
 }
 
+const isNumber = (value: unknown): value is number | JsonNumber =>
+  typeof value === 'number' || value instanceof JsonNumber
+
 function textOf(value: unknown): string {
-  return value instanceof Fields ? 'an object' : JSON.stringify(value).slice(0, 60)
+  if (isObject(value) || Array.isArray(value)) return isObject(value) ? 'an object' : 'a list'
+  return (isNumber(value) ? String(value) : JSON.stringify(value)).slice(0, 60)
 }
 
 function unfit(problem: string): NightshiftError {

@@ -1,9 +1,14 @@
-import type { Assembler, ChunkData, Partitioner, ResultSet, SourceFile } from '../model/block.ts'
+import type { ChunkData, Partitioner, SourceFile } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { checkJsonLines, firstRows, HEAD_BYTES, firstBytesOf, tableHead } from './heads.ts'
-import { describe, outputName, selectFiles, SELECTION } from './parameters.ts'
+import { dataFiles, formatOf, type RowFormat } from './input/file-names.ts'
+import { inputOptions, TABLE_INPUT, TEXT_INPUT } from './input/parameters.ts'
+import { isBlank, lineBlocks, type RecordBlock } from './input/records.ts'
+import { unreadable } from './input/streams.ts'
+import { openTextTable, splitFirst } from './input/table.ts'
+import { openText, type Text } from './input/text.ts'
+import { describe } from './parameters.ts'
 import { parseSize, SIZE } from './quantities.ts'
-import { formatOf, lineBlocks, type RecordBlock, RecordReader, type RowFormat, tableBlocks } from './records.ts'
+import { type BlankTest, RecordReader } from './record-reader.ts'
 
 const DEFAULT_BYTES = 1024 * 1024
 
@@ -16,7 +21,7 @@ export interface Cut {
 export const PARQUET = /\.parquet$/i
 
 const ABOUT = `Cuts files into chunks of whole rows, in order. Rows keep every byte they have.
-A chunk never spans two files.`
+A chunk never spans two files. gzip and zstd are decompressed, and UTF-16 becomes UTF-8.`
 
 const COUNT_OR_SIZE = {
   count: { type: 'integer', minimum: 1, maximum: 1e12, description: 'Rows per chunk; a header does not count' },
@@ -28,32 +33,32 @@ const COUNT_OR_SIZE = {
   }
 } as const
 
+const ROW_FORMAT = {
+  header: {
+    type: 'boolean',
+    description: 'Repeat the first row of a file in each of its chunks; true for csv and tsv if not given'
+  },
+  format: {
+    enum: ['auto', 'lines', 'csv', 'tsv', 'jsonl'],
+    default: 'auto',
+    description: "What a row is: lines, csv, tsv, jsonl, or auto by the file's extension, else lines"
+  }
+} as const
+
 export const rowsPartitioner: Partitioner = {
   kind: 'partitioner',
   ...describe({
     name: 'rows',
     data: 'tables',
-    summary: 'Whole rows of CSV, TSV, JSON Lines, Parquet or plain lines, header kept',
-    about: `${ABOUT} A file without rows but with a header is one chunk.
+    summary: 'Whole rows of CSV, TSV, xlsx, JSON Lines, Parquet or lines, header kept',
+    about: `${ABOUT}
+A workbook becomes CSV. A file without rows but with a header is one chunk.
 Parquet needs DuckDB: "nightshift engine install tables" brings it.`,
-    params: {
-      ...COUNT_OR_SIZE,
-      header: {
-        type: 'boolean',
-        description: 'Repeat the first row of a file in each of its chunks; true for csv and tsv if not given'
-      },
-      format: {
-        enum: ['auto', 'lines', 'csv', 'tsv', 'jsonl'],
-        default: 'auto',
-        description: "What a row is: lines, csv, tsv, jsonl, or auto by the file's extension, else lines"
-      }
-    },
+    params: { ...COUNT_OR_SIZE, ...ROW_FORMAT, ...TABLE_INPUT },
     alternatives: ['count', 'size'],
     example: '--partitioner rows --param partitioner.count=1000 --input data.csv'
   }),
-  async *partition(source, params, { signal, usualBytes }) {
-    for (const file of source) yield* cutFile(file, params, cutOf(params, usualBytes), signal)
-  }
+  partition: cutFiles
 }
 
 export const linesPartitioner: Partitioner = {
@@ -63,14 +68,11 @@ export const linesPartitioner: Partitioner = {
     data: 'text',
     summary: 'Whole lines of text',
     about: ABOUT,
-    params: COUNT_OR_SIZE,
+    params: { ...COUNT_OR_SIZE, ...ROW_FORMAT, format: { ...ROW_FORMAT.format, default: 'lines' }, ...TEXT_INPUT },
     alternatives: ['count', 'size'],
     example: '--partitioner lines --param partitioner.count=1000 --input words.txt'
   }),
-  async *partition(source, params, { signal, usualBytes }) {
-    const cut = cutOf(params, usualBytes)
-    for (const file of source) yield* cutFile(file, { format: 'lines' }, cut, signal)
-  }
+  partition: cutFiles
 }
 
 export function cutOf({ count, size }: Readonly<Record<string, unknown>>, usualBytes = DEFAULT_BYTES): Cut {
@@ -80,58 +82,107 @@ export function cutOf({ count, size }: Readonly<Record<string, unknown>>, usualB
   }
 }
 
-async function* cutFile(
-  file: SourceFile,
-  params: Readonly<Record<string, unknown>>,
-  cut: Cut,
-  signal: AbortSignal
-): AsyncIterable<ChunkData> {
-  const wanted = params['format']
-  const format = wanted === 'auto' ? formatOf(file.path) : (wanted as RowFormat)
-  if (PARQUET.test(file.path))
-    throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${file.path} is Parquet, which has no lines to cut at`, {
-      remedy: 'cut it with the partitioner "rows", "range" or "key" of a coordinator'
-    })
-  const isTable = format === 'csv' || format === 'tsv'
-  const hasHeader = (params['header'] ?? isTable) === true
-  const start = await firstBytesOf(file.open({ start: 0, end: Math.min(HEAD_BYTES, file.size) }))
-  if (format === 'jsonl') checkJsonLines(start, file.path)
-  const head = isTable
-    ? tableHead(start, file.path, { delimiter: format === 'tsv' ? '\t' : undefined, hasNames: hasHeader })
-    : undefined
-  const blocks =
-    head === undefined ? lineBlocks(file.open(), file.path) : tableBlocks(file.open(), head.delimiter, file.path)
-  const headerRecords = hasHeader ? 1 + (head?.skipped ?? 0) : 0
-  yield* cutRecords(blocks, cut, signal, { headerRecords, file: file.path })
+type Params = Readonly<Record<string, unknown>>
+type Context = Parameters<Partitioner['partition']>[2]
+
+async function* cutFiles(source: readonly SourceFile[], params: Params, context: Context): AsyncIterable<ChunkData> {
+  for (const file of dataFiles(source)) {
+    const { format: wanted = 'lines' } = params as { format?: RowFormat | 'auto' }
+    const format = wanted === 'auto' ? formatOf(file.path) : wanted
+    if (PARQUET.test(file.path))
+      throw unreadable(
+        `${file.path} is Parquet, which has no lines to cut at`,
+        'cut it with the partitioner "rows", "range" or "key" of a coordinator'
+      )
+    yield* (format === 'csv' || format === 'tsv' ? cutTable : cutLines)(file, format, params, context)
+  }
 }
 
-/**
- * Chunks of whole records.
- * @param options.headerRecords each begins with so many of the first records
- * @param options.file the input file whose bytes the blocks are, all of them in order
- */
+async function* cutTable(
+  file: SourceFile,
+  format: RowFormat,
+  params: Params,
+  context: Context
+): AsyncIterable<ChunkData> {
+  const options = inputOptions(params, context.warn)
+  const delimiter = options.delimiter ?? (format === 'tsv' ? '\t' : undefined)
+  const table = await openTextTable(file.open(), file.path, {
+    ...options,
+    delimiter,
+    header: params['header'] !== false
+  })
+  const hint = table.hasOnlyHint ? table.preamble : Buffer.alloc(0)
+  try {
+    if (params['header'] !== false && table.header.length === 0) return
+    yield* cutRecords(table.blocks, cutOf(params, context.usualBytes), context.signal, {
+      file: file.path,
+      header: Buffer.concat([hint, table.header]),
+      offset: table.isVerbatim ? table.offset - hint.length : undefined,
+      isBlank: (bytes, start, end) => isBlank(bytes, table.delimiter, start, end)
+    })
+  } finally {
+    await table.close()
+  }
+}
+
+async function* cutLines(
+  file: SourceFile,
+  format: RowFormat,
+  params: Params,
+  context: Context
+): AsyncIterable<ChunkData> {
+  const text = await openText(file.open(), file.path, inputOptions(params))
+  try {
+    if (format === 'jsonl') checkJsonLines(text)
+    const all = lineBlocks(text)
+    const { header, blocks } = params['header'] === true ? await splitFirst(all) : { header: undefined, blocks: all }
+    yield* cutRecords(blocks, cutOf(params, context.usualBytes), context.signal, {
+      file: file.path,
+      header,
+      offset: text.isVerbatim ? 0 : undefined,
+      isBlank: format === 'jsonl' ? (bytes, start, end) => isBlank(bytes, '', start, end) : undefined
+    })
+  } finally {
+    await text.close()
+  }
+}
+
+/** Refuses an array or object that spans lines. Values are not parsed, since some programs write NaN. */
+function checkJsonLines({ head, file }: Text): void {
+  const line = /^[[{][^\r\n]*(?=[\r\n])/.exec(head.toString('utf8').trimStart())?.[0].trim()
+  if (line === undefined || /[\]}]$/.test(line)) return
+  throw unreadable(
+    `the first line of ${file} is no whole record: ${JSON.stringify(line.slice(0, 100))}`,
+    'cut a list over several lines with the partitioner "extract"'
+  )
+}
+
+interface RecordSource {
+  readonly file: string
+  /** repeated at the start of each chunk */
+  readonly header?: Uint8Array | undefined
+  /** where header and blocks start in the file, if they are its bytes */
+  readonly offset?: number | undefined
+  readonly isBlank?: BlankTest | undefined
+}
+
+/** Chunks of whole records. */
 export async function* cutRecords(
   blocks: AsyncIterable<RecordBlock>,
   cut: Cut,
   signal: AbortSignal,
-  { headerRecords = 0, file }: { readonly headerRecords?: number; readonly file?: string } = {}
+  { file, header = new Uint8Array(), offset, isBlank }: RecordSource
 ): AsyncIterable<ChunkData> {
-  const reader = new RecordReader(blocks)
+  const reader = new RecordReader(blocks, isBlank)
+  const headerPart = { start: offset ?? 0, end: (offset ?? 0) + header.length }
   try {
-    const header = await first(reader, headerRecords)
-    const headerPart = { start: 0, end: header?.length ?? 0 }
-    let isFirst = true
-    let repeated = 0
-    while ((await reader.hasMore()) || (isFirst && header !== undefined)) {
+    for (let count = 1; (await reader.hasMore()) || (count === 1 && header.length > 0); count++) {
       signal.throwIfAborted()
-      isFirst = false
-      const start = reader.offset
-      repeated += headerPart.end
-      if (repeated > SPARE_HEADER_BYTES + HEADERS_PER_BYTE * start) throw longHeader(headerPart.end, file)
+      const start = headerPart.end + reader.offset
+      if (count * header.length > SPARE_HEADER_BYTES + HEADERS_PER_BYTE * start) throw longHeader(header.length, file)
       const data = chunk(reader, header, cut)
-      yield file === undefined
-        ? data
-        : Object.assign(data, { place: () => ({ file, parts: [headerPart, { start, end: reader.offset }] }) })
+      const place = () => ({ file, parts: [headerPart, { start, end: headerPart.end + reader.offset }] })
+      yield offset === undefined ? data : Object.assign(data, { place })
       for await (const _ of data) signal.throwIfAborted()
     }
   } finally {
@@ -143,7 +194,7 @@ export async function* cutRecords(
 const SPARE_HEADER_BYTES = 256 * 1024 * 1024
 const HEADERS_PER_BYTE = 100
 
-function longHeader(bytes: number, file = 'a file'): NightshiftError {
+function longHeader(bytes: number, file: string): NightshiftError {
   return new NightshiftError(
     'NS_E_INPUT_UNREADABLE',
     `the header of ${file} has ${bytes} bytes, far more than its rows`,
@@ -151,114 +202,13 @@ function longHeader(bytes: number, file = 'a file'): NightshiftError {
   )
 }
 
-/** So many records from the start; undefined when there are none. */
-async function first(reader: RecordReader, count: number): Promise<Uint8Array | undefined> {
-  const runs: Uint8Array[] = []
-  for (let left = count; left > 0;) {
-    const run = await reader.take({ records: left, bytes: Infinity }, true)
-    if (run === undefined) break
-    runs.push(run.bytes)
-    left -= run.records
-  }
-  return runs.length > 1 ? Buffer.concat(runs) : runs[0]
-}
-
-async function* chunk(reader: RecordReader, header: Uint8Array | undefined, cut: Cut): AsyncGenerator<Uint8Array> {
-  if (header !== undefined) yield header
-  let records = cut.records
-  let bytes = cut.bytes - (header?.length ?? 0)
-  for (let empty = true; records > 0; empty = false) {
-    const run = await reader.take({ records, bytes }, empty)
+async function* chunk(reader: RecordReader, header: Uint8Array, cut: Cut): AsyncGenerator<Uint8Array> {
+  if (header.length > 0) yield header
+  for (let [records, bytes] = [0, header.length]; ;) {
+    const run = await reader.take({ records: cut.records - records, bytes: cut.bytes - bytes }, records === 0)
     if (run === undefined) return
-    records -= run.records
-    bytes -= run.bytes.length
+    records += run.records
+    bytes += run.bytes.length
     yield run.bytes
   }
-}
-
-export const csvAssembler: Assembler = {
-  kind: 'assembler',
-  ...describe({
-    name: 'csv',
-    data: 'tables',
-    summary: 'Tables one below the other, with one header',
-    about: `Joins CSV result files into one table, in chunk order. The header is written once;
-every file must have the same. Rows keep every byte they have. Empty files are skipped.`,
-    params: {
-      ...SELECTION,
-      header: { type: 'boolean', default: true, description: 'Files start with a header' },
-      delimiter: {
-        type: 'string',
-        minLength: 1,
-        maxLength: 1,
-        default: ',',
-        pattern: '^[^"\\r\\n]$',
-        description: 'What separates two fields; "\\t" for TSV'
-      }
-    },
-    example: '--partitioner rows --assembler csv --param assembler.extension=.csv --input data.csv'
-  }),
-  async assemble(results, out, params, { signal }) {
-    await out.write(await outputName(results, params), table(results, params, signal))
-  }
-}
-
-const NEWLINE = 0x0a
-
-async function* table(
-  results: ResultSet,
-  params: Readonly<Record<string, unknown>>,
-  signal: AbortSignal
-): AsyncIterable<Uint8Array> {
-  const delimiter = params['delimiter'] as string
-  let header: string | undefined
-  let ending: Uint8Array = Buffer.from('\n')
-  let last: Uint8Array | undefined
-  for await (const { chunk, file } of selectFiles(results, params)) {
-    const reader = new RecordReader(tableBlocks(results.open(file), delimiter, `${file.path} of chunk ${chunk}`))
-    try {
-      if (params['header'] === true) {
-        const first = (await reader.take({ records: 1, bytes: Infinity }, true))?.bytes
-        if (first === undefined) continue
-        const fields = fieldsOf(first, delimiter)
-        if (header === undefined) {
-          header = fields
-          if (first.at(-2) === 0x0d) ending = Buffer.from('\r\n')
-          yield first
-          last = first
-        } else if (header !== fields) {
-          throw mismatch(chunk, file.path, header, fields)
-        }
-      }
-      for (let run = await all(reader); run !== undefined; run = await all(reader)) {
-        signal.throwIfAborted()
-        if (last !== undefined && last.at(-1) !== NEWLINE) yield ending
-        yield run
-        last = run
-      }
-    } finally {
-      await reader.close()
-    }
-  }
-}
-
-async function all(reader: RecordReader): Promise<Uint8Array | undefined> {
-  return (await reader.take({ records: Infinity, bytes: Infinity }, true))?.bytes
-}
-
-/** The fields of a header as JSON, so that quotes and line endings make no difference. */
-function fieldsOf(record: Uint8Array, delimiter: string): string {
-  const text = new TextDecoder().decode(record).replace(/\r?\n$/, '')
-  // millions of fields would keep the node waiting for seconds, with each file
-  if (text.length > HEAD_BYTES) return text
-  return JSON.stringify(firstRows(text, delimiter, 1)[0] ?? [])
-}
-
-function mismatch(chunk: number, path: string, expected: string, found: string): NightshiftError {
-  return new NightshiftError(
-    'NS_E_ENGINE_FAILED',
-    `${path} of chunk ${chunk} has the header ${found.slice(0, 500)}, ` +
-      `but earlier chunks have ${expected.slice(0, 500)}`,
-    { remedy: 'make the app write the same columns in every chunk, or set header to false' }
-  )
 }

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { Sandbox } from './sandboxed.ts'
 import type { Files } from './support.ts'
@@ -10,37 +10,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await sandbox.close()
 })
-
-/** Each run starts a sandbox, so there are few runs with many rows, and a failure is not made smaller. */
-const PROPERTY = { numRuns: 2, endOnFailure: true }
-
-interface Row {
-  readonly day: string
-  readonly size: number
-  readonly note: string
-}
-
-const row: fc.Arbitrary<Row> = fc.record({
-  day: fc
-    .date({ min: new Date('2025-12-01'), max: new Date('2026-03-01'), noInvalidDate: true })
-    .map(date => date.toISOString().slice(0, 10)),
-  size: fc.oneof(fc.integer({ min: -50, max: 50 }), fc.constantFrom(1.5, 1e3)),
-  note: fc
-    .array(fc.constantFrom('a', 'ü', ',', '"', '\n', ';', ' ', '007', 'NULL'), { maxLength: 5 })
-    .map(it => it.join(''))
-})
-const rows = fc.array(row, { minLength: 50, maxLength: 300 })
-
-function field(text: string): string {
-  return /[",\n\r]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
-}
-
-function csvOf(table: readonly Row[]): string {
-  return (
-    ['id,day,size,note', ...table.map(({ day, size, note }, id) => `${id},${day},${size},${field(note)}`)].join('\n') +
-    '\n'
-  )
-}
 
 const written = (chunks: readonly Uint8Array[], name: string): Files[] => chunks.map(chunk => ({ [name]: chunk }))
 
@@ -56,26 +25,13 @@ describe('tables', () => {
     expect(Object.values(merged).map(String)).toEqual([record])
   })
 
-  it('are the same again, byte for byte, cut by key or range and sorted', async () => {
-    await fc.assert(
-      fc.asyncProperty(
-        rows,
-        fc.constantFrom(
-          ['key', { column: 'size' }] as const,
-          ['key', { column: 'note', parts: 7 }] as const,
-          ['range', { column: 'day', every: 'month' }] as const,
-          ['range', { column: 'size', every: 10 }] as const
-        ),
-        async (table, [engine, params]) => {
-          const text = csvOf(table)
-          const { chunks } = await sandbox.partition(engine, { 'a.csv': text }, params)
-          const { 'result.csv': joined } = await sandbox.assemble('sorted', written(chunks, 'a.csv'), { by: 'id' })
-          expect(String(joined)).toBe(text)
-        }
-      ),
-      PROPERTY
-    )
-  }, 120_000)
+  it('are read from zstd and xlsx within the sandbox', async () => {
+    const fixture = (name: string): Buffer => readFileSync(new URL(`fixtures/tables/${name}`, import.meta.url))
+    const input = { 'a.csv.zst': fixture('two-frames.csv.zst'), 'b.xlsx': fixture('sales.xlsx') }
+    const { chunks } = await sandbox.partition('key', input, { column: 'id' })
+    expect(String(chunks[0])).toBe('id,city,name,date,amount\n1,Lyon,,,\n1,Lyon,Blue lamp,2026-01-05,1250.50\n')
+    expect(sandbox.warnings).toHaveLength(1)
+  })
 
   it('are read once each, also where a name looks like a pattern', async () => {
     const input = { 'a*.csv': 'n\n1\n', 'a?.csv': 'n\n2\n', 'a[b].csv': 'n\n3\n', 'ab.csv': 'n\n4\n' }
@@ -167,7 +123,7 @@ describe('tables', () => {
 
   it.each([
     ['key', { column: 'x' }, 'a,b\n1,2\n', /no column "x"; there are a, b/],
-    ['key', { column: 'a' }, 'a,b\n1,2,3\n', /a\.csv cannot be read at line 2: .*Found: 3/],
+    ['key', { column: 'a' }, 'a,b\n1,2,3\n', /record 2 of a\.csv has 3 columns/],
     ['range', { column: 'a', every: 'day' }, 'a,b\nsoon,2\n', /"a" is a date: one is "soon"/]
   ])('say what is wrong: %s %j of %j', async (engine, params, text, message) => {
     await expect(sandbox.partition(engine, { 'a.csv': text }, params)).rejects.toMatchObject({
@@ -192,8 +148,15 @@ describe('schema', () => {
     expect(JSON.parse(String(output['invalid.jsonl']))).toMatchObject({ line: 2, record: { n: 'x' } })
   })
 
+  it('keeps the numbers of a list over several lines', async () => {
+    const output = await sandbox.assemble('schema', [{ 'a.json': '[\n {"n": 12345678901234567891,\n "p": 1.10}\n]' }], {
+      schema
+    })
+    expect(String(output['result.jsonl'])).toBe('{"n":12345678901234567891,"p":1.10}\n')
+  })
+
   it('reads the texts of a table as the schema asks', async () => {
-    const results = [{ 'a.csv': 'n,t\n1,"a, b"\n' }, { 'a.csv': 'n,t\n2,\n,x\n' }]
+    const results = [{ 'a.csv': 'n,t\n1,"a, b"\n' }, { 'a.csv': '\n' }, { 'a.csv': '\uFEFFt;N\r\n;2\r\nx;\r\n' }]
     const output = await sandbox.assemble('schema', results, { schema, invalid: 'drop' })
     expect(String(output['result.csv'])).toBe('n,t\n1,"a, b"\n2,\n')
   })

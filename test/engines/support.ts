@@ -22,6 +22,14 @@ export function sourceOf(files: Files, piece = 7): SourceFile[] {
   })
 }
 
+/** The warnings of the last `partition` or `assemble`. */
+export const warnings: string[] = []
+
+function collectWarnings(): (text: string) => void {
+  warnings.length = 0
+  return text => void warnings.push(text)
+}
+
 /** A partitioner that needs no sandbox. */
 export function lightPartitioner(name: string): Partitioner {
   const engine = builtinEngines.partitioner(name)
@@ -41,7 +49,8 @@ export async function partition(
   const run = limits === undefined ? engine.partition : partitionerApart(engine, limits)
   const chunks: Buffer[] = []
   for await (const data of run(source, await validateParams(engine, params), {
-    signal: new AbortController().signal
+    signal: new AbortController().signal,
+    warn: collectWarnings()
   })) {
     chunks.push(await bytesOf(data))
     if (chunks.length >= most) break
@@ -91,7 +100,7 @@ export async function assemble(
     },
     out,
     await validateParams(engine, params),
-    { signal: new AbortController().signal }
+    { signal: new AbortController().signal, warn: collectWarnings() }
   )
   return output
 }

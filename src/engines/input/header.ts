@@ -1,6 +1,7 @@
 import { splitFields } from './fields.ts'
-import { finalEnds } from './records.ts'
-import { unreadable, type Warn } from './streams.ts'
+import { finalEnds, LF } from './records.ts'
+import { unreadable } from './streams.ts'
+import type { Warn } from '../warnings.ts'
 import { bomLength } from './text.ts'
 
 // Detects a table's delimiter and header row from the start of the file.
@@ -11,6 +12,10 @@ export interface HeaderOptions {
   readonly header?: boolean | undefined
   /** lines above the header; detected if not given */
   readonly skip?: number | undefined
+  /** a sibling file: one that starts with the same header is read the same way, however few rows it has */
+  readonly usual?: { readonly header: Buffer; readonly delimiter: string } | undefined
+  /** in doubt take the first row rather than refuse */
+  readonly isLenient?: boolean
   readonly warn?: Warn | undefined
 }
 
@@ -47,6 +52,9 @@ const DELIMITERS = ['\t', ';', ',', '|']
 
 /** @throws NS_E_INPUT_UNREADABLE if it is unclear which row is the header */
 export function detectLayout(head: Buffer, file: string, options: HeaderOptions): Layout {
+  const { usual } = options
+  if (usual?.header.at(-1) === LF && head.subarray(0, usual.header.length).equals(usual.header) && !options.skip)
+    return { delimiter: usual.delimiter, offset: 0, skippedLines: 0, hasOnlyHint: false }
   const bom = bomLength(head)
   const [hint = '', hinted] = /^"?sep=([^\r\n])"?(?:\r\n?|\n)/i.exec(head.toString('latin1', bom, 16)) ?? []
   const lineEnds = (bytes: Buffer): number[] => finalEnds(bytes, { splitsAtCr: true })
@@ -59,7 +67,8 @@ export function detectLayout(head: Buffer, file: string, options: HeaderOptions)
     return { delimiter, rows, ...(detectsTitle ? findHeader(rows) : FIRST_ROW) }
   })
   const best = bestOf(candidates)
-  if (detectsTitle) reportTitle(best, file, options.warn)
+  if (best.isDoubtful && options.isLenient === true) return detectLayout(head, file, { ...options, skip: 0 })
+  if (detectsTitle) reportTitle(best, file, options)
   const found = header ? (best.rows[best.headerIndex]?.offset ?? start) : start
   const offset = found === bom ? 0 : found
   return {
@@ -73,7 +82,7 @@ export function detectLayout(head: Buffer, file: string, options: HeaderOptions)
 function sampleRows(head: Buffer, start: number, delimiter: string): readonly Row[] {
   const rows: Row[] = []
   let [offset, followsBlank] = [start, false]
-  for (const end of finalEnds(head.subarray(start), { delimiter, splitsAtCr: true })) {
+  for (const end of finalEnds(head.subarray(start), { delimiter, splitsAtCr: true, maxRecords: 2 * SAMPLE_ROWS })) {
     const fields = splitFields(head.toString('utf8', offset, start + end), delimiter)
     const extent = fields.findLastIndex(field => field.trim() !== '') + 1
     if (extent > 0 && rows.push({ offset, fields, extent, followsBlank }) === SAMPLE_ROWS) break
@@ -98,11 +107,13 @@ function findHeader(rows: readonly Row[]): Pick<Candidate, 'headerIndex' | 'isDo
   const [first, header, next] = [rows[0], rows[headerIndex], rows[headerIndex + 1]]
   if (headerIndex < 1 || first === undefined || header === undefined || next === undefined) return FIRST_ROW
   if (consistency(rows.slice(headerIndex)) < 0.6 || hasDecimalCommas(rows)) return FIRST_ROW
-  const hasNames = !header.fields.some(isValue)
+  const hasNames = !header.fields.some(isValue) && new Set(header.fields).size >= header.extent
   const hasValuesBelow = next.fields.some((field, i) => isValue(field) && header.fields[i] !== '')
-  if (hasNames && (header.followsBlank || hasValuesBelow)) return { headerIndex, isDoubtful: false }
+  const isPhrase = first.fields.some(field => /[\s#:]/.test(field))
+  const isSetOff = header.followsBlank && (first.extent === 1 || (isPhrase && first.extent < header.extent - 1))
+  if (hasNames && (isSetOff || hasValuesBelow)) return { headerIndex, isDoubtful: false }
   if (first.extent > 1) return FIRST_ROW
-  const isTitle = header.extent > 2 || /[\s#:]/.test(first.fields[0] ?? '')
+  const isTitle = header.extent > 2 || isPhrase
   const isProse = header.fields.some(field => field.startsWith(' '))
   return { headerIndex, isDoubtful: !hasNames || !isTitle || isProse }
 }
@@ -134,14 +145,18 @@ function bestOf(candidates: readonly Candidate[]): Candidate {
   return best ?? whole[0] ?? (candidates[0] as Candidate)
 }
 
-function reportTitle({ rows, headerIndex, isDoubtful, delimiter }: Candidate, file: string, warn?: Warn): void {
+function reportTitle(
+  { rows, headerIndex, isDoubtful, delimiter }: Candidate,
+  file: string,
+  { warn, isLenient }: HeaderOptions
+): void {
   const quote = (index: number): string => JSON.stringify(rows[index]?.fields.join(delimiter).slice(0, 100))
   const remedy = 'remove the lines above the header, or give their number in the engine parameter "skip" (0 for none)'
   if (isDoubtful) throw unreadable(`the header of ${file} could be ${quote(0)} or ${quote(headerIndex)}`, remedy)
   // group names stand above the column names, with gaps; a single gap is just an unnamed column
   const { fields = [], extent = 0 } = rows[headerIndex] ?? {}
   const gaps = fields.slice(0, extent).flatMap((name, i) => (name === '' && i > 0 ? [i + 1] : []))
-  if (gaps.length > 1)
+  if (gaps.length > 1 && isLenient !== true)
     throw unreadable(`columns ${gaps.slice(0, 10).join(', ')} of ${file} have no name in ${quote(headerIndex)}`, remedy)
   if (headerIndex > 0) warn?.(`${file}: skipped the title ${quote(0)} above the header ${quote(headerIndex)}`)
 }

@@ -18,6 +18,7 @@ interface Syntax {
   readonly delimiter?: string
   /** whether a CR without LF ends a record */
   readonly splitsAtCr: boolean
+  readonly maxRecords?: number
 }
 
 /** Finds its ends on demand: cutting by size needs them only at chunk boundaries. */
@@ -37,7 +38,8 @@ class LazyBlock implements RecordBlock {
 }
 
 /** In text with LF endings a lone CR is content, such as a progress bar in a log. */
-export const hasCrEndings = (head: Buffer): boolean => !head.subarray(0, -1).includes(LF) && head.includes(CR)
+export const hasCrEndings = (head: Buffer): boolean =>
+  !head.subarray(0, -1).includes(LF) && /\r(?!\n)/.test(head.toString('latin1'))
 
 /** Lines with their endings; the last may have none. */
 export function lineBlocks({ data, head, file }: Pick<Text, 'data' | 'head' | 'file'>): AsyncIterable<RecordBlock> {
@@ -123,7 +125,7 @@ export function finalEnds(bytes: Buffer, syntax: Syntax): number[] {
 }
 
 /** `bytes` starts with a record and may end inside one. A quote opens a field only as its first character. */
-function recordEnds(bytes: Buffer, { delimiter, splitsAtCr }: Syntax): number[] {
+function recordEnds(bytes: Buffer, { delimiter, splitsAtCr, maxRecords = -1 }: Syntax): number[] {
   const { length } = bytes
   const separator = delimiter?.charCodeAt(0) ?? 0
   const ends: number[] = []
@@ -140,7 +142,7 @@ function recordEnds(bytes: Buffer, { delimiter, splitsAtCr }: Syntax): number[] 
     if (lf < at) lf = find('\n', at)
     // a CR in the last byte may be half of a CRLF, and is left for later
     const ending = cr + 1 < lf ? cr : lf
-    if (ending === length) return ends
+    if (ending === length || ends.length === maxRecords) return ends
     if (quote > ending) ends.push((at = ending + 1))
     else if (quote > start && !endsField(bytes[quote - 1], separator)) at = quote + 1
     else at = quotedField(text, quote, separator).end

@@ -2,9 +2,6 @@ import { NightshiftError } from '../../model/errors.ts'
 
 export type Bytes = AsyncIterable<Uint8Array>
 
-/** Reports a loss or an assumption to the user. */
-export type Warn = (message: string) => void
-
 export function unreadable(message: string, remedy: string): NightshiftError {
   return new NightshiftError('NS_E_INPUT_UNREADABLE', message, { remedy })
 }

@@ -2,7 +2,8 @@ import { splitFields } from './fields.ts'
 import { delimiterOf } from './file-names.ts'
 import { detectLayout, type HeaderOptions, type Layout } from './header.ts'
 import { isBlank, type RecordBlock, recordsOf, tableBlocks } from './records.ts'
-import { type Bytes, peek, skipBytes, unreadable, type Warn } from './streams.ts'
+import { type Bytes, peek, skipBytes, unreadable } from './streams.ts'
+import type { Warn } from '../warnings.ts'
 import { bomLength, decodeUtf8, openText, type TextOptions } from './text.ts'
 
 export interface TableOptions extends TextOptions, HeaderOptions {
@@ -33,9 +34,11 @@ export async function openTextTable(source: Bytes, file: string, options: TableO
     const delimiter = isWorkbook ? ',' : (options.delimiter ?? delimiterOf(file))
     const layout = detectLayout(text.head, file, { ...options, delimiter })
     const blocks = tableBlocks(skipBytes(text.data, layout.offset), layout.delimiter, file)
+    // pandas writes an empty data frame as ""
+    const isEmpty = text.head.length < 1024 && /^\s*(""\s*)?$/.test(text.head.toString('utf8'))
     return {
       ...layout,
-      ...(options.header === false ? { header: Buffer.alloc(0), blocks } : await takeHeader(blocks)),
+      ...(options.header === false || isEmpty ? { header: Buffer.alloc(0), blocks } : await splitFirst(blocks)),
       file,
       isVerbatim: text.isVerbatim && !isWorkbook,
       preamble: text.head.subarray(0, layout.offset),
@@ -47,7 +50,8 @@ export async function openTextTable(source: Bytes, file: string, options: TableO
   }
 }
 
-async function takeHeader(all: AsyncIterable<RecordBlock>): Promise<Pick<TextTable, 'header' | 'blocks'>> {
+/** Takes the first record off a stream of blocks. */
+export async function splitFirst(all: AsyncIterable<RecordBlock>): Promise<Pick<TextTable, 'header' | 'blocks'>> {
   const iterator = all[Symbol.asyncIterator]()
   const first = await iterator.next()
   const { bytes, ends }: RecordBlock = first.done === true ? { bytes: Buffer.alloc(0), ends: [] } : first.value
@@ -60,10 +64,7 @@ async function takeHeader(all: AsyncIterable<RecordBlock>): Promise<Pick<TextTab
       await iterator.return?.()
     }
   }
-  // pandas writes an empty data frame as ""
-  const isEmpty = length < 1024 && /^\s*$|^""\s*$/.test(bytes.toString('utf8', 0, length))
-  const hasRows = isEmpty && !isBlank(bytes, '', length)
-  return { header: bytes.subarray(0, isEmpty && !hasRows ? 0 : length), blocks: blocks() }
+  return { header: bytes.subarray(0, length), blocks: blocks() }
 }
 
 type Decode = (bytes: Buffer, file: string) => string

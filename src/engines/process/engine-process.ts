@@ -1,14 +1,16 @@
-import type { Assembler, ByteRange, ChunkData, Partitioner, ResultSet } from '../../model/block.ts'
+import type { Assembler, ByteRange, ChunkData, Partitioner, ResultSet, SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { startHeldProgram } from '../../util/program-files.ts'
+import { compressionOf } from '../input/compression.ts'
+import { peek } from '../input/streams.ts'
 import { ProcessLink, type LinkMessage, type Methods } from './link.ts'
 
 // An engine that looks into data runs in a process of its own. Whatever a stranger's file makes of it, the job fails
 // and the node goes on.
 
 /** Engines that only pass bytes on. They need no process, which takes a tenth of a second to start. */
-const PLAIN: readonly string[] = ['passthrough', 'replicate', 'bytes', 'lines', 'concat']
+const PLAIN: readonly string[] = ['passthrough', 'replicate', 'bytes', 'concat']
 
 export const ENGINE_PROCESS = 'engines/process/main.js'
 
@@ -33,6 +35,8 @@ export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
 export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Partitioner['partition'] {
   if (PLAIN.includes(engine.name)) return engine.partition
   return async function* (source, params, { signal, warn, ...options }) {
+    if (engine.name === 'lines' && params['format'] === 'lines' && !(await hasCompressed(source)))
+      return yield* engine.partition(source, params, { signal, warn, ...options })
     const { link, end } = await start(engine.name, limits, signal, {
       warn: (text: string) => Promise.resolve(warn?.(text)),
       source: async function* (i: number, range?: ByteRange) {
@@ -51,6 +55,16 @@ export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Pa
       await end()
     }
   }
+}
+
+/** Finding the line ends of uncompressed text needs no process either. */
+async function hasCompressed(source: readonly SourceFile[]): Promise<boolean> {
+  for (const file of source) {
+    const { head, close } = await peek(file.open({ start: 0, end: Math.min(4, file.size) }), 4)
+    await close()
+    if (compressionOf(head) !== undefined) return true
+  }
+  return false
 }
 
 /** The bytes up to the end of the next chunk. A reader that stops early leaves the rest to the next one. */

@@ -1,12 +1,15 @@
 import { once } from 'node:events'
 import { createReadStream, createWriteStream, type WriteStream } from 'node:fs'
-import { extname } from 'node:path'
 import { finished } from 'node:stream/promises'
 import { Ajv, type ValidateFunction } from 'ajv'
 import addFormats from 'ajv-formats'
-import Papa from 'papaparse'
-import { textLines } from '../../util/files/text-lines.ts'
-import { listedResults, outputPath, paramsOf, type ProgramFile, ReportedFailure, engineMain } from './program.ts'
+import { ColumnUnion, findColumn, joinFields } from '../input/fields.ts'
+import { delimiterOf, extensionOf, formatOf, isMarker } from '../input/file-names.ts'
+import { inputOptions } from '../input/parameters.ts'
+import { MAX_RECORD_BYTES, readLines } from '../input/records.ts'
+import { columnNames, openTextTable, type TableOptions, tableRows } from '../input/table.ts'
+import { compactJson, jsonEntries } from '../values/json.ts'
+import { listedResults, outputPath, paramsOf, type ProgramFile, ReportedFailure, engineMain, warn } from './program.ts'
 
 // Checks every record of the results against a JSON Schema, in the sandbox: schemas may hold slow patterns.
 
@@ -23,44 +26,43 @@ interface Found extends Place {
 
 async function schema(): Promise<void> {
   const params = paramsOf('ASSEMBLER') as { schema: object; invalid: string; output?: string }
-  const files = listedResults(params, /\.(jsonl|ndjson|json|csv|tsv)$/i)
+  const files = listedResults(params, /\.(jsonl|ndjson|json|csv|tsv|xlsx)(\.gz|\.zst)?$/i).filter(
+    ({ path }) => !isMarker(path)
+  )
   const [first] = files
   if (first === undefined)
     throw new ReportedFailure('the results hold no records', 'let the app write files such as .jsonl, .json or .csv')
-  const isTable = /\.(csv|tsv)$/i.test(first.path)
+  const isTable = formatOf(first.path) !== 'jsonl'
   const check = compile(params.schema, isTable)
-  const name = params.output ?? `result${isTable ? extname(first.path) : '.jsonl'}`
+  const name = params.output ?? `result${isTable ? extensionOf(first.path).replace('xlsx', 'csv') : '.jsonl'}`
   const good = new Output(name)
+  let invalidCount = 0
   let bad: Output | undefined
-  let header: string | undefined
-  for (const file of files) {
-    for await (const record of isTable ? rowsOf(file) : recordsOf(file)) {
-      if (typeof record === 'string') {
-        header ??= record
-        if (header !== record)
-          throw new ReportedFailure(
-            `${file.name} has the columns ${record}, but earlier ones have ${header}`,
-            'write the same columns in every chunk'
-          )
-        if (good.isEmpty) await good.write(header)
-        continue
-      }
-      if (check(record.value)) {
-        await good.write(record.text)
-        continue
-      }
-      const [problem] = check.errors ?? []
-      const why = `${problem?.instancePath ?? ''} ${problem?.message ?? 'is wrong'}`.trim()
-      if (params.invalid === 'fail')
-        throw new ReportedFailure(
-          `line ${record.line} of ${file.name} does not fit the schema: ${why}, in ${record.text.slice(0, 200)}`,
-          'correct the app or the schema, or set "invalid" to separate to put such records into a file of their own'
-        )
-      if (params.invalid === 'drop') continue
-      bad ??= new Output('invalid.jsonl')
-      await bad.write(JSON.stringify({ file: file.name, line: record.line, problem: why, record: record.value }))
+  const options = inputOptions(params, warn)
+  for await (const record of isTable ? rowsOf(files, params.schema, options) : recordsOf(files, options)) {
+    if (typeof record === 'string') {
+      await good.write(record)
+      continue
     }
+    const { file } = record
+    if (check(isTable ? { ...(record.value as object) } : record.value)) {
+      await good.write(record.text)
+      continue
+    }
+    const [problem] = check.errors ?? []
+    const why = `${problem?.instancePath ?? ''} ${problem?.message ?? 'is wrong'}`.trim()
+    if (params.invalid === 'fail')
+      throw new ReportedFailure(
+        `line ${record.line} of ${file.name} does not fit the schema: ${why}, in ${record.text.slice(0, 200)}`,
+        'correct the app or the schema, or set "invalid" to separate to put such records into a file of their own'
+      )
+    invalidCount++
+    if (params.invalid === 'drop') continue
+    bad ??= new Output('invalid.jsonl')
+    const place = JSON.stringify({ file: file.name, line: record.line, problem: why }).slice(0, -1)
+    await bad.write(`${place},"record":${isTable ? JSON.stringify(record.value) : compactJson(record.text)}}`)
   }
+  if (invalidCount > 0) warn(`records left out of ${name} because they do not fit the schema: ${invalidCount}`)
   await good.close()
   await bad?.close()
 }
@@ -79,58 +81,94 @@ function compile(schema: object, isTable: boolean): ValidateFunction {
   }
 }
 
-/** The lines of JSON Lines, or the elements of a list. */
-async function* recordsOf(file: ProgramFile): AsyncIterable<Found> {
-  let line = 0
-  for await (const found of textLines(file.path)) {
-    const text = found.replace(/\r$/, '')
-    line++
-    if (text.trim() === '') continue
-    let value: unknown
-    try {
-      value = JSON.parse(text)
-    } catch (error) {
-      throw new ReportedFailure(
-        `line ${line} of ${file.name} is not JSON: ${(error as Error).message}`,
-        'write a record a line; a list over several lines can be cut with the partitioner "extract"'
-      )
-    }
-    if (Array.isArray(value))
-      for (const item of value) yield { file, line, text: JSON.stringify(item), value: item as unknown }
-    else yield { file, line, text, value }
+/** The values of JSON Lines and JSON documents; of an array, its elements. */
+async function* recordsOf(files: readonly ProgramFile[], options: TableOptions): AsyncIterable<Found> {
+  for (const file of files) {
+    let line = 0
+    /** of a file whose first value spans lines */
+    let document: string | undefined
+    for await (const lines of readLines(createReadStream(file.path), file.name, options))
+      for (const text of lines) {
+        if (++line === 1 && /[[{,]$/.test(text.trimEnd())) document = ''
+        if (document === undefined) yield* parse(text, { file, line })
+        else if ((document += `${text}\n`).length > MAX_RECORD_BYTES)
+          throw new ReportedFailure(
+            `${file.name} is one value of more than ${MAX_RECORD_BYTES} bytes`,
+            'write a record a line'
+          )
+      }
+    yield* parse(document ?? '', { file, line: 1 })
   }
 }
 
-/** The header of a table, then its rows as objects. */
-async function* rowsOf(file: ProgramFile): AsyncIterable<Found | string> {
-  const delimiter = /\.tsv$/i.test(file.path) ? '\t' : ','
-  const rows = createReadStream(file.path).pipe(Papa.parse(Papa.NODE_STREAM_INPUT, { delimiter, skipEmptyLines: true }))
-  let columns: readonly string[] | undefined
-  let line = 0
-  for await (const row of rows as AsyncIterable<string[]>) {
-    line++
-    const text = Papa.unparse([row], { delimiter })
-    if (columns === undefined) {
-      columns = row
-      yield text
-      continue
-    }
-    // a field without text has no value
-    const fields = columns.map((column, i) => [column, row[i] ?? ''] as const).filter(([, value]) => value !== '')
-    yield { file, line, text, value: Object.fromEntries(fields) }
+function parse(text: string, place: Place): readonly Found[] {
+  if (text.trim() === '') return []
+  try {
+    const value: unknown = JSON.parse(text)
+    if (!Array.isArray(value)) return [{ ...place, text: text.includes('\n') ? compactJson(text) : text, value }]
+    return Array.from(jsonEntries(text), ([, item], i) => ({
+      ...place,
+      text: compactJson(item),
+      value: value[i] as unknown
+    }))
+  } catch (error) {
+    throw new ReportedFailure(
+      `line ${place.line} of ${place.file.name} is not JSON: ${(error as Error).message}`,
+      'let the app write a record a line, or one list of records'
+    )
+  }
+}
+
+/** The header of all tables, then their rows as objects whose names are spelled as in the schema. */
+async function* rowsOf(
+  files: readonly ProgramFile[],
+  schema: object,
+  options: TableOptions
+): AsyncIterable<Found | string> {
+  const open = async ({ name, path }: ProgramFile) =>
+    await openTextTable(createReadStream(path), name, {
+      ...options,
+      delimiter: options.delimiter ?? delimiterOf(path),
+      isLenient: true
+    })
+  const columns = new ColumnUnion()
+  const filled: ProgramFile[] = []
+  let delimiter = ''
+  for (const file of files) {
+    const table = await open(file)
+    await table.close()
+    if (columns.add(columnNames(table)).length === 0) continue
+    filled.push(file)
+    delimiter ||= table.delimiter
+  }
+  if (filled.length > 0) yield joinFields(columns.names, delimiter)
+  const { properties = {}, required = [] } = schema as { properties?: object; required?: string[] }
+  const wanted = [...Object.keys(properties), ...required]
+  const names = columns.names.map((name, i) =>
+    wanted.includes(name) ? name : (wanted.find(other => findColumn(columns.names, other) === i) ?? name)
+  )
+  for (const file of filled) {
+    const table = await open(file)
+    const positions = columns.add(columnNames(table))
+    if (positions.length < names.length) warn(`${file.name} lacks columns of other results; they are left empty`)
+    let line = table.skippedLines + 1
+    for await (const rows of tableRows(table, warn))
+      for (const row of rows.map(fields => columns.arrange(fields, positions))) {
+        // an empty field has no value
+        const fields = names.map((name, i) => [name, row[i]] as const).filter(([, value]) => value !== '')
+        yield { file, line: ++line, text: joinFields(row, delimiter), value: Object.fromEntries(fields) }
+      }
   }
 }
 
 class Output {
   readonly #stream: WriteStream
-  isEmpty = true
 
   constructor(name: string) {
     this.#stream = createWriteStream(outputPath(name))
   }
 
   async write(line: string): Promise<void> {
-    this.isEmpty = false
     if (!this.#stream.write(`${line}\n`)) await once(this.#stream, 'drain')
   }
 

@@ -1,0 +1,43 @@
+import { CR, hasCrEndings, LF, lineBlocks, type RecordBlock } from '../input/records.ts'
+import { type Bytes, skipBytes } from '../input/streams.ts'
+import { bomLength, openText, type TextOptions } from '../input/text.ts'
+
+export interface LogFile {
+  /** for messages */
+  readonly path: string
+  readonly open: () => Bytes
+}
+
+interface OpenLog {
+  readonly blocks: AsyncIterable<RecordBlock>
+  /** where in the file the blocks start; undefined if they are not its bytes */
+  readonly offset: number | undefined
+}
+
+const HEAD_BYTES = 64 * 1024
+
+/** Lines of several logs are interleaved, so byte order marks are dropped and CR endings become LF. */
+export async function openLog({ path, open }: LogFile, options: TextOptions): Promise<OpenLog> {
+  const text = await openText(open(), path, options, HEAD_BYTES)
+  const offset = bomLength(text.head)
+  const blocks = lineBlocks({ ...text, data: skipBytes(text.data, offset) })
+  if (hasCrEndings(text.head)) return { blocks: withLf(blocks), offset: undefined }
+  return { blocks, offset: text.isVerbatim ? offset : undefined }
+}
+
+async function* withLf(blocks: AsyncIterable<RecordBlock>): AsyncIterable<RecordBlock> {
+  for await (const block of blocks) {
+    const bytes = Buffer.from(block.bytes)
+    for (const end of block.ends) if (bytes[end - 1] === CR) bytes[end - 1] = LF
+    yield { bytes, ends: block.ends }
+  }
+}
+
+/** The lines of a log that are not blank, in batches. */
+export async function* logLines(file: LogFile, options: TextOptions): AsyncIterable<readonly string[]> {
+  for await (const { bytes } of (await openLog(file, options)).blocks)
+    yield bytes
+      .toString('utf8')
+      .split(/\r?\n/)
+      .filter(line => /\S/.test(line))
+}

@@ -1,0 +1,79 @@
+import { writeFileSync } from 'node:fs'
+import { dataFiles, extensionOf } from '../../input/file-names.ts'
+import { listedResults, outputPath, paramsOf, ReportedFailure, warn } from '../program.ts'
+import { type Combine, combined, identityOf } from './combine.ts'
+import { sortedRows, type SortKey } from './ordering.ts'
+import { type Session, tableFiles, withTable } from './session.ts'
+import { columnOf, type Table } from './table.ts'
+import { writeTable } from './write.ts'
+
+const TABLES = /\.((csv|tsv|tab|txt|jsonl|ndjson)(\.gz|\.zst)?|parquet)$/i
+
+/** Opens the results as one table, and writes the rows of the query that `select` builds. */
+async function assemble(isMerge: boolean, select: (session: Session) => Promise<string>): Promise<void> {
+  const params = paramsOf('ASSEMBLER')
+  // a workbook beside other tables is a report, not one of them
+  const files =
+    [TABLES, /\.xlsx$/i].map(kind => dataFiles(listedResults(params, kind))).find(({ length }) => length > 0) ?? []
+  const first = tableFiles(files)[0] ?? files[0]
+  if (first === undefined)
+    throw new ReportedFailure('the results hold no table', 'let the app write files such as .csv, .jsonl or .parquet')
+  const { output = `result${extensionOf(first.path).replace('xlsx', 'csv')}` } = params as { output?: string }
+  if (/\.xlsx?$/i.test(output)) warn(`${output} is no workbook: only .csv, .tsv, .jsonl and .parquet can be written`)
+  const target = outputPath(output)
+  const write = async (session: Session): Promise<void> =>
+    await writeTable(session.db, { ...session.table, from: `(${await select(session)})` }, target, first.path)
+  if (await withTable(files, params, { isMerge }, write)) return
+  warn(`all results are empty, and so is ${output}`)
+  writeFileSync(target, '')
+}
+
+/** Rows are numbered in chunk order. */
+const numbered = ({ from }: Table): string => `(select *, row_number() over () as nightshift_row from ${from})`
+const columnList = ({ columns }: Table): string => columns.map(({ sql }) => sql).join(', ')
+
+/** Result tables, one below the other, in order of some columns. */
+export async function sorted(): Promise<void> {
+  const { by } = paramsOf('ASSEMBLER') as { by: string | string[] }
+  await assemble(false, async session => {
+    const keys: SortKey[] = []
+    for (const term of [by].flat()) {
+      const [, column = '', direction] = /^(.*?)(?:\s+(asc|desc))?$/i.exec(term.trim()) ?? []
+      keys.push({ field: await session.field(column), isDescending: direction?.toLowerCase() === 'desc' })
+    }
+    const { table } = session
+    return await sortedRows(
+      session,
+      { columns: columnList(table), from: numbered(table), ties: ['nightshift_row'] },
+      keys
+    )
+  })
+}
+
+/** One row for each key, with the columns of all results. */
+export async function merge(): Promise<void> {
+  const { key, combine } = paramsOf('ASSEMBLER') as {
+    key: string | string[]
+    combine: Combine | Record<string, Combine>
+  }
+  await assemble(true, async session => {
+    const { table } = session
+    const keys = [key].flat().map(name => columnOf(table, name))
+    const [fallback, named] = typeof combine === 'string' ? [combine, {}] : ['same' as const, combine]
+    const rules = new Map(Object.entries<Combine>(named).map(([name, rule]) => [columnOf(table, name), rule]))
+    const values: string[] = []
+    for (const column of table.columns) {
+      const value = keys.includes(column)
+        ? table.format === 'json-cells'
+          ? `min(${column.sql})`
+          : identityOf(table, column)
+        : await combined(session, column, rules.get(column) ?? fallback, keys)
+      values.push(value)
+    }
+    const groups = keys.map(column => identityOf(table, column)).join(', ')
+    const columns = columnList(table)
+    const from = `(select ${values.join(', ')} from ${numbered(table)} group by ${groups}) nightshift_merged(${columns})`
+    const order = keys.map(column => ({ field: session.fieldOf(column), isIncidental: true }))
+    return await sortedRows(session, { columns, from, ties: keys.map(({ sql }) => sql) }, order)
+  })
+}

@@ -1,0 +1,115 @@
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type DuckDBConnection, DuckDBInstance, DuckDBScalarFunction, VARCHAR } from '@duckdb/node-api'
+import { ReportedFailure } from '../program.ts'
+
+const MEMORY = '800MB'
+/** Results that a function remembers: dates and categories repeat. */
+const MAX_CACHED_VALUES = 10_000
+const MAX_CACHED_CHARS = 64
+
+export const sqlText = (text: string): string => `'${text.replaceAll("'", "''")}'`
+export const sqlName = (name: string): string => `"${name.replaceAll('"', '""')}"`
+export const sqlMatches = (value: string, pattern: string): string => `regexp_full_match(${value}, ${sqlText(pattern)})`
+/** Escapes glob characters, by which a name such as `a*.csv` would match other files too. */
+export const sqlFiles = (paths: readonly string[]): string =>
+  `[${paths.map(path => sqlText(path.replaceAll(/[*?[]/g, '[$&]'))).join(',')}]`
+
+let scratchFiles = 0
+export const scratchFile = (): string => join(tmpdir(), `table-${scratchFiles++}`)
+
+/** DuckDB's explanation, without its advice about options that users cannot set here. */
+export class QueryFailure extends ReportedFailure {
+  /** whether its parsers rejected a file; the internal error is how invalid UTF-8 shows in some queries */
+  readonly isSyntax: boolean
+
+  constructor({ message }: Error) {
+    const [cause = ''] = message.split(/\n\s*(?:Possible|Potential) (?:solutions?|fix(?:es)?)|\n\s*LINE \d/i)
+    const folders = [process.env['SOURCE_DIR'], process.env['TASK_RESULTS_DIR']].filter(dir => dir !== undefined)
+    const text = folders.reduce((rest, dir) => rest.replaceAll(`${dir}/`, ''), cause)
+    super(
+      text
+        .replace(/^[A-Z][\w ]*Error: /, '')
+        .replaceAll(/\s+/g, ' ')
+        .trim()
+        .slice(0, 600),
+      text.includes('has different values')
+        ? 'say how they become one value with "combine": sum, min, max, first or last'
+        : 'correct the table or the parameter'
+    )
+    this.isSyntax = /CSV|Malformed JSON|state machine|Invalid unicode|INTERNAL Error/.test(message)
+  }
+}
+
+export class Database {
+  readonly #instance: DuckDBInstance
+  readonly #connection: DuckDBConnection
+  #functions = 0
+
+  private constructor(instance: DuckDBInstance, connection: DuckDBConnection) {
+    this.#instance = instance
+    this.#connection = connection
+  }
+
+  static async open(): Promise<Database> {
+    const instance = await DuckDBInstance.create(':memory:', {
+      // several threads, or a join with its sides swapped, would reorder the rows of a chunk
+      threads: '1',
+      disabled_optimizers: 'join_order,build_side_probe_side',
+      memory_limit: MEMORY,
+      temp_directory: scratchFile()
+    })
+    return new Database(instance, await instance.connect())
+  }
+
+  close(): void {
+    this.#connection.closeSync()
+    this.#instance.closeSync()
+  }
+
+  async query(sql: string): Promise<readonly (readonly unknown[])[]> {
+    try {
+      return (await this.#connection.runAndReadAll(sql)).getRowsJson()
+    } catch (error) {
+      throw new QueryFailure(error as Error)
+    }
+  }
+
+  async value(sql: string): Promise<unknown> {
+    return (await this.query(sql))[0]?.[0]
+  }
+
+  /** SQL that applies a JavaScript function to a text. NULL stays NULL. */
+  call(map: (text: string) => string | undefined, value: string): string {
+    const name = `nightshift_function_${this.#functions++}`
+    const cache = new Map<string, string | undefined>()
+    const cached = (text: string): string | undefined => {
+      const result = cache.get(text) ?? map(text)
+      if (cache.size < MAX_CACHED_VALUES && text.length <= MAX_CACHED_CHARS) cache.set(text, result)
+      return result
+    }
+    this.#connection.registerScalarFunction(
+      DuckDBScalarFunction.create({
+        name,
+        returnType: VARCHAR,
+        parameterTypes: [VARCHAR],
+        specialHandling: true,
+        mainFunction: (_info, input, output) => {
+          for (const [row, text] of input.getColumnValues(0).entries())
+            output.setItem(row, typeof text === 'string' ? (cached(text) ?? null) : null)
+          output.flush()
+        }
+      })
+    )
+    return `${name}(${value})`
+  }
+
+  /** Visits every distinct value of an expression at least once, in bounded memory. */
+  async visit(value: string, from: string, visitor: (text: string) => void): Promise<void> {
+    const seen = this.call(text => {
+      visitor(text)
+      return ''
+    }, value)
+    await this.query(`select count(${seen}) from ${from}`)
+  }
+}

@@ -1,0 +1,195 @@
+import { copyFileSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { parseSize } from '../../quantities.ts'
+import { quoted } from '../../values/column.ts'
+import { type Decimal, floorDivide, parseDecimal, unitsAt } from '../../values/decimal.ts'
+import { type Period, periodOf } from '../../values/times.ts'
+import { Chunks, paramsOf, ReportedFailure, sourceFiles, warn } from '../program.ts'
+import { Database, sqlMatches, sqlText } from './database.ts'
+import { openParquet } from './open-parquet.ts'
+import { isoTimestamp, plainFraction, sortedRows } from './ordering.ts'
+import { type Field, type Session, tableFiles, tableFormatOf, withTable } from './session.ts'
+import { copyOptions, type Table } from './table.ts'
+
+/** DuckDB keeps so many files open at a time; with more parts, rows are sorted by part first. */
+const MAX_OPEN_FILES = 100
+const MAX_PARTS = 100_000
+
+interface Parts {
+  /** SQL for the integer that numbers a row's part; rows with NULL come last */
+  readonly part: string
+  /** how many there probably are */
+  readonly count: number
+  /** what the table is joined with to know `part` */
+  readonly joined?: string
+}
+
+/**
+ * Writes one chunk for each part, in order. Rows keep their order.
+ * @returns how many parts have a number
+ */
+async function cut(db: Database, table: Table, parts: Parts, chunks = new Chunks()): Promise<number> {
+  const { part, count, joined = '' } = parts
+  const dir = chunks.work('parts')
+  const [columns, from] = [`nightshift_table.*, ${part} as nightshift_part`, `${table.from} nightshift_table ${joined}`]
+  const select =
+    count <= MAX_OPEN_FILES
+      ? `select ${columns} from ${from}`
+      : `select * exclude (nightshift_row) from (select ${columns}, row_number() over () as nightshift_row ` +
+        `from ${from}) order by nightshift_part, nightshift_row`
+  rmSync(dir, { recursive: true, force: true })
+  await db.query(`copy (${select}) to ${sqlText(dir)} (${copyOptions(table)}, partition_by (nightshift_part))`)
+  const found = (existsSync(dir) ? readdirSync(dir) : []).map(name => ({
+    files: readdirSync(join(dir, name)).map(file => join(dir, name, file)),
+    number: /=-?\d+$/.test(name) ? BigInt(name.slice(name.indexOf('=') + 1)) : Infinity
+  }))
+  if (found.length === 0) throw noRows()
+  if (found.some(({ files }) => files.length !== 1)) {
+    if (count > MAX_OPEN_FILES) throw new Error('DuckDB wrote several files for one part')
+    return await cut(db, table, { ...parts, count: Infinity }, chunks)
+  }
+  found.sort((a, b) => (a.number < b.number ? -1 : 1))
+  for (const file of found.flatMap(({ files }) => files)) renameSync(file, chunks.next())
+  rmSync(dir, { recursive: true })
+  return found.filter(({ number }) => number !== Infinity).length
+}
+
+const noRows = (): ReportedFailure => new ReportedFailure('the input has no rows', 'name at least one table with rows')
+
+async function withColumn(work: (session: Session, field: Field) => Promise<void>): Promise<void> {
+  const params = paramsOf('PARTITIONER')
+  const run = async (session: Session): Promise<void> =>
+    await work(session, await session.field(params['column'] as string))
+  if (!(await withTable(sourceFiles(), params, {}, run))) throw noRows()
+}
+
+export async function key(): Promise<void> {
+  const { parts } = paramsOf('PARTITIONER') as { parts?: number }
+  await withColumn(async (session, field) => {
+    const { db, table } = session
+    await cut(
+      db,
+      table,
+      parts === undefined
+        ? await partPerValue(session, field)
+        : { part: `hash(${field.text}) % ${parts}`, count: parts }
+    )
+  })
+}
+
+async function partPerValue(session: Session, { name, text }: Field): Promise<Parts> {
+  const { db, table } = session
+  const [value, from] = ['nightshift_value', 'nightshift_values']
+  await db.query(
+    `create table ${from} as select distinct ${text} as ${value} from ${table.from} limit ${MAX_PARTS + 1}`
+  )
+  const count = Number(await db.value(`select count(*) from ${from}`))
+  if (count > MAX_PARTS)
+    throw new ReportedFailure(
+      `the column "${name}" has more than ${MAX_PARTS} values, and each would be a chunk`,
+      'say how many chunks you want with "parts"'
+    )
+  await session.over(from).run(async values => {
+    const keys = [{ field: { name, text: value }, isIncidental: true }]
+    await db.query(
+      `create table nightshift_order as ${await sortedRows(values, { columns: value, from, ties: [value] }, keys)}`
+    )
+  })
+  const numbered = `(select ${value}, rowid as nightshift_number from nightshift_order)`
+  return { part: 'nightshift_number', count, joined: `join ${numbered} on ${text} is not distinct from ${value}` }
+}
+
+/** There are few of these, so the table need not be read once more to count them. */
+const LONG_PERIODS: readonly unknown[] = ['month', 'quarter', 'year']
+
+export async function range(): Promise<void> {
+  const { every } = paramsOf('PARTITIONER') as { every: Period | number }
+  const step = typeof every === 'number' ? (parseDecimal(String(every)) as Decimal) : every
+  await withColumn(async (session, field) => {
+    const { db, table } = session
+    const part = fastRange(session, field, step) ?? (await exactRange(session, field, step))
+    const count = LONG_PERIODS.includes(step)
+      ? 0
+      : Number(await db.value(`select count(distinct ${part}) from ${table.from}`))
+    if (count > MAX_PARTS) throw new ReportedFailure(`"every" would make ${count} chunks`, 'make it larger')
+    if ((await cut(db, table, { part, count: count + 1 })) === 0)
+      throw new ReportedFailure(`the column "${field.name}" is empty in every row`, 'name another column')
+  })
+}
+
+/** The fast path counts in millionths, which stay below this. */
+const MAX_MILLIONTHS = 10n ** 18n
+
+function fastRange(session: Session, field: Field, step: Period | Decimal): string | undefined {
+  const { text } = field
+  const bailout = session.bailout(field)
+  if (bailout === undefined) return undefined
+  const otherwise = `case when ${text} is not null then ${bailout} end`
+  if (typeof step === 'string') return `coalesce(epoch_ms(date_trunc('${step}', ${isoTimestamp(text)})), ${otherwise})`
+  const width = unitsAt(step, 6)
+  if (step.scale > 6 || width > MAX_MILLIONTHS) return undefined
+  const millionths =
+    `case when ${sqlMatches(text, '-?[0-9]{1,12}')} then ${text}::bigint * 1000000 ` +
+    `when ${sqlMatches(text, `-?[0-9]{1,9}${plainFraction(session, 6)}`)} then round(${text}::double * 1e6)::bigint ` +
+    `else ${otherwise} end`
+  // division truncates towards zero, so negative values are first shifted by whole steps
+  return `((${millionths}) + ${(MAX_MILLIONTHS / width + 1n) * width}) // ${width}`
+}
+
+async function exactRange(session: Session, field: Field, step: Period | Decimal): Promise<string> {
+  const profile = await session.profile(field, false)
+  const { examples } = profile
+  const [kind, otherKind] = typeof step === 'string' ? (['date', 'number'] as const) : (['number', 'date'] as const)
+  const remedy =
+    kind === 'date'
+      ? 'say how dates are written with "format", such as "%d/%m/%Y", "%Y%m%d" or "%s"; or set "every" to a number'
+      : 'write numbers as 1234.5, or set "every" to day, week, month or year for dates'
+  const doubtful = examples[otherKind] ?? examples.unread
+  if (examples[kind] === undefined && (doubtful ?? examples.text) !== undefined)
+    throw new ReportedFailure(
+      `no value of the column "${field.name}" is a ${kind}: one is ${quoted(doubtful ?? examples.text)}`,
+      remedy
+    )
+  if (doubtful !== undefined && /^\P{L}*\d[-/.,' ]+\d/u.test(doubtful))
+    throw new ReportedFailure(
+      `the column "${field.name}" has a ${kind} that is not understood: ${quoted(doubtful)}`,
+      remedy
+    )
+  if ((doubtful ?? examples.text) !== undefined)
+    warn(
+      `rows whose "${field.name}" is no ${kind}, such as ${quoted(doubtful ?? examples.text)}, are in the last chunk`
+    )
+  const reader = profile.decide()
+  return session.db.call(text => {
+    if (typeof step === 'string') {
+      const instant = reader.instant(text)
+      return instant && String(periodOf(instant, step, session.zone))
+    }
+    const number = reader.number(text)
+    return number && String(floorDivide(number, step))
+  }, field.text)
+}
+
+const DEFAULT_PARQUET_BYTES = 16 * 1024 * 1024
+
+/** Rows of Parquet by count or size. Rows of text are cut without DuckDB. */
+export async function rows(): Promise<void> {
+  const { count, size } = paramsOf('PARTITIONER') as { count?: number; size?: string | number }
+  const db = await Database.open()
+  const chunks = new Chunks()
+  for (const file of tableFiles(sourceFiles())) {
+    if (tableFormatOf(file.path) !== 'parquet')
+      throw new ReportedFailure(
+        `${file.name} is not Parquet, but other files are`,
+        'cut them in two jobs, or convert them first'
+      )
+    const table = await openParquet(db, [file])
+    const total = Number(await db.value(`select count(*) from ${table.from}`))
+    const bytes = size === undefined ? (count === undefined ? DEFAULT_PARQUET_BYTES : Infinity) : parseSize(size)
+    const fitting = Math.max(1, Math.floor((total * bytes) / statSync(file.path).size))
+    const each = Math.min(count ?? Infinity, fitting)
+    // a copy would lose the columns that folders such as year=2026 stand for
+    if (total === 0 || (each >= total && !/=.*\//.test(file.name))) copyFileSync(file.path, chunks.next())
+    else await cut(db, table, { part: `(row_number() over () - 1) // ${each}`, count: Math.ceil(total / each) }, chunks)
+  }
+}

@@ -1,0 +1,181 @@
+import { statSync } from 'node:fs'
+import { findColumn } from '../../input/fields.ts'
+import { dataFiles, extensionOf, formatOf } from '../../input/file-names.ts'
+import { inputOptions } from '../../input/parameters.ts'
+import { ColumnProfile } from '../../values/column.ts'
+import { jsonAt, jsonFields } from '../../values/json.ts'
+import { TimeZone } from '../../values/zones.ts'
+import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
+import { Database, QueryFailure, sqlText } from './database.ts'
+import { openParquet } from './open-parquet.ts'
+import { openCsv, openJsonCells, openJsonLines, type OpenOptions } from './open-text.ts'
+import { cellText, type Column, columnOf, noColumn, type Table } from './table.ts'
+
+export type Params = Readonly<Record<string, unknown>>
+
+/** A column, or a field of JSON Lines, whose values an engine interprets. */
+export interface Field {
+  readonly name: string
+  /** SQL for its value as text; NULL where it is empty */
+  readonly text: string
+  /** SQL for its value, if the file gives it a type other than text */
+  readonly typed?: string
+}
+
+const BAILOUT = 'nightshift-bailout'
+const SAMPLE_RECORDS = 1000
+
+/**
+ * One engine run over a table.
+ *
+ * Values in program notation are interpreted in SQL, at DuckDB's speed. At the first other value the query bails out,
+ * and is run again with that field read by the value layer, which looks at the whole column first.
+ */
+export class Session {
+  readonly db: Database
+  readonly table: Table
+  readonly zone: TimeZone
+  readonly #params: Params
+  readonly #fields: string[] = []
+  readonly #irregular = new Set<string | undefined>()
+  readonly #profiles = new Map<string, ColumnProfile>()
+
+  constructor(db: Database, table: Table, params: Params) {
+    this.db = db
+    this.table = table
+    this.zone = new TimeZone(params['timezone'] as string | undefined, warn)
+    this.#params = params
+  }
+
+  /** A session over a relation derived from this table. */
+  over(from: string): Session {
+    return new Session(this.db, { ...this.table, from }, this.#params)
+  }
+
+  async run(work: (session: Session) => Promise<void>): Promise<void> {
+    try {
+      await work(this)
+    } catch (error) {
+      if (!(error instanceof QueryFailure && error.message.startsWith(BAILOUT))) throw error
+      this.#irregular.add(this.#fields[Number(error.message.slice(BAILOUT.length))])
+      await this.run(work)
+    }
+  }
+
+  /** SQL that abandons the fast path for a field; undefined if the field must take the slow one. */
+  bailout({ name }: Field): string | undefined {
+    if (this.#irregular.has(name) || (this.#formatOf(name) ?? this.#params['timezone']) !== undefined) return undefined
+    return `error('${BAILOUT} ${this.#fields.push(name) - 1}')`
+  }
+
+  /** Programs that separate fields with semicolons write 1.200 for twelve hundred. */
+  get mayGroupWithPoints(): boolean {
+    return this.table.delimiter === ';'
+  }
+
+  async profile({ name, text, typed }: Field, isOnlyCompared: boolean): Promise<ColumnProfile> {
+    const known = this.#profiles.get(name)
+    if (known !== undefined) return known
+    const { zone, mayGroupWithPoints } = this
+    const format =
+      typed !== undefined && this.#formatOf(name)?.includes('%') !== true ? undefined : this.#formatOf(name)
+    const profile = new ColumnProfile({ name, format, zone, warn, isOnlyCompared, mayGroupWithPoints })
+    await this.db.visit(text, this.table.from, value => profile.add(value))
+    this.#profiles.set(name, profile)
+    return profile
+  }
+
+  async field(wanted: string): Promise<Field> {
+    return this.table.format === 'jsonl' ? await this.#jsonField(wanted) : this.fieldOf(columnOf(this.table, wanted))
+  }
+
+  fieldOf({ name, sql, type }: Column): Field {
+    if (type !== 'VARCHAR') return { name, text: `${sql}::varchar`, typed: sql }
+    return { name, text: `nullif(${this.table.format === 'json-cells' ? cellText(sql) : sql}, '')` }
+  }
+
+  async #jsonField(name: string): Promise<Field> {
+    const { db, table } = this
+    const pointerTo = (path: readonly string[]): string =>
+      sqlText(path.map(part => `/${part.replaceAll('~', '~0').replaceAll('/', '~1')}`).join(''))
+    let path = name.split('.')
+    if (
+      (await db.value(`select 1 from ${table.from} where json_exists(row, ${pointerTo(path)}) limit 1`)) === undefined
+    ) {
+      const sample = await db.query(`select left(row, 65536) from ${table.from} limit ${SAMPLE_RECORDS}`)
+      const paths = new Map(
+        sample.flatMap(([row]) => jsonFields(String(row)).map(({ path }) => [path.join('.'), path]))
+      )
+      const found = [...paths.values()][findColumn([...paths.keys()], name)]
+      if (found === undefined) throw noColumn(name, [...paths.keys()])
+      path = found
+    }
+    // DuckDB would round a long decimal to a double
+    const isLong = `regexp_matches(row, '[0-9.]{17}') and json_type(row, ${pointerTo(path)}) = 'DOUBLE'`
+    const exact = db.call(row => jsonAt(row, path), 'row')
+    return { name, text: `(case when ${isLong} then ${exact} else row ->> ${pointerTo(path)} end)` }
+  }
+
+  #formatOf(name: string): string | undefined {
+    const format = this.#params['format'] as string | Readonly<Record<string, string>> | undefined
+    return typeof format === 'object' ? Object.values(format)[findColumn(Object.keys(format), name)] : format
+  }
+}
+
+export const tableFiles = (files: readonly ProgramFile[]): readonly ProgramFile[] =>
+  dataFiles(files).filter(({ path }) => statSync(path).size > 0)
+
+/** The format that a file name implies, if it is one of tables. */
+export function tableFormatOf(path: string): 'csv' | 'jsonl' | 'parquet' | undefined {
+  const format = formatOf(path)
+  if (format === 'tsv' || extensionOf(path) === '.txt') return 'csv'
+  return format === 'lines' ? undefined : format
+}
+
+async function openTable(
+  db: Database,
+  files: readonly ProgramFile[],
+  options: OpenOptions
+): Promise<Table | undefined> {
+  const [first] = files
+  if (first === undefined) return undefined
+  const format = tableFormatOf(first.path)
+  for (const { name, path } of files) {
+    if (tableFormatOf(path) === undefined)
+      throw new ReportedFailure(
+        `${name} does not have the extension of a table`,
+        'name it .csv, .tsv, .jsonl (each also with .gz or .zst), .xlsx or .parquet, or leave it out of the input'
+      )
+    if (tableFormatOf(path) !== format)
+      throw new ReportedFailure(
+        `${first.name} and ${name} are tables of different kinds`,
+        'convert them to one kind first'
+      )
+  }
+  if (format === 'parquet') return await openParquet(db, files, options)
+  if (format === 'csv') return await openCsv(files, options)
+  return await (options.isMerge === true ? openJsonCells : openJsonLines)(files, options)
+}
+
+/**
+ * Opens files as one table, and runs `work` on it, again from its start if a fast path fails.
+ * @returns false if all files are empty
+ */
+export async function withTable(
+  files: readonly ProgramFile[],
+  params: Params,
+  options: OpenOptions,
+  work: (session: Session) => Promise<void>
+): Promise<boolean> {
+  const db = await Database.open()
+  try {
+    const table = await openTable(db, tableFiles(files), { ...inputOptions(params, warn), ...options })
+    if (table !== undefined) await new Session(db, table, params).run(work)
+    return table !== undefined
+  } catch (error) {
+    if (!(error instanceof QueryFailure && error.isSyntax) || options.rewritesAll === true) throw error
+  } finally {
+    db.close()
+  }
+  return await withTable(files, params, { ...options, rewritesAll: true }, work)
+}

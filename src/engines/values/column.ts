@@ -1,0 +1,189 @@
+import { unreadable } from '../input/streams.ts'
+import type { Warn } from '../warnings.ts'
+import { type Decimal, parseDecimal } from './decimal.ts'
+import { type DecimalMark, scanNumber, type WrittenNumber } from './numbers.ts'
+import { CELL_FORMATS, compileFormat } from './time-formats.ts'
+import {
+  type DateOrder,
+  dayOf,
+  type Instant,
+  instantOf,
+  isPossible,
+  OrderEvidence,
+  spanOf,
+  type TimeFields
+} from './times.ts'
+import type { TimeZone } from './zones.ts'
+
+export interface ColumnOptions {
+  readonly name: string
+  /** "text", a sample number such as "1.234,5", or a strptime format */
+  readonly format?: string | undefined
+  /** whether 1.200 may be twelve hundred without further evidence, as in a table with semicolons */
+  readonly mayGroupWithPoints: boolean
+  /** whether only the order of the values matters */
+  readonly isOnlyCompared: boolean
+  readonly zone: TimeZone
+  readonly warn: Warn
+}
+
+/** Reads the values of a column, all by the same conventions. */
+export interface ColumnReader {
+  readonly mark: DecimalMark
+  readonly hasNumbers: boolean
+  readonly number: (text: string) => Decimal | undefined
+  readonly instant: (text: string) => Instant | undefined
+}
+
+export const quoted = (text = ''): string => JSON.stringify(text.slice(0, 60))
+
+/** Sees every value of a column, then decides how its numbers and dates are written. */
+export class ColumnProfile {
+  readonly #counts = { numbers: 0, dates: 0, unread: 0 }
+  /** `unread` is text with digits; '.' and ',' are numbers that need that mark, `either` one that depends on it */
+  readonly examples: Partial<Record<'number' | 'date' | 'text' | 'unread' | 'either' | DecimalMark, string>> = {}
+  /** currency and percent signs */
+  readonly units = new Set<string>()
+  /** whether the user declared it text */
+  readonly isText: boolean
+  readonly #options: ColumnOptions
+  readonly #givenMark: DecimalMark | undefined
+  readonly #timeFormats: readonly RegExp[]
+  readonly #orders = new OrderEvidence()
+  /** numbers that depend on the mark, by the separator they contain */
+  readonly #ambiguous = { '.': 0, ',': 0 }
+
+  constructor(options: ColumnOptions) {
+    const { format } = options
+    this.#options = options
+    this.isText = format === 'text'
+    this.#givenMark = /^[\d.,' ]*([.,])\d\d?$/.exec(format ?? '')?.[1] as DecimalMark | undefined
+    const isTime = format !== undefined && format !== 'text' && this.#givenMark === undefined
+    const sources = format === 'text' ? [] : [...(isTime ? [compileFormat(format)] : []), ...CELL_FORMATS]
+    this.#timeFormats = sources.map(source => new RegExp(`^(?:${source})$`))
+  }
+
+  add(value: string): void {
+    const text = value.trim()
+    if (text === '') return
+    const number = this.#scanNumber(text)
+    if (number !== undefined) return this.#addNumber(number, text)
+    const time = this.#scanTime(text)
+    if (time !== undefined && isPossible(time)) {
+      this.#counts.dates++
+      this.examples.date ??= text
+      this.#orders.add(time)
+    } else if (/\d/.test(text)) {
+      this.#counts.unread++
+      this.examples.unread ??= text
+    } else this.examples.text ??= text
+  }
+
+  /** @throws NS_E_INPUT_UNREADABLE if the column does not settle an ambiguity */
+  decide(): ColumnReader {
+    const { name, zone, warn, isOnlyCompared } = this.#options
+    // among versions, addresses or part numbers, a few look like dates or amounts by chance
+    if (
+      isOnlyCompared &&
+      this.#options.format === undefined &&
+      this.#counts.unread > this.#counts.numbers + this.#counts.dates
+    )
+      return PLAIN_NUMBERS
+    const [mark, order] = [this.#mark(), this.#order()]
+    if (this.units.size > 1) warn(`the column "${name}" mixes ${[...this.units].join(' and ')}; the units are ignored`)
+    return {
+      mark,
+      hasNumbers: this.#counts.numbers > 0,
+      number: text => parseDecimal(this.#scanNumber(text.trim())?.[mark] ?? ''),
+      instant: text => {
+        const fields = this.#scanTime(text.trim())
+        return fields === undefined ? undefined : instantOf(fields, dayOf(fields, order), zone)
+      }
+    }
+  }
+
+  #scanNumber(text: string): WrittenNumber | undefined {
+    if (this.#options.format === undefined) return scanNumber(text)
+    if (this.#givenMark === undefined)
+      return this.isText || this.#timeFormats[0]?.test(text) === true ? undefined : scanNumber(text)
+    const number = scanNumber(text)
+    return number?.[this.#givenMark] === undefined ? undefined : number
+  }
+
+  #scanTime(text: string): TimeFields | undefined {
+    for (const format of this.#timeFormats) {
+      const fields = format.exec(text)?.groups
+      if (fields !== undefined) return fields
+    }
+    return undefined
+  }
+
+  #addNumber(number: WrittenNumber, text: string): void {
+    this.#counts.numbers++
+    this.examples.number ??= text
+    if (number.unit !== '') this.units.add(number.unit)
+    if (number[','] === undefined) this.examples['.'] ??= text
+    else if (number['.'] === undefined) this.examples[','] ??= text
+    else if (number['.'] !== number[',']) {
+      this.examples.either ??= text
+      this.#ambiguous[text.includes(',') ? ',' : '.']++
+    }
+  }
+
+  #mark(): DecimalMark {
+    if (this.#givenMark !== undefined) return this.#givenMark
+    const { name, mayGroupWithPoints, isOnlyCompared } = this.#options
+    const { '.': point, ',': comma, either } = this.examples
+    if (point !== undefined && comma !== undefined)
+      throw unreadable(
+        `the column "${name}" mixes decimal points and commas: ${quoted(point)} and ${quoted(comma)}`,
+        'write all its numbers the same way, or set "format" to "text" if they are no numbers'
+      )
+    if (comma !== undefined) return ','
+    const { '.': withPoint, ',': withComma } = this.#ambiguous
+    if (point !== undefined || (withComma === 0 && (withPoint === 0 || !mayGroupWithPoints))) return '.'
+    // a factor of 1000 on every value does not change their order
+    if (isOnlyCompared && Math.max(withPoint, withComma) === this.#counts.numbers) return '.'
+    throw unreadable(
+      `${quoted(either)} in the column "${name}" could have a decimal mark or a thousands separator`,
+      'set "format" to "1,234.5" or "1.234,5"'
+    )
+  }
+
+  #order(): DateOrder {
+    const { name, warn } = this.#options
+    const orders = this.#orders
+    const { example, readings, exampleText } = orders
+    if (example === undefined) return 'dmy'
+    const [best] = readings
+    if (best === undefined)
+      throw unreadable(
+        `the column "${name}" mixes day-first and month-first dates, such as "${exampleText}"`,
+        'write all its dates the same way, or set "format" to "text" if they are no dates'
+      )
+    // month-first dates are not written with points, and a short year comes first only rarely
+    const rivals = readings
+      .slice(1)
+      .filter(rival =>
+        rival.order === 'ymd'
+          ? spanOf(rival) < spanOf(best)
+          : example.mark !== '.' && Number(example.a) !== Number(example.b)
+      )
+    if (rivals.length > 0)
+      throw unreadable(
+        `the order of day, month and year in the column "${name}" is ambiguous: "${exampleText}"`,
+        `set "format" to ${readings.map(({ order }) => orders.formatFor(order)).join(' or ')}`
+      )
+    if (example.c?.length === 2 && readings.length > 1)
+      warn(`dates in the column "${name}" were read as ${orders.formatFor(best.order)}; "format" sets another order`)
+    return best.order
+  }
+}
+
+/** Reads only numbers in program notation; all else is text. */
+export const PLAIN_NUMBERS: ColumnReader = {
+  mark: '.',
+  hasNumbers: false,
+  number: parseDecimal,
+  instant: () => undefined
+}
