@@ -39,7 +39,7 @@ const table = fc
     form: savedForm,
     layouts: fc.array(
       fc.record({
-        names: fc.oneof(fc.constant([...NAMES]), fc.shuffledSubarray([...NAMES], { minLength: NAMES.length })),
+        names: fc.oneof(fc.constant(NAMES.slice()), fc.shuffledSubarray([...NAMES], { minLength: NAMES.length })),
         delimiter: fc.constantFrom(',', ',', ';', '\t', '|'),
         quotes: fc.boolean(),
         isUpper: fc.boolean(),
