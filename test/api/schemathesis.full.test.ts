@@ -22,8 +22,8 @@ const CHECKS = [
   'response_schema_conformance',
   'response_headers_conformance'
 ]
-/** Answers that last until their reader goes, and the end of the token that the tests show. */
-const LASTING = '(/events|/images/pull|/signout)$'
+/** Answers that last until their reader goes, the end of the tests' token, and what would run random commands. */
+const LASTING = '(/events|/images/pull|/signout|/commands)$'
 
 /** schemathesis (PyPI) in a folder of its own, installed at the first run. */
 async function schemathesis(): Promise<string> {

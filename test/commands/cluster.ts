@@ -26,7 +26,7 @@ export async function startCluster() {
   const projects = join(root, 'projects')
   await mkdir(projects)
   const settings = join(root, 'settings.json')
-  await writeFile(settings, JSON.stringify({ profile: 'server' }))
+  await writeFile(settings, JSON.stringify({ profile: 'always' }))
   const own: string[] = []
   for (const name of ['laptop', 'desktop']) {
     await mkdir(join(root, name), { mode: 0o700 })
