@@ -6,8 +6,9 @@ import { inputOptions, TEXT_INPUT } from './input/parameters.ts'
 import { decodeUtf8, readText } from './input/text.ts'
 import { describe, OUTPUT, SELECTION } from './parameters.ts'
 import { textResults } from './text-results.ts'
-import { add, formatDecimal, parseDecimal } from './values/decimal.ts'
+import { add, formatDecimal, isDecimal, parseDecimal } from './values/decimal.ts'
 import { JsonNumber, parseExactJson } from './values/json.ts'
+import type { Warn } from './warnings.ts'
 
 /** Largest result file. */
 const MAX_BYTES = 64 * 1024 * 1024
@@ -36,8 +37,8 @@ Without "file" and "extension" all .json files are taken. Empty ones are skipped
     },
     example: '--partitioner lines --assembler sum --input FILE --out results'
   }),
-  async assemble(results, out, params, { signal }) {
-    const total = new Total()
+  async assemble(results, out, params, { signal, warn }) {
+    const total = new Total(warn)
     const selected = params['file'] === undefined ? { extension: '.json', ...params } : params
     for await (const { path, open } of textResults(results, selected)) {
       signal.throwIfAborted()
@@ -122,6 +123,11 @@ class Fields extends Map<string, unknown> {
 class Total {
   value: unknown
   #bytes = 0
+  readonly #warn: Warn | undefined
+
+  constructor(warn?: Warn) {
+    this.#warn = warn
+  }
 
   add(value: unknown, from: string): void {
     this.value = this.#sum(this.value, value, '', from)
@@ -137,6 +143,8 @@ class Total {
       for (const entry of value as unknown[]) sum.push(this.#kept(entry))
       return sum
     }
+    if (sum === value && typeof sum === 'string' && isDecimal(sum))
+      this.#warn?.(`"${name}" is the string ${textOf(sum)} in the results, and was not added up`)
     if (sum === value) return sum
     throw unfit(`"${name}" in ${from} is ${textOf(value)}, which cannot be added to ${textOf(sum)}`)
   }

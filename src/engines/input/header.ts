@@ -107,7 +107,10 @@ function findHeader(rows: readonly Row[]): Pick<Candidate, 'headerIndex' | 'isDo
   const [first, header, next] = [rows[0], rows[headerIndex], rows[headerIndex + 1]]
   if (headerIndex < 1 || first === undefined || header === undefined || next === undefined) return FIRST_ROW
   if (consistency(rows.slice(headerIndex)) < 0.6 || hasDecimalCommas(rows)) return FIRST_ROW
-  const hasNames = !header.fields.some(isValue) && new Set(header.fields).size >= header.extent
+  // quotes and control characters suggest data, or a wrong delimiter
+  const hasNames =
+    !header.fields.some(field => isValue(field) || /^\s+$|"/.test(field)) &&
+    new Set(header.fields).size >= header.extent
   const hasValuesBelow = next.fields.some((field, i) => isValue(field) && header.fields[i] !== '')
   const isPhrase = first.fields.some(field => /[\s#:]/.test(field))
   const isSetOff = header.followsBlank && (first.extent === 1 || (isPhrase && first.extent < header.extent - 1))
