@@ -20,12 +20,18 @@ const CheckpointSchema = Type.Object(
   closed
 )
 
+/** Data format 1 signed a Merkle root over the balances. Such checkpoints live on in journals and archives. */
+const Format1Schema = Type.Object(
+  { ...Type.Omit(CheckpointSchema, ['balancesHash']).properties, accountsRoot: Sha256 },
+  closed
+)
+
 /**
  * A node's signed statement that after entry `seq`, whose hash is `hash`, its
  * ledger came to `balancesHash`. Later entries can be checked from here, without
  * the earlier ones.
  */
-export type Checkpoint = Readonly<Static<typeof CheckpointSchema>>
+export type Checkpoint = Readonly<Static<typeof CheckpointSchema> | Static<typeof Format1Schema>>
 
 export function signCheckpoint(
   head: EntryPlace,
@@ -42,8 +48,9 @@ export function signCheckpoint(
  * Checks the form and the signature of a checkpoint. The caller decides whose checkpoints it believes.
  * @throws NS_E_LEDGER saying what is wrong with it
  */
-export function openCheckpoint(value: unknown, signer: Pick<Signer, 'verify'>): Checkpoint {
-  if (!Value.Check(CheckpointSchema, value))
+export function openCheckpoint(given: unknown, signer: Pick<Signer, 'verify'>): Checkpoint {
+  const value = withoutAlias(given)
+  if (!Value.Check(CheckpointSchema, value) && !Value.Check(Format1Schema, value))
     throw new NightshiftError('NS_E_LEDGER', 'this is no checkpoint of a journal')
   const { signature, ...fields } = value
   if (!isSignedBy(value.peer, 'checkpoint', fields, signature, signer))
@@ -51,8 +58,38 @@ export function openCheckpoint(value: unknown, signer: Pick<Signer, 'verify'>): 
   return value
 }
 
+/** The API repeats `balancesHash` under its earlier name, which is not signed. */
+function withoutAlias(value: unknown): unknown {
+  const { accountsRoot: alias, ...checkpoint } = (value ?? {}) as Record<string, unknown>
+  return alias === checkpoint.balancesHash ? checkpoint : value
+}
+
+/** The hash of the balances that a checkpoint signs. */
+export function signedBalances(checkpoint: Checkpoint): string {
+  return 'accountsRoot' in checkpoint ? checkpoint.accountsRoot : checkpoint.balancesHash
+}
+
+export function matchesBalances(checkpoint: Checkpoint, accounts: Iterable<Account>, holds: Iterable<Hold>): boolean {
+  return signedBalances(checkpoint) === ('accountsRoot' in checkpoint ? accountsRoot : balancesHash)(accounts, holds)
+}
+
 /** Hex hash over all accounts in use and all open holds, one line for each. */
 export function balancesHash(accounts: Iterable<Account>, holds: Iterable<Hold>): string {
+  return hash('sha256', balanceLines(accounts, holds).join('\n'))
+}
+
+function accountsRoot(accounts: Iterable<Account>, holds: Iterable<Hold>): string {
+  let level = balanceLines(accounts, holds).map(line => hash('sha256', `\0${line}`))
+  while (level.length > 1)
+    level = level.flatMap((left, i, all) => {
+      if (i % 2 === 1) return []
+      const right = all[i + 1]
+      return right === undefined ? left : hash('sha256', `\x01${left}${right}`)
+    })
+  return level[0] ?? hash('sha256', '')
+}
+
+function balanceLines(accounts: Iterable<Account>, holds: Iterable<Hold>): readonly string[] {
   const lines: string[] = []
   for (const account of accounts) {
     const { id, debitsPending, debitsPosted, creditsPending, creditsPosted } = account
@@ -61,7 +98,7 @@ export function balancesHash(accounts: Iterable<Account>, holds: Iterable<Hold>)
   }
   for (const { id, debit, credit, amount } of holds)
     lines.push(`hold ${JSON.stringify(id)} ${JSON.stringify(debit)} ${JSON.stringify(credit)} ${amount}`)
-  return hash('sha256', lines.sort().join('\n'))
+  return lines.sort()
 }
 
 /** A checkpoint is due after this many entries, */

@@ -1,7 +1,7 @@
 import { NightshiftError } from '../model/errors.ts'
 import type { JournalArchive, Signer } from '../model/services.ts'
 import type { Account, Hold, LedgerBalances } from './accounts.ts'
-import { balancesHash, type Checkpoint, openCheckpoint } from './checkpoint.ts'
+import { type Checkpoint, matchesBalances, openCheckpoint } from './checkpoint.ts'
 import type { Entry, EntryPlace } from './journal-entry.ts'
 import { EMPTY_LEDGER, LEDGER_KEYS, type LedgerState } from './ledger.ts'
 import { entryTexts, type LedgerSource, newestStored, under } from './stored-ledger.ts'
@@ -139,7 +139,7 @@ export function openBalancesLine(
   // the hash leaves out empty accounts, so anybody could add one that takes the place of a signed one
   if ([accounts, holds].some(list => new Set(list.map(({ id }) => id)).size < list.length))
     throw malformed('an account or a hold is listed twice beside a checkpoint')
-  if (balancesHash(accounts, holds) !== checkpoint.balancesHash)
+  if (!matchesBalances(checkpoint, accounts, holds))
     throw malformed(`the balances beside it are not those of the checkpoint at entry ${checkpoint.seq}`)
   return {
     checkpoint,

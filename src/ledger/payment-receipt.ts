@@ -5,6 +5,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { closed, Count, PeerId, Sha256 } from '../model/files.ts'
 import type { Signer } from '../model/services.ts'
 import type { Incarnation as WireIncarnation, Receipt as WireReceipt } from '../protocol/control.ts'
+import { format1PaymentText } from '../protocol/format-1-signatures.ts'
 import { canonicalText, documentHash, isSignedBy, signDocument } from '../protocol/signed-document.ts'
 import { fromHex, hex } from '../util/hex.ts'
 import type { Incarnation } from './incarnation.ts'
@@ -92,7 +93,7 @@ function parseReceipt(body: string): Receipt {
   // the schema would take fifty times as long for this
   if (new Set(value.covers).size < value.covers.length) throw invalid('it covers a hold twice')
   const receipt: Receipt = { ...value, cumulative: BigInt(value.cumulative) }
-  if (textOf(receipt) !== body) throw invalid('its text is not the canonical one')
+  if (textOf(receipt) !== body && format1PaymentText(value) !== body) throw invalid('its text is not the canonical one')
   return receipt
 }
 

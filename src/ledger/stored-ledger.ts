@@ -12,7 +12,7 @@ import {
   type LedgerBalances,
   type LedgerTotals
 } from './accounts.ts'
-import { balancesHash, type Checkpoint, openCheckpoint } from './checkpoint.ts'
+import { type Checkpoint, matchesBalances, openCheckpoint } from './checkpoint.ts'
 import {
   type Entry,
   entryIsIntact,
@@ -236,13 +236,14 @@ export class Replay {
    * Compares a checkpoint with the ledger at this entry. Does not check its signature.
    * @throws NS_E_LEDGER when they differ
    */
-  pass({ seq, hash, balancesHash: root }: Checkpoint): void {
+  pass(checkpoint: Checkpoint): void {
+    const { seq, hash } = checkpoint
     if (seq !== this.head.seq || hash !== this.head.hash)
       throw new NightshiftError(
         'NS_E_LEDGER',
         `the checkpoint at entry ${seq} is of another journal: entry ${this.head.seq} is where it stands`
       )
-    if (root !== balancesHash(this.#ledger.accounts(), this.#ledger.holds()))
+    if (!matchesBalances(checkpoint, this.#ledger.accounts(), this.#ledger.holds()))
       throw new NightshiftError(
         'NS_E_LEDGER',
         `the checkpoint at entry ${seq} has other balances than the journal adds up to`
@@ -308,7 +309,7 @@ function broken(entry: Entry | null, why: string): NightshiftError {
 /** The ledger at a checkpoint, found by undoing the later entries. */
 export function ledgerAt(base: Checkpoint, now: LedgerState, since: readonly Entry[]): LedgerState {
   const balances = rewind(now, since)
-  if (balancesHash(balances.accounts.values(), balances.holds.values()) !== base.balancesHash) {
+  if (!matchesBalances(base, balances.accounts.values(), balances.holds.values())) {
     throw new NightshiftError(
       'NS_E_LEDGER',
       `the balances are not what the checkpoint at entry ${base.seq} and the ${since.length} entries after it come to`

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import canonicalize from 'canonicalize'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Signer } from '../model/services.ts'
+import { format1Alternative, format1Text } from './format-1-signatures.ts'
 
 /**
  * What a signature is about. The kind is part of what is signed, so that the signature of one document never passes for
@@ -54,7 +55,10 @@ export function isSignedBy(
   } catch {
     return false
   }
-  return signer.verify(peer, signed, Buffer.from(signature, 'hex'))
+  const bytes = Buffer.from(signature, 'hex')
+  if (signer.verify(peer, signed, bytes)) return true
+  const alternative = format1Alternative(kind, content)
+  return alternative !== undefined && signer.verify(peer, Buffer.from(alternative), bytes)
 }
 
 /** Hex SHA-256 of what is signed. */
@@ -64,5 +68,5 @@ export function documentHash(kind: DocumentKind, content: Content): string {
 
 function signedBytes(kind: DocumentKind, content: Content): Buffer {
   const text = typeof content === 'string' ? content : canonicalText(content)
-  return Buffer.from(`nightshift/${kind}/1\0${text}`, 'utf8')
+  return Buffer.from(format1Text(kind, content) ?? `nightshift/${kind}/1\0${text}`, 'utf8')
 }

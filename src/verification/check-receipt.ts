@@ -6,6 +6,7 @@ import type { Ran } from '../model/task.ts'
 import { MerkleTree } from '../util/merkle-tree.ts'
 import { BatchesCheck } from './check-batches.ts'
 import { attestationIsValid } from './commitment.ts'
+import { upgradeRecipe, upgradeStatement } from './format-1-receipt.ts'
 import {
   type ChunkLine,
   ChunkLineSchema,
@@ -127,7 +128,7 @@ export class JobReceiptCheck {
 
   #signed(signature: string): void {
     const { problems } = this
-    const value = parsed(isStatement, this.#text)
+    const value = parsed(isStatement, upgradeStatement(this.#text))
     if (typeof value === 'string') {
       problems.add('statement', value)
       return
@@ -150,7 +151,8 @@ export class JobReceiptCheck {
     if (statement === undefined) return
     problems.same('recipe', 'its hash', textHash(text), statement.recipeHash)
     try {
-      this.apps = this.#options.recipe(text, statement.chunks)
+      const isFormat1 = upgradeStatement(this.#text) !== this.#text
+      this.apps = this.#options.recipe(isFormat1 ? upgradeRecipe(text) : text, statement.chunks)
       const last = this.apps.at(-1)
       problems.same('recipe', 'the hash of the app', last?.appHash, statement.appHash)
       problems.same('recipe', 'the hash of the parameters', last?.paramsHash, statement.paramsHash)

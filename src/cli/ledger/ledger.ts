@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import type { Command } from 'commander'
-import type { Checkpoint } from '../../ledger/checkpoint.ts'
+import { type Checkpoint, signedBalances } from '../../ledger/checkpoint.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted, shortPeer } from '../../model/words.ts'
 import { checkDataFolder, storeFolders } from '../../node/data-folder.ts'
@@ -70,7 +70,7 @@ async function checkpoint(command: CommandOptions & { readonly out?: string }): 
   printResult(
     command.output,
     taken,
-    `checkpoint at entry ${taken.seq}: balances ${taken.balancesHash}`,
+    `checkpoint at entry ${taken.seq}: balances ${signedBalances(taken)}`,
     out !== undefined &&
       `  it is in ${out}, with the balances it vouches for; ` +
         `check what comes after it with: nightshift ledger verify FILE --checkpoint ${out}`
