@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest'
+import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import type { Message } from '../../src/protocol/control.ts'
 import { type LogLine, messagesOf, startNode, startPair, type TestNode, until } from './support/nodes.ts'
+import { rawPeer } from './support/raw-peer.ts'
 
 const bid = (round: number): Message => ({
   bid: { jobId: 'j-aaaaaaaaaaaaaaaa', round, price: 7n, slots: 1, validForMs: 1000 }
@@ -141,10 +143,22 @@ describe('control stream', () => {
       Math.abs(refusals(a).length - refusals(b).length),
       'one of them broke off without a word'
     ).toBeLessThanOrEqual(1)
-    expect(refusals(a)[0]?.text).toContain('the peer speaks version 1, this node 5')
-    expect(refusals(b)[0]?.text).toContain('the peer speaks version 5, this node 1')
+    expect(refusals(a)[0]?.text).toContain('the peer speaks version 1, this node 5: upgrade Nightshift on the peer')
+    expect(refusals(b)[0]?.text).toContain('the peer speaks version 5, this node 1: upgrade Nightshift on this machine')
     expect([...refusals(a), ...refusals(b)].filter(({ about }) => about.banned !== false)).toEqual([])
     expect([...a.ups, ...b.ups]).toEqual([])
+  })
+
+  it('answers a peer of the first release in its own encoding, without a ban', async () => {
+    const a = await startNode()
+    const stream = await (await rawPeer()).open(a)
+    // hello { version: 1, minVersion: 1, role: "worker" }
+    stream.send(framed(Buffer.from('0a0e0a0c080110011a06776f726b6572', 'hex')))
+    // hello { version: 2, minVersion: 2 }
+    expect(Buffer.from((await new StreamReader(stream).readMessage(1000)) ?? []).toString('hex')).toBe(
+      '0a060a0408021002'
+    )
+    await until(() => a.log.some(({ about }) => about.reason === 'VERSION_MISMATCH' && about.banned === false))
   })
 
   it('delivers no event before the caller has the transport', async () => {

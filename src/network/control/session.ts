@@ -13,8 +13,11 @@ import { siteAt } from '../limits/connection-places.ts'
 import { type HostRates, type Share, Throttle } from '../limits/host-rates.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { StreamReader, toError, untilClosed } from '../stream-io.ts'
+import { FIRST_RELEASE_REFUSAL, firstReleaseMismatch, isFirstReleaseHello, versionMismatch } from './versions.ts'
 
 const HELLO_DEADLINE_MS = 10_000
+/** How long a node that was dialled waits for the peer's Hello before it sends its own. */
+const DIALLER_FIRST_MS = 2000
 const PART_DEADLINE_MS = 2_000
 const READ_AHEAD_BYTES = 512 * 1024
 /** The frame with a Hello. It is decoded before the peer can be told to wait. */
@@ -143,20 +146,8 @@ export class ControlSession {
         'IDENTITY_UNSUPPORTED',
         'the peer has no Ed25519 identity, which every node of this software has'
       )
-    const own = this.#context.hello()
-    this.send({ hello: own })
-    // the peer's Hello may be buffered already and end the stream in this turn: the peer must learn why from ours
-    this.#outbox.flushNow()
-    const first = await this.#firstFrame()
+    const first = await this.#exchangeHellos()
     if (first === undefined) return
-    this.#hello = helloOf(first)
-    if (own.version !== this.#hello.version) {
-      await this.#closeAfterReading()
-      throw new PeerFault(
-        'VERSION_MISMATCH',
-        `the peer speaks version ${this.#hello.version}, this node ${own.version}`
-      )
-    }
     events.onHello(this)
     const throttle = this.#throttle()
     const closed = AbortSignal.any([untilClosed(this.#stream, 'the peer closed its control stream'), signal])
@@ -253,6 +244,34 @@ export class ControlSession {
     })
   }
 
+  /** Returns the peer's first frame. A dialler gets to speak first, to be answered in a form it understands. */
+  async #exchangeHellos(): Promise<ReceivedFrame | undefined> {
+    const own = this.#context.hello()
+    let hasGreeted = false
+    const greet = (refusal?: Uint8Array<ArrayBuffer>): void => {
+      if (hasGreeted) return
+      hasGreeted = true
+      this.#outbox.push(refusal ?? encodeMessage({ hello: this.#context.hello() }))
+      // the peer's Hello may end the stream in this turn, and the peer must learn why from ours
+      this.#outbox.flushNow()
+    }
+    if (this.connection.direction === 'outbound') greet()
+    const timer = setTimeout(greet, DIALLER_FIRST_MS)
+    const bytes = await this.#firstFrame().finally(() => clearTimeout(timer))
+    if (bytes === undefined) return undefined
+    if (isFirstReleaseHello(bytes)) {
+      greet(FIRST_RELEASE_REFUSAL)
+      await this.#closeAfterReading()
+      throw firstReleaseMismatch()
+    }
+    greet()
+    const first = openFrame(bytes, this.peer)
+    this.#hello = helloOf(first)
+    if (own.version === this.#hello.version) return first
+    await this.#closeAfterReading()
+    throw versionMismatch(own.version, this.#hello.version)
+  }
+
   /** Ends the stream in a way that lets the peer read our Hello, from which it sees the disagreement too. */
   async #closeAfterReading(): Promise<void> {
     const signal = deadline(PART_DEADLINE_MS, this.#stop.signal)
@@ -264,15 +283,14 @@ export class ControlSession {
     }
   }
 
-  async #firstFrame(): Promise<ReceivedFrame | undefined> {
+  async #firstFrame(): Promise<Uint8Array | undefined> {
     const late = new Watchdog(
       HELLO_DEADLINE_MS,
       () => new PeerFault('DEADLINE_PASSED', `the peer sent no Hello within ${HELLO_DEADLINE_MS / 1000} s`),
       this.#stop.signal
     )
     try {
-      const bytes = await this.#reader.readMessage(HELLO_BYTES, late.signal)
-      return bytes === undefined ? undefined : openFrame(bytes, this.peer)
+      return await this.#reader.readMessage(HELLO_BYTES, late.signal)
     } finally {
       late.close()
     }
