@@ -162,6 +162,8 @@ export interface JobRecord {
   /** submission or last retry: the job's time limit counts from then on */
   startedAt: number
   endedAt?: number
+  /** submitted to a release that kept all jobs, so an upgrade must not remove it */
+  readonly neverExpires?: true
   readonly seed: string
   state: JobState
   stateSince: number

@@ -41,6 +41,6 @@ function removeOldJobs(turn: Turn): void {
 }
 
 /** When a job is removed by itself. A job that goes on, and any job where all are kept, has no such time. */
-export function keptUntil({ endedAt }: JobRecord, keepJobsMs = 0): number | undefined {
-  return endedAt === undefined || keepJobsMs === 0 ? undefined : endedAt + keepJobsMs
+export function keptUntil({ endedAt, neverExpires }: JobRecord, keepJobsMs = 0): number | undefined {
+  return endedAt === undefined || keepJobsMs === 0 || neverExpires ? undefined : endedAt + keepJobsMs
 }

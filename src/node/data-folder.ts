@@ -12,6 +12,7 @@ import { checkHardLinks } from '../util/files/hard-links.ts'
 import { isFreeForAll, ownText, wayAlong } from '../util/files/other-users.ts'
 import { checkNoTeamFolder, checkOwnFolder, privateFolder } from '../util/files/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
+import { migrateStore, requireKnownFormat } from './data-format.ts'
 
 /** Where in its data folder a node keeps its database, and the second copy of it. */
 export function storeFolders(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
@@ -23,6 +24,7 @@ export function storeFolders(dataDir: string): { readonly dir: string; readonly 
  * @throws as `privateFolder`, and NS_E_PATH_UNSAFE where a folder in it is a link to one that others can change
  */
 export async function claimDataFolder(dataDir: string): Promise<void> {
+  await requireKnownFormat(dataDir)
   await privateFolder(dataDir)
   for (const entry of await readdir(dataDir, { withFileTypes: true })) {
     const path = join(dataDir, entry.name)
@@ -38,6 +40,7 @@ export async function claimDataFolder(dataDir: string): Promise<void> {
 export async function checkDataFolder(dataDir: string): Promise<void> {
   await checkOwnFolder(dataDir)
   await checkNoTeamFolder(dataDir)
+  await requireKnownFormat(dataDir)
   for (const name of await readdir(dataDir))
     if (/^(state(\.building|\.repaired)?|mirror|archive)$/i.test(anySpelling(name)))
       await checkLinks(join(dataDir, name), dataDir)
@@ -123,7 +126,7 @@ async function hasOtherKey(above: string, place: string, dataDir: string): Promi
 }
 
 /**
- * What a node must not lose: its durable store, with snapshots it signs itself.
+ * What a node must not lose: its durable store, with snapshots it signs itself. An older format is migrated.
  * @throws NS_E_DATA_LOCKED, or NS_E_DATA_CORRUPT when it is damaged, with what to do
  */
 export async function openNodeStore(
@@ -132,7 +135,7 @@ export async function openNodeStore(
   log: Logger,
   options: { readonly snapshotBytes?: number; readonly signal?: AbortSignal } = {}
 ): Promise<Store> {
-  return await openDurableStore({
+  const store = await openDurableStore({
     ...storeFolders(dataDir),
     ...options,
     sign: async bytes => ({
@@ -141,6 +144,13 @@ export async function openNodeStore(
     }),
     log: message => log.warn({}, message)
   })
+  try {
+    await migrateStore(store, dataDir, log)
+    return store
+  } catch (error) {
+    await store.close()
+    throw error
+  }
 }
 
 /** The content of a node. The signal ends writes that wait for disk space or files. */

@@ -22,6 +22,21 @@ interface WorkerWallet {
   readonly days: readonly DayOfWork[]
 }
 
+/** The file as data format 1 left it, until the worker starts again. */
+interface Format1Wallet {
+  readonly coordinators: readonly (Omit<CoordinatorAccount, 'reputation'> & {
+    readonly conduct: CoordinatorAccount['reputation']
+  })[]
+}
+
+function upgradeWallet(wallet: Format1Wallet): WorkerWallet {
+  return {
+    ...wallet,
+    days: [],
+    coordinators: wallet.coordinators.map(account => ({ ...account, reputation: account.conduct }))
+  }
+}
+
 /**
  * What a worker keeps of its accounts, whether it runs or not; undefined where none has run.
  * @throws NS_E_DATA_CORRUPT when the file is damaged
@@ -31,7 +46,8 @@ export async function readWallet(dataDir: string): Promise<WorkerWallet | undefi
   const text = await readFile(file, 'utf8').catch(() => undefined)
   if (text === undefined) return undefined
   try {
-    return JSON.parse(text) as WorkerWallet
+    const wallet = JSON.parse(text) as WorkerWallet | Format1Wallet
+    return 'days' in wallet ? wallet : upgradeWallet(wallet)
   } catch {
     throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is not what the worker wrote`, {
       remedy: 'start the worker again: it replaces the file'

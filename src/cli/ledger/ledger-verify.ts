@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { INCARNATION, UNKNOWN_RECEIPTS } from '../../coordinator/tables.ts'
+import { FORMAT_1_INCARNATION } from '../../kernel/migrations/format-1.ts'
 import { type CheckedJournal, checkJournal, type KnownLedger } from '../../ledger/check-journal.ts'
 import { balancesHash } from '../../ledger/checkpoint.ts'
 import { journalLines, openBalancesLine } from '../../ledger/journal-lines.ts'
@@ -11,6 +12,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import { loadIdentity } from '../../network/identity.ts'
 import { checkDataFolder, storeFolders } from '../../node/data-folder.ts'
+import { mirroredRecords } from '../../node/data-format.ts'
 import { verifySignature } from '../../protocol/signing.ts'
 import { archiveFolders, checkArchive, readJournalArchive } from '../../storage/journal-archive.ts'
 import { checkMirror, mirroredValues } from '../../storage/mirror-files.ts'
@@ -134,8 +136,8 @@ function wholeUnless(damages: readonly string[], details: string): string {
  * either way.
  */
 async function isWorkerData(mirrorDir: string): Promise<boolean> {
-  const starts = await mirroredValues(mirrorDir, INCARNATION.key).catch(() => undefined)
-  return starts?.size === 0
+  const lacks = async (key: string) => (await mirroredValues(mirrorDir, key).catch(() => undefined))?.size === 0
+  return (await lacks(INCARNATION.key)) && (await lacks(FORMAT_1_INCARNATION))
 }
 
 /** What a data folder says about the node's money, and whether that is right. */
@@ -224,7 +226,7 @@ async function receiptsAhead(mirrorDir: string): Promise<readonly ReceiptAhead[]
 /** Checks every receipt that a worker keeps, with its coordinator's signature. */
 async function checkWorkerReceipts(mirrorDir: string, self: string): Promise<MoneyCheck> {
   try {
-    const records = await loadRecords(self, VERIFIER, sourceOf(await mirroredValues(mirrorDir, '')))
+    const records = await loadRecords(self, VERIFIER, await mirroredRecords(mirrorDir))
     const receipted = formatByc([...records.values()].reduce((sum, { channel }) => sum + channel.cumulative, 0n))
     return {
       ok: true,

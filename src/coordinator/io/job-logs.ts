@@ -115,12 +115,13 @@ export class JobLogs {
       throw error
     })
     if (file === undefined) return
+    const { mtime } = await file.stat()
     let end = start
     let rest = Buffer.alloc(0)
     for await (const part of file.createReadStream({ start }) as AsyncIterable<Buffer>) {
       rest = Buffer.concat([rest, part])
       for (let at = rest.indexOf('\n'); at >= 0; at = rest.indexOf('\n')) {
-        const line = parsedLine(rest.toString('utf8', 0, at))
+        const line = parsedLine(rest.toString('utf8', 0, at), mtime.getTime())
         rest = rest.subarray(at + 1)
         end += at + 1
         if (line !== undefined) yield { line, end }
@@ -149,10 +150,10 @@ export class JobLogs {
   }
 }
 
-/** Undefined for an empty line, and for one that was never finished. */
-function parsedLine(text: string): LogLine | undefined {
+/** Undefined for an empty line, and for one that was never finished. Lines of data format 1 have no time. */
+function parsedLine(text: string, defaultAt: number): LogLine | undefined {
   try {
-    return JSON.parse(text) as LogLine
+    return { at: defaultAt, ...(JSON.parse(text) as Omit<LogLine, 'at'>) }
   } catch {
     return undefined
   }

@@ -75,6 +75,8 @@ export const COORDINATOR_SCHEMAS = {
     reason,
     evidence: optional(evidence)
   }),
+  /** reports of other coordinators, kept from format 1 and no longer read */
+  evidence: object({ at: number, evidence }),
 
   // payments
   spending: object({ limit: optional(units), months: dictionary(units) }),

@@ -1,5 +1,5 @@
 import { COORDINATOR_SCHEMAS } from './coordinator.ts'
-import { number } from './fields.ts'
+import { number, present } from './fields.ts'
 import { JOB_SCHEMAS } from './jobs.ts'
 import { SERVICE_SCHEMAS } from './service.ts'
 import { WORKER_SCHEMAS } from './worker.ts'
@@ -11,4 +11,11 @@ import { WORKER_SCHEMAS } from './worker.ts'
  * Adding a collection, an optional field or an enum value needs no migration. Any other change does: see
  * migrations/formats.ts.
  */
-export const SCHEMAS = { format: number, ...JOB_SCHEMAS, ...COORDINATOR_SCHEMAS, ...SERVICE_SCHEMAS, ...WORKER_SCHEMAS }
+export const SCHEMAS = {
+  format: number,
+  migrating: present,
+  ...JOB_SCHEMAS,
+  ...COORDINATOR_SCHEMAS,
+  ...SERVICE_SCHEMAS,
+  ...WORKER_SCHEMAS
+}

@@ -30,6 +30,7 @@ const job = object({
   createdAt: number,
   startedAt: number,
   endedAt: optional(number),
+  neverExpires: flag,
   seed: text,
   state: oneOf(
     'SUBMITTED',
