@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type Ended, endOf, until } from './command.ts'
 import { Internet } from './netns.ts'
@@ -39,9 +39,8 @@ export class UserMachines {
     await chmod(dir, 0o755)
     for (const name of ['bin', 'program', ...MACHINES]) await mkdir(join(dir, name))
     const main = join(IS_ROOT ? join(dir, 'program') : REPOSITORY, 'dist/cli/main.js')
-    await writeFile(join(dir, 'bin/nightshift'), `#!/bin/sh\nexec '${process.execPath}' '${main}' "$@"\n`, {
-      mode: 0o755
-    })
+    await symlink(main, join(dir, 'bin/nightshift'))
+    await symlink(process.execPath, join(dir, 'bin/node'))
     if (!IS_ROOT) return new UserMachines(dir, undefined)
     const internet = await Internet.make()
     for (const [i, name] of MACHINES.entries()) {
@@ -69,7 +68,7 @@ export class UserMachines {
       '-c',
       `mkdir -p '${cwd}' && cd '${cwd}' || exit\n${script}`
     ]
-    const PATH = `${this.#dir}/bin:/usr/bin:/bin:/usr/sbin:${dirname(process.execPath)}`
+    const PATH = `${this.#dir}/bin:/usr/bin:/bin:/usr/sbin`
     const env = { HOME: home, PATH, SHELL: '/bin/bash', LANG: 'C.UTF-8', DOCKER_HOST: 'none' }
     return spawn(program, args, { cwd: home, env, stdio: ['ignore', 'pipe', 'pipe'] })
   }
@@ -102,7 +101,8 @@ export class UserMachines {
       const read = async (name: string): Promise<string> =>
         await readFile(`/proc/${pid}/${name}`, 'utf8').catch(() => '')
       const line = await read('cmdline')
-      if (line.includes(this.#dir) && line.includes(`main.js\0${command}`)) found.push(Number(pid))
+      if (line.includes(this.#dir) && new RegExp(`(main\\.js|bin/nightshift)\0${command}`).test(line))
+        found.push(Number(pid))
     }
     return found
   }
