@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from 'commander'
 
 /** The most commands that run at once. */
-const MAX_JOBS = 1024
+const MAX_JOBS = 512
 /** What `-j0`, "as many as possible", stands for. */
 const UNLIMITED_JOBS = 256
 

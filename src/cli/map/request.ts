@@ -57,6 +57,9 @@ export async function requestOf(
     warn
   })
   for (const warning of warnings) warn(warning)
+  const values = sources.flatMap(source => (source.kind === 'values' ? source.values : []))
+  if (options.null !== true && values.some(value => value.includes('\n') && !existsSync(value)))
+    warn('a value of several lines is one input: pipe it to map for one command per line; -0 silences this warning')
   const { image, trust, inPlace, write, chunk, cores, priority, overwrite } = options
   return {
     ...expansion,

@@ -50,7 +50,7 @@ function explain({ exitCode, problem }: CommandOutcome, cause = ''): string {
   const signal = signalOf(exitCode)
   const known = { 124: 'timed out', 127: 'command not found' }[exitCode]
   const status = known ?? (signal === 0 ? `exit code ${exitCode}` : `killed by signal ${signal}`)
-  const ending = cause === '' ? status : `${status}: ${cause}`
+  const ending = cause === '' ? status : cause.includes(status) ? cause : `${status}: ${cause}`
   if (problem === undefined) return ending
   return cause === '' ? problem : `${ending}; ${problem}`
 }
