@@ -5,8 +5,8 @@
 // Then add the commit to RELEASES in surface/surface.ts. Never edit a snapshot to make a test pass.
 import { resolve } from 'node:path'
 import { declaredSurface } from './surface/declared.ts'
+import { outputSurface } from './surface/output.ts'
 import { writeSnapshot } from './surface/surface.ts'
-import { typeSurface } from './surface/types.ts'
 
 const [release, checkout, ...parts] = process.argv.slice(2)
 if (release === undefined || checkout === undefined) throw new Error('usage: COMMIT CHECKOUT [PART...]')
@@ -14,4 +14,5 @@ const root = resolve(checkout)
 const wants = (part: string): boolean => parts.length === 0 || parts.includes(part)
 
 if (wants('declared')) await writeSnapshot(release, 'declared', await declaredSurface(root))
-if (wants('types')) await writeSnapshot(release, 'types', typeSurface(root))
+if (wants('types')) await writeSnapshot(release, 'types', (await import('./surface/types.ts')).typeSurface(root))
+if (wants('output')) await writeSnapshot(release, 'output', await outputSurface(root))

@@ -23,9 +23,16 @@ export async function declaredSurface(root: string): Promise<Surface> {
     ['exit codes', exitCodes.map(String)],
     ['manifest.json', fieldsOf(await exported('model/block.ts', 'ManifestSchema'), '', true)],
     ['owner.json', fieldsOf(await exported('model/owner-rules.ts', 'OwnerSettingsSchema'), '', true)],
+    ...(await engines(root)),
     ...(await commands(root)),
     ...(await routes(root))
   ])
+}
+
+async function engines(root: string): Promise<Entry[]> {
+  const file = existsSync(join(root, 'src/engines/engines.ts')) ? 'engines/engines.ts' : 'engines/index.ts'
+  const { builtinEngines } = await load<typeof import('../../../src/engines/engines.ts')>(root, file)
+  return builtinEngines.list().map(({ kind, name, paramsSchema }) => [`${kind} ${name}`, fieldsOf(paramsSchema, '', true)])
 }
 
 async function commands(root: string): Promise<Entry[]> {
@@ -48,9 +55,9 @@ async function commands(root: string): Promise<Entry[]> {
   return entries
 }
 
-function spellingsOf({ short, long, required, optional, argChoices = [] }: Option): string[] {
+function spellingsOf({ short, long, required, optional, mandatory, argChoices = [] }: Option): string[] {
   const values = [...(required ? [] : ['']), ...(required || optional ? [' VALUE'] : [])]
-  const suffixes = [...values, ...argChoices.map(choice => ` ${choice}`)]
+  const suffixes = [...values, ...(mandatory ? [] : ['?']), ...argChoices.map(choice => ` ${choice}`)]
   return [short, long].flatMap(flag => (flag === undefined ? [] : suffixes.map(suffix => flag + suffix)))
 }
 
