@@ -1,6 +1,6 @@
 // The floors of the house, top to bottom; a layer may import only from floors below it.
 const FLOORS = [
-  ['cli', 'sdk', 'api', 'cluster', 'dashboard', 'index.ts'],
+  ['cli', 'sdk', 'api', 'cluster', 'compat', 'dashboard', 'index.ts'],
   ['node'],
   ['service'],
   ['coordinator', 'worker'],

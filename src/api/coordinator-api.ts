@@ -5,6 +5,7 @@ import swagger from '@fastify/swagger'
 import files from '@fastify/static'
 import type { TSchema } from '@sinclair/typebox'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import { legacyCoordinatorRoutes } from '../compat/http/coordinator.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { OWNER, rightEnded, type User } from '../service/people.ts'
 import type { Service } from '../service/service.ts'
@@ -134,6 +135,7 @@ export function createCoordinatorApi(
     request.body = tolerantInput(body as TSchema, request.body ?? {})
     request.ignored = unknownFields(body as TSchema, request.body)
   })
+  legacyCoordinatorRoutes(server, service)
   server.register(async routes => {
     for (const [base, groups] of Object.entries(ROUTES)) {
       for (const [tag, ...parts] of groups)

@@ -1,3 +1,4 @@
+import { loadBank } from '../compat/bank/coordinator.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { type CoordinatorOptions, startCoordinator } from '../node/coordinator-node.ts'
 import { listenOnLastingPort } from '../node/listen-port.ts'
@@ -37,7 +38,7 @@ export interface ServedCoordinator {
  */
 export async function serveCoordinator(options: ServedCoordinatorOptions): Promise<ServedCoordinator> {
   const { apiPort: port, dataDir, log, metrics } = options
-  const node = await startCoordinator(options)
+  const node = await startCoordinator(options, loadBank)
   const closers = [node.close]
   const close = async (): Promise<void> => {
     for (const end of closers.splice(0).reverse()) await end()

@@ -7,11 +7,12 @@ import type { Command } from 'commander'
 import { runChaos } from '../cluster/chaos/chaos-run.ts'
 import type { InflictedFault } from '../cluster/chaos/inflicted-faults.ts'
 import type { Cast, ChaosOptions } from '../cluster/chaos/plan.ts'
-import type { Request } from '../cluster/chaos/compare-results.ts'
+import type { PrepareRequest, Request } from '../cluster/chaos/compare-results.ts'
 import { type ChaosReport, type ChaosVerdict, verdictOf, type WorkerRow } from '../cluster/chaos/report.ts'
 import { writeSampleJob } from '../cluster/chaos/sample-job.ts'
 import { checkSize } from '../cluster/cluster.ts'
 import { throwAwayFolder } from '../cluster/throw-away.ts'
+import { measureBaseline } from '../compat/cli/baseline.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
 import { requireTrustToRun, warnOfApps } from './consent.ts'
@@ -79,6 +80,7 @@ interface ChaosCommand extends JobOptions {
   readonly seed?: number
   readonly duration: number
   readonly keep?: string
+  readonly baseline?: boolean
   readonly output: Format
 }
 
@@ -127,10 +129,12 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
         : await rereadableInput(command, files))
     })
     if (!isSample) await requireTrustToRun([job.app, job.partitioner, job.assembler])
+    const prepare: PrepareRequest = async (api, signal) => (await uploadJob(api, job, signal)) as Request
+    const quietMs = command.baseline === true ? await measureBaseline(options, prepare, stop.signal) : undefined
     const report = await runChaos(
       {
         options,
-        prepare: async (api, signal) => (await uploadJob(api, job, signal)) as Request,
+        prepare,
         keep: command.keep,
         onPhase: text => progress.say(text),
         onJob: view => progress.show(view),
@@ -140,7 +144,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
     )
     progress.done()
     const verdict = verdictOf(report)
-    if (command.output === 'json') printJson({ ...report, verdict })
+    if (command.output === 'json') printJson({ ...report, time: { ...report.time, quietMs }, verdict })
     else printReport(report, verdict, command.keep)
     return EXIT_CODES[verdict.end]
   } finally {

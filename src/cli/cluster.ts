@@ -60,7 +60,7 @@ interface ClusterUpCommand extends CommandOptions {
 
 const USUAL_WORKERS = 3
 
-async function up(command: ClusterUpCommand): Promise<void> {
+export async function up(command: ClusterUpCommand): Promise<void> {
   const dir = folderOf(command)
   const before = await readCluster(dir)
   const size = sizeOf(command, before)

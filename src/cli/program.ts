@@ -146,7 +146,10 @@ export async function programFor(argv: readonly string[], run: Run): Promise<Com
   const word = argv[2] === 'help' ? argv[3] : argv[2]
   for (const [name, [description, load]] of Object.entries(COMMANDS)) {
     const command = program.command(name).description(description)
-    if (name === word) (await load()).define(command, run, argv)
+    if (name !== word) continue
+    const [{ define }, { addLegacySurface }] = await Promise.all([load(), import('../compat/cli/extend.ts')])
+    define(command, run, argv)
+    addLegacySurface(command, run)
   }
   return program
 }

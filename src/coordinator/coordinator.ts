@@ -156,6 +156,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
     case 'limit-user':
       limitUser(turn, event.user, event.limit)
       break
+    case 'transaction':
+      event.apply(turn)
+      break
     case 'adopt-receipts':
       adoptReceipts(turn)
       break
@@ -166,6 +169,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       for (const write of state.ledger.prune(event.upTo)) turn.write(write)
       break
   }
+  state.extension?.afterEvent(turn, event)
 }
 
 /** A step of a job may report when the job is removed already. */

@@ -10,6 +10,7 @@ import type { AttemptId, FailureClass } from '../model/task.ts'
 import type { Message } from '../protocol/control.ts'
 import type { MendedApp } from './job-app.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
+import type { Turn } from './turn.ts'
 
 /** Everything that can happen to a coordinator. */
 export type CoordinatorEvent =
@@ -80,6 +81,8 @@ export type CoordinatorEvent =
   | { readonly kind: 'link-worker'; readonly worker: string; readonly user?: string }
   /** the operator says how much a user's jobs may cost in a month, units; without a limit, whatever the purse has */
   | { readonly kind: 'limit-user'; readonly user: string; readonly limit?: bigint }
+  /** a request to the extension */
+  | { readonly kind: 'transaction'; readonly apply: (turn: Turn) => void }
   | { readonly kind: 'adopt-receipts' }
   | { readonly kind: 'checkpoint' }
   /** the archive has all ledger entries up to this one */

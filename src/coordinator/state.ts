@@ -1,3 +1,4 @@
+import type { CoordinatorExtension } from './extension.ts'
 import type { DelayedMessages } from '../kernel/turn.ts'
 import type { Incarnation } from '../ledger/incarnation.ts'
 import type { Ledger } from '../ledger/ledger.ts'
@@ -106,6 +107,7 @@ export interface CoordinatorState {
   readonly signer: Signer
   /** uniform in [0, 1): samples are drawn with it */
   readonly chance: () => number
+  extension?: CoordinatorExtension
 
   // this start
   /** number of this start; grows by more than one only when the coordinator takes over from a later start */

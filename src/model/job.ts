@@ -142,7 +142,8 @@ interface VerificationView {
   /** requested, percent */
   readonly confidence: number
   readonly trust: string
-  readonly checks: JobChecks
+  /** `backtracked` is the former name of `revoked` */
+  readonly checks: JobChecks & { readonly backtracked: number }
   /** estimated least percentage of right results; absent before the first one */
   readonly achieved?: number
   /** executions per accepted result so far */
@@ -199,6 +200,8 @@ export interface JobView {
   readonly executions: number
   readonly disputes: number
   readonly referenceRuns: number
+  /** @deprecated Use `referenceRuns`. */
+  readonly trustedRuns: number
   readonly strikes: number
   readonly outputs: number
   /** once the job has ended and the receipt is written */

@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../coordinator/coordinator.ts'
 import type { CoordinatorEvent } from '../coordinator/events.ts'
+import type { LoadExtension } from '../coordinator/extension.ts'
 import { BlockRegistry } from '../coordinator/io/block-registry.ts'
 import type { CoordinatorIo } from '../coordinator/io/coordinator-io.ts'
 import { EffectRunner } from '../coordinator/io/effect-runner.ts'
@@ -130,7 +131,7 @@ interface CoordinatorNode {
  * @throws NS_E_DATA_LOCKED when another node uses the data folder
  * @throws NS_E_DATA_CORRUPT when its database or its ledger does not verify, with what to do
  */
-export async function startCoordinator(options: CoordinatorOptions): Promise<CoordinatorNode> {
+export async function startCoordinator(options: CoordinatorOptions, extend?: LoadExtension): Promise<CoordinatorNode> {
   const { dataDir, log } = options
   const containerOptions = options.containers ?? NO_CONTAINERS
   const opened = new ResourceStack(log)
@@ -180,6 +181,7 @@ export async function startCoordinator(options: CoordinatorOptions): Promise<Coo
     const state = await loadCoordinator(database, boot, config, systemClock.now()).catch((error: unknown) => {
       throw wrongLedger(error, dataDir)
     })
+    state.extension = await extend?.(state, database)
     log.debug({ entries: state.ledger.head.seq, jobs: state.jobs.size }, STARTED.ledger)
     const opening = parseByc(options.openingBalance ?? DEFAULT_OPENING)
     const isOpened = await openingTransfer(database, state, opening, systemClock.now())

@@ -27,6 +27,7 @@ import { type AuctionView, viewAuctions } from '../worker/auction-history.ts'
 import { owesResults } from '../worker/availability.ts'
 import { isNew } from '../worker/credit.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../worker/effect-runner.ts'
+import type { LoadExtension } from '../worker/extension.ts'
 import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
 import { hasNoTrafficLeft, imageDenied, lentSlots, type OwnerCommand, runShareOf } from '../worker/owner/allowance.ts'
@@ -106,7 +107,7 @@ export interface WorkerNode {
  * Builds and starts a worker. Throws NS_E_DATA_LOCKED, NS_E_DATA_CORRUPT when its database is damaged, or
  * NS_E_ISOLATION where strangers' apps could not be contained.
  */
-export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
+export async function startWorker(options: WorkerOptions, extend?: LoadExtension): Promise<WorkerNode> {
   const { dataDir, log } = options
   const containerOptions = options.containers ?? NO_CONTAINERS
   const opened = new ResourceStack(log)
@@ -138,6 +139,8 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       {
         slots,
         priceLevel: options.priceLevel ?? 1000,
+        price: options.price,
+        images: containerOptions.names,
         isolation: isolation ?? 'process',
         operator: options.operator ?? '',
         name: machineName(options.name ?? hostname()),
@@ -150,6 +153,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
       },
       NOTHING_OFFERED
     )
+    state.extension = await extend?.(state, store)
     // apps, and the input of tasks that ended with the last process
     await blobs.keepOnly(neededContent(state))
     const settings =

@@ -5,6 +5,7 @@ import { NightshiftError } from '../model/errors.ts'
 import type { Executor } from '../model/task.ts'
 import type { ReachOptions } from '../network/transport.ts'
 import type { Logger } from '../util/logger.ts'
+import type { WorkerPrices } from '../worker/pricing.ts'
 import type { TaskHook } from '../worker/task-runner.ts'
 import type { TurnHook } from './event-loop.ts'
 import type { Beside, OwnCluster } from './own-cluster.ts'
@@ -28,6 +29,8 @@ export interface WorkerOptions {
   readonly slots?: number
   /** price relative to the suggested tariff, per mille; default 1000 */
   readonly priceLevel?: number
+  /** the owner's settings take precedence */
+  readonly price?: Partial<WorkerPrices>
   /** units a new coordinator may owe; default 1 BYC */
   readonly creditLimit?: bigint
   /** name of the one who runs several workers; one replica of a chunk per operator */

@@ -22,6 +22,7 @@ import {
   LeaseAck,
   Log,
   Message,
+  Netting,
   NoBid,
   Offer,
   Recall,
@@ -79,6 +80,7 @@ const BODIES: { readonly [K in Body]-?: readonly [field: number, encode: Encoder
   receiptAck: [23, ReceiptAck.encode],
   settleRequest: [24, SettleRequest.encode],
   refusal: [25, Refusal.encode],
+  netting: [30, Netting.encode],
   draw: [27, Draw.encode],
   roundResult: [28, RoundResult.encode]
 }

@@ -2,8 +2,13 @@ import { pino } from 'pino'
 import { withoutControls } from './terminal-text.ts'
 import { TokenBucket } from './token-bucket.ts'
 
-/** The part of pino that the project uses. */
-export type Logger = Pick<pino.Logger, 'debug' | 'info' | 'warn' | 'error'>
+/** The part of pino that the project uses. Spelled out, as the published types cannot refer to a bundled package. */
+export type Logger = Record<'debug' | 'info' | 'warn' | 'error', LogMethod>
+
+interface LogMethod {
+  (fields: object, message?: string, ...args: unknown[]): void
+  (message: string, ...args: unknown[]): void
+}
 
 /** Characters of a log. It is often a file beside the database, and others can cause its lines at will. */
 const CHARS = { perSecond: 2048, atOnce: 8 * 1024 * 1024 } as const

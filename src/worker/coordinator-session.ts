@@ -51,6 +51,7 @@ function greet(turn: WorkerTurn, view: CoordinatorView): void {
   const receipt = highest(channel)
   turn.send(view.peer, {
     resume: {
+      ...turn.state.extension?.resumeFields(view.peer),
       // heartbeats name the other results
       live: liveAttempts(turn.state, view.peer).slice(0, MOST_NAMED),
       ...(receipt === undefined ? {} : { receipt: receiptToWire(receipt) }),

@@ -24,9 +24,15 @@ export type PriceAnswer =
   | { readonly kind: 'no'; readonly why: string }
   | { readonly kind: 'failed'; readonly why: string }
 
+export interface WorkerPrices extends PriceRules {
+  /** bounds of a bid in units, where no hourly bound is set */
+  readonly minPerChunk?: bigint
+  readonly maxPerChunk?: bigint
+}
+
 /** The price rules in force. The owner's settings come before the level that the worker was started with. */
-export function priceRules({ config, owner }: WorkerState): PriceRules {
-  return { ...DEFAULT_PRICES, level: config.priceLevel, ...owner.rules?.price }
+export function priceRules({ config, owner }: WorkerState): WorkerPrices {
+  return { ...DEFAULT_PRICES, level: config.priceLevel, ...config.price, ...owner.rules?.price }
 }
 
 /** The price by level or tariff, in units; undefined where the price script decides. */
@@ -41,12 +47,12 @@ export function ownPrice(state: WorkerState, needs: RequirementsView, workMs: nu
 }
 
 /** Keeps the price of so much work within what the owner wants for an hour of it. */
-export function bounded({ minimum, maximum }: PriceRules, price: bigint, workMs: number): bigint {
+export function bounded({ minimum, maximum, ...rules }: WorkerPrices, price: bigint, workMs: number): bigint {
   const ofWork = (hourly: number): bigint => (unitsOf(hourly) * BigInt(Math.max(1, Math.ceil(workMs)))) / HOUR_MS
   return clampPrice(
     price,
-    minimum === null ? undefined : ofWork(minimum),
-    maximum === null ? undefined : ofWork(maximum)
+    minimum === null ? rules.minPerChunk : ofWork(minimum),
+    maximum === null ? rules.maxPerChunk : ofWork(maximum)
   )
 }
 

@@ -17,9 +17,10 @@ import { LAST_OFFER_SEQ, type StandingBid } from './bidding.ts'
 import { type CoordinatorRecord, EARNINGS, loadRecords } from './coordinator-records.ts'
 import { DAYS, type Earnings } from './credit.ts'
 import type { DueDraw } from './coordinator-fairness.ts'
+import type { WorkerExtension } from './extension.ts'
 import type { Held } from './owner/admission.ts'
 import { type Allowance, type Conditions, freshOwner, type OwnerCommand, type OwnerState } from './owner/allowance.ts'
-import { type PriceAnswer, type PriceQuestion, PriceQueue } from './pricing.ts'
+import { type PriceAnswer, type PriceQuestion, PriceQueue, type WorkerPrices } from './pricing.ts'
 import { Tally } from './tally.ts'
 
 /** What a worker was started with. */
@@ -30,6 +31,9 @@ export interface WorkerConfig {
   readonly slots: number
   /** price relative to the suggested tariff, per mille */
   readonly priceLevel: number
+  readonly price?: Partial<WorkerPrices>
+  /** image lists that apply beside those in the owner's settings */
+  readonly images?: OwnerRules['images']
   readonly isolation: Isolation
   readonly operator: string
   /** what its owner calls the machine */
@@ -49,6 +53,7 @@ export interface WorkerState {
   readonly self: string
   readonly config: WorkerConfig
   readonly signer: Signer
+  extension?: WorkerExtension
   /** connected coordinators */
   readonly coordinators: Map<string, CoordinatorView>
   /** what is kept of every coordinator this worker ever worked for */

@@ -100,7 +100,7 @@ function publishedBlock(owned: OwnedBlock): object {
   }
 }
 
-const PushedBlockSchema = Type.Object({
+export const PushedBlockSchema = Type.Object({
   manifest: ManifestSchema,
   files: Type.Array(FileRefSchema, { minItems: 1, maxItems: 10_000 }),
   paramsSchema: Type.Optional(Type.Record(Type.String(), Type.Unknown())),

@@ -18,6 +18,7 @@ import {
   type Format,
   exactTime,
   print,
+  printJson,
   printResult,
   printRows,
   roundedAmount
@@ -133,6 +134,7 @@ const MEANINGS: Readonly<Record<string, string>> = {
   user: 'purse that jobs are paid from',
   escrow: 'taken by a job; the rest comes back',
   peer: 'earned by a worker',
+  bank: 'held here for another node',
   mint: 'all that was ever issued'
 }
 
@@ -218,9 +220,11 @@ async function earnings(command: CommandOptions & { readonly days: number }): Pr
 }
 
 async function printWorkers(command: CommandOptions): Promise<void> {
-  const { workers } = await (
-    await findCoordinator(command.data)
-  ).get<{ workers: readonly WorkerAccount[] }>('/v1/wallet/workers')
+  const client = await findCoordinator(command.data)
+  const read = async (name: string) => await client.get<{ workers: readonly WorkerAccount[] }>(`/v1/wallet/${name}`)
+  // "peers" adds bank and netting, which a coordinator of 2ca80cbd lacks
+  if (command.output === 'json') return printJson(await read('peers').catch(async () => await read('workers')))
+  const { workers } = await read('workers')
   printRows(command.output, 'workers', workers, {
     worker: row => shortPeer(row.worker),
     state: row =>

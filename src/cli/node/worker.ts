@@ -3,6 +3,7 @@ import { type Command, Option } from 'commander'
 import type { ServedWorkerOptions } from '../../api/worker.ts'
 import { faultyWorker, type WorkerFaults } from '../../cluster/chaos/faults.ts'
 import { detectIsolation } from '../../execution/sandbox/isolation.ts'
+import { type LegacyWorkerFlags, withLegacyFlags } from '../../compat/worker-options.ts'
 import { parseByc } from '../../model/bytechip.ts'
 import { PROFILES } from '../../model/owner-rules.ts'
 import type { WorkerNode } from '../../node/worker-node.ts'
@@ -86,7 +87,7 @@ function hidden(flags: string, description: string): Option {
   return new Option(flags, description).hideHelp()
 }
 
-interface WorkerCommand extends NodeCommand {
+interface WorkerCommand extends NodeCommand, LegacyWorkerFlags {
   readonly slots?: number
   readonly priceLevel?: number
   readonly creditLimit?: string
@@ -117,7 +118,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   if (given.waitForParent === true) await Promise.all([waitForParent(), detectIsolation()])
   const command = await withOwnCluster(given, given.data ?? dataFolder('worker'))
   if (command.crew !== undefined) return await runCrew(command, command.crew)
-  const node = await serveWorker(workerOptions(command))
+  const node = await serveWorker(withLegacyFlags(workerOptions(command), command))
   reportReady(command, { peerId: node.peerId, addresses: node.addresses() }, [
     `worker ${node.peerId}`,
     `  runs ${node.platforms.join(' and ')}, ${node.slots} at a time, isolated by ${node.isolation}`
@@ -135,7 +136,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
 
 async function runCrew(command: WorkerCommand, count: number): Promise<void> {
   const { startCrew } = await import('../../api/crew.ts')
-  const crew = await startCrew(count, workerOptions(command))
+  const crew = await startCrew(count, withLegacyFlags(workerOptions(command), command))
   const members = crew.workers.map(({ node, dataDir }) => ({
     peerId: node.peerId,
     addresses: node.addresses(),

@@ -4,6 +4,7 @@ import { hostname } from 'node:os'
 import { delimiter, dirname, join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { Argument, Command, InvalidArgumentError } from 'commander'
+import { LEGACY_FLAGS } from '../../compat/cli/flags.ts'
 import { stopBackgroundNode } from '../../cluster/node-process.ts'
 import { appArmorRestrictsNamespaces } from '../../execution/sandbox/diagnosis.ts'
 import { detectIsolation } from '../../execution/sandbox/isolation.ts'
@@ -190,7 +191,7 @@ async function checkOptions(role: ServiceRole, options: readonly string[]): Prom
   const { define: defineNode } =
     role === 'worker' ? await import('../node/worker.ts') : await import('../node/coordinator.ts')
   const command = new Command(role).exitOverride().showHelpAfterError('(add --help for what is possible)')
-  defineNode(command, () => async () => undefined)
+  for (const add of [defineNode, LEGACY_FLAGS[role]]) add?.(command, () => async () => undefined)
   try {
     await command.parseAsync(options, { from: 'user' })
   } catch (error) {

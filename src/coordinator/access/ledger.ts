@@ -9,6 +9,7 @@ import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { purseOf } from '../payment/funds.ts'
 import { spendingOf } from '../payment/monthly-limit.ts'
 import { viewWorkerAccounts } from '../reports/views.ts'
+import type { Turn } from '../turn.ts'
 
 /** Journal entries searched for the transactions of one account. */
 const SEARCHED_ENTRIES = 100_000
@@ -22,6 +23,17 @@ export class LedgerAccess {
 
   constructor(io: CoordinatorIo) {
     this.#io = io
+  }
+
+  get extension() {
+    return this.#io.state.extension
+  }
+
+  /** Runs `decide` in a turn, and resolves once its writes are on disk. It may throw only before its first change. */
+  async transact<T>(decide: (turn: Turn) => T): Promise<T> {
+    let result: T | undefined
+    await this.#io.request({ kind: 'transaction', apply: turn => void (result = decide(turn)) })
+    return result as T
   }
 
   accounts() {

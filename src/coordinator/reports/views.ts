@@ -41,7 +41,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     verification: {
       confidence: record.spec.config.confidence,
       trust: record.spec.config.trust,
-      checks: record.checks,
+      checks: { ...record.checks, backtracked: record.checks.revoked },
       ...(achieved === undefined ? {} : { achieved }),
       overhead: record.verified === 0 ? 0 : Math.round((record.executions / record.verified) * 100) / 100,
       suspect: isSuspect(record)
@@ -56,6 +56,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     executions: record.executions,
     disputes: record.disputes,
     referenceRuns: record.referenceRuns,
+    trustedRuns: record.referenceRuns,
     strikes: record.strikes,
     outputs: record.outputs,
     ...(record.receipt === undefined ? {} : { receipt: record.receipt })

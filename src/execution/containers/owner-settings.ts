@@ -15,6 +15,8 @@ export interface ContainerOptions {
   /** the engine's socket; default: the first that exists */
   readonly socket?: string
   readonly rules: ImageRules
+  /** image lists that apply beside those in the owner's settings */
+  readonly names?: OwnerRules['images']
   /** tasks that ask for it may reach the internet, but not this machine's network */
   readonly egress: boolean
   /** an OCI runtime that every container must use */
@@ -67,12 +69,18 @@ export function createContainerExecutor(
   return new ContainerExecutor({
     ...options,
     ...host,
+    imageNames: () => mergeLists(host.imageNames?.(), options.names),
     scratchDir: join(dataDir, SCRATCH_FOLDER),
     cores,
     coresPerSlot: host.coresPerSlot ?? cores / host.slots,
     gpus: gpuDevices(gpus),
     log: message => log.info({}, message)
   })
+}
+
+/** Where both have an allow list, a worker has checked each before the task gets here. */
+function mergeLists(a?: OwnerRules['images'], b?: OwnerRules['images']): OwnerRules['images'] | undefined {
+  return a && b ? { allow: a.allow.length > 0 ? a.allow : b.allow, deny: [...a.deny, ...b.deny] } : (a ?? b)
 }
 
 /** The driver numbers the devices that it can lend, in the order in which they were read. */

@@ -1,3 +1,4 @@
+import { BANK_SCHEMAS } from './bank.ts'
 import { COORDINATOR_SCHEMAS } from './coordinator.ts'
 import { number, present } from './fields.ts'
 import { JOB_SCHEMAS } from './jobs.ts'
@@ -17,5 +18,6 @@ export const SCHEMAS = {
   ...JOB_SCHEMAS,
   ...COORDINATOR_SCHEMAS,
   ...SERVICE_SCHEMAS,
-  ...WORKER_SCHEMAS
+  ...WORKER_SCHEMAS,
+  ...BANK_SCHEMAS
 }

@@ -259,7 +259,9 @@ export function appDenied({ owner }: WorkerState, name: string): Reason | undefi
 }
 
 /** An image name without a registry means docker.io, as everywhere. */
-export function imageDenied({ owner }: WorkerState, image: string): Reason | undefined {
+export function imageDenied({ owner, config }: WorkerState, image: string): Reason | undefined {
+  const byFlag = config.images && nameRefusal(image, config.images)
+  if (byFlag !== undefined) return reason('IMAGE_REFUSED', byFlag)
   const refusal = owner.rules === undefined ? undefined : nameRefusal(image, owner.rules.images)
   return refusal === undefined ? undefined : reason('OWNER_DENIES', refusal)
 }

@@ -32,7 +32,9 @@ export async function declaredSurface(root: string): Promise<Surface> {
 async function engines(root: string): Promise<Entry[]> {
   const file = existsSync(join(root, 'src/engines/engines.ts')) ? 'engines/engines.ts' : 'engines/index.ts'
   const { builtinEngines } = await load<typeof import('../../../src/engines/engines.ts')>(root, file)
-  return builtinEngines.list().map(({ kind, name, paramsSchema }) => [`${kind} ${name}`, fieldsOf(paramsSchema, '', true)])
+  return builtinEngines
+    .list()
+    .map(({ kind, name, paramsSchema }) => [`${kind} ${name}`, fieldsOf(paramsSchema, '', true)])
 }
 
 async function commands(root: string): Promise<Entry[]> {
@@ -89,12 +91,15 @@ const inert: object = new Proxy(() => undefined, {
 async function routes(root: string): Promise<Entry[]> {
   const file = existsSync(join(root, 'src/api/routes.ts')) ? 'api/routes.ts' : 'api/coordinator-api.ts'
   const { createApi, createCoordinatorApi } = await load<Factories>(root, file)
+  const hasCompat = existsSync(join(root, 'src/compat'))
+  const quarantine = hasCompat ? await load<Factories>(root, 'compat/http/quarantine.ts') : undefined
   const { createWorkerApi } = await load<Factories>(root, 'api/worker.ts')
   return [
     ...(await routesOf(
       'coordinator',
       () => createApi?.(inert, 'token') ?? createCoordinatorApi?.(inert, { log: inert, localToken: 'token' })
     )),
+    ...(await routesOf('coordinator', () => quarantine?.['createQuarantineApi']?.(inert, 'peer', inert, 'token'))),
     ...(await routesOf('worker', () => createWorkerApi?.(inert, inert, 'token')))
   ]
 }

@@ -33,7 +33,8 @@ const WORKER_PATHS = [
 ]
 
 /** Fields whose presence or content depends on timing or on the machine, and free-form ones. */
-const VOLATILE = /\.(paramsSchema|seen|calibration|passes|gpus)[.[]/
+const VOLATILE =
+  /\.(paramsSchema|seen|calibration|passes|gpus|times|eta|matching|bid|reason|lostOn)[.[]|\.(addresses\[\]\.|checks\[\]\.remedy|checkedAt|dialable)/
 
 /** The exit codes, HTTP statuses and JSON fields that a user's script sees in one session with a built checkout. */
 export async function outputSurface(root: string): Promise<Surface> {

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 export type Surface = ReadonlyMap<string, readonly string[]>
 
 /** The commits that were released, oldest first. */
-export const RELEASES = ['2ca80cbd'] as const
+export const RELEASES = ['7e27023', '2ca80cbd'] as const
 
 type Part = 'declared' | 'types' | 'output'
 

@@ -1,0 +1,24 @@
+import { resolve } from 'node:path'
+import { findCoordinator } from '../../api/client/connect.ts'
+import { up } from '../../cli/cluster.ts'
+import { type CommandOptions, printResult, say } from '../../cli/output.ts'
+import { clusterIsRunning, readCluster } from '../../cluster/cluster.ts'
+import { clusterFolder } from '../../util/paths.ts'
+
+/** Unlike `cluster up`, succeeds when the cluster is running already. */
+export async function clusterUp(options: CommandOptions): Promise<void> {
+  const cluster = await readCluster(resolve(options.data ?? clusterFolder()))
+  if (cluster === undefined || !(await clusterIsRunning(cluster))) return await up(options)
+  const { coordinator, workers } = cluster
+  printResult(options.output, { coordinator, workers }, `a cluster of ${workers.length} workers is running already`)
+}
+
+/** Tells a program that keeps a quarantined coordinator to start it again. */
+export async function endQuarantine(dataDir?: string): Promise<void> {
+  try {
+    await (await findCoordinator(dataDir)).post('/v1/quarantine/end')
+    say('the quarantined coordinator was told to start again')
+  } catch {
+    // Usually there is none: the node is stopped for a repair.
+  }
+}

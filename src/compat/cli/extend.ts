@@ -1,0 +1,17 @@
+import type { Command } from 'commander'
+import type { Run } from '../../cli/options.ts'
+import { transformJson } from '../../cli/output.ts'
+import { LEGACY_FLAGS } from './flags.ts'
+import { LEGACY_JSON } from './json.ts'
+
+/** Adds to a command and its subcommands what they offered in earlier releases. */
+export function addLegacySurface(command: Command, run: Run, words = command.name()): void {
+  LEGACY_FLAGS[words]?.(command, run)
+  for (const child of command.commands) addLegacySurface(child, run, `${words} ${child.name()}`)
+  const addFields = LEGACY_JSON[words]
+  command.hook('preAction', () =>
+    transformJson(result =>
+      addFields === undefined || 'error' in (result as object) ? result : addFields(result as never)
+    )
+  )
+}

@@ -1,0 +1,104 @@
+// Starting nodes from a program. The nodes load on the first call, so that importing the client stays cheap.
+import type { JobRequest as ClientJobRequest, Nightshift } from '../api/client/nightshift.ts'
+import type { NightshiftError } from '../model/errors.ts'
+import type { FileRef } from '../model/files.ts'
+import type { ImageRules, PriceRules } from '../model/owner-rules.ts'
+import type { WorkerFaults } from '../cluster/chaos/faults.ts'
+import type { ServedCoordinator as Coordinator, ServedCoordinatorOptions } from '../api/coordinator.ts'
+import type { ContainerOptions } from '../execution/containers/owner-settings.ts'
+import type { ReachOptions } from '../network/transport.ts'
+import type { WorkerNode as Worker } from '../node/worker-node.ts'
+import type { WorkerOptions as FullWorkerOptions } from '../node/worker-options.ts'
+import type { Logger } from '../util/logger.ts'
+import type { BankedAccount } from './bank/worker.ts'
+import type { accountFields, workerStatusFields } from './fields.ts'
+import type { Quarantine } from './http/quarantine.ts'
+
+export type JobRequest = ClientJobRequest & {
+  /** @deprecated Only `POST /v1/jobs` reads it. The client takes `files`. */
+  source?: FileRef[]
+}
+
+export interface NodeOptions {
+  readonly dataDir: string
+  /** multiaddrs; default: a free port on loopback */
+  readonly listen?: readonly string[]
+  /** multiaddrs to stay connected to */
+  readonly peers?: readonly string[]
+  /** find peers on the local network; default false */
+  readonly mdns?: boolean
+  /** `local` lifts the limits per address and uses no DHT; default `local` without `listen`, else `open` */
+  readonly profile?: 'local' | 'open'
+  readonly reach?: ReachOptions
+  /** default: no container apps */
+  readonly containers?: Omit<ContainerOptions, 'rules' | 'names'> & {
+    readonly rules: ImageRules & { readonly allow?: readonly string[]; readonly deny?: readonly string[] }
+  }
+  /** peer ids of the same owner's nodes */
+  readonly own?: readonly string[]
+  /** run apps although this machine cannot sandbox them */
+  readonly allowProcessIsolation?: boolean
+  /** default: warnings and errors on stderr */
+  readonly log?: Logger
+}
+
+export interface ServedOptions
+  extends
+    NodeOptions,
+    Pick<ServedCoordinatorOptions, 'openingBalance' | 'adoptReceipts' | 'keepJobsDays' | 'remoteApi'> {
+  /** of the HTTP API on loopback; default: a free one */
+  readonly apiPort?: number
+  /** workers whose single result counts */
+  readonly trusted?: readonly string[]
+  /** @deprecated Must be loopback; see `remoteApi`. With it, damaged data gives a `quarantine` instead of an error. */
+  readonly apiHost?: string
+}
+
+export interface ServedCoordinator extends Coordinator {
+  /** a client with the owner's rights */
+  readonly connect: () => Promise<Nightshift>
+  /** @deprecated See `apiHost`. */
+  readonly quarantine?: Quarantine
+}
+
+type Capacity = 'slots' | 'cores' | 'memoryMiB' | 'sandboxes' | 'ownerSettings'
+
+export interface WorkerOptions
+  extends NodeOptions, Pick<FullWorkerOptions, Capacity | 'name' | 'operator' | 'priceLevel' | 'creditLimit'> {
+  /** `minimum` and `maximum` bound the bid for a chunk. The owner's settings take precedence */
+  readonly price?: Partial<PriceRules>
+  /** peer id of the coordinator that may net what this worker is owed */
+  readonly belongsTo?: string
+  /** faults to inject, for tests */
+  readonly behaviour?: WorkerFaults
+}
+
+export interface WorkerNode extends Worker {
+  readonly status: () => ReturnType<typeof workerStatusFields>
+  /** @deprecated Use `setOwnerCommand`. */
+  readonly say: Worker['setOwnerCommand']
+  /** @deprecated Use `coordinatorAccounts`. */
+  readonly accounts: () => readonly ReturnType<typeof accountFields<BankedAccount>>[]
+}
+
+/**
+ * Starts a coordinator with its HTTP API in this process.
+ * @param why deprecated: starts it quarantined for this reason
+ * @throws NS_E_DATA_LOCKED when another node uses the data directory, NS_E_DATA_CORRUPT when that is damaged
+ */
+export async function startCoordinator(options: ServedOptions, why?: NightshiftError): Promise<ServedCoordinator> {
+  return await (await loadNodes()).startCoordinator(options, why)
+}
+
+/**
+ * Starts a worker in this process.
+ * @throws as `startCoordinator`, and NS_E_ISOLATION when this machine cannot sandbox apps
+ */
+export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
+  return await (await loadNodes()).startWorker(options)
+}
+
+async function loadNodes() {
+  await import('../network/polyfill.ts')
+  return await import('./nodes.ts')
+}
