@@ -26,6 +26,8 @@ export interface ServedCoordinator {
   readonly apiPortTaken?: number
   /** of the connected workers */
   readonly slots: () => number
+  /** trusts a worker as one of the owner's, whose work is free; it need not be connected yet */
+  readonly addOwnWorker: (peerId: string) => Promise<void>
   /** resolves, with the reason, only when the node can no longer work */
   readonly failed: Promise<Error>
   readonly close: () => Promise<void>
@@ -61,6 +63,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
       ...(remote === undefined ? {} : { remoteApiUrl: remote.url }),
       ...(taken === undefined ? {} : { apiPortTaken: taken }),
       slots: () => node.service.coordinator.figures().workers.slots,
+      addOwnWorker: async peerId => await node.service.coordinator.addOwnMachine(peerId),
       failed: node.failed,
       close
     }

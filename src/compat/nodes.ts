@@ -54,7 +54,8 @@ export async function startCoordinator(given: ServedOptions, why?: NightshiftErr
     const api = await listen(createQuarantineApi(quarantine, peerId, log, token), { port: apiPort, dataDir }, token)
     log.error({ code: quarantine.refusal.code, remedy: damage.remedy }, quarantine.refusal.message)
     const failed = new Promise<Error>(() => undefined)
-    return { peerId, addresses: [], apiUrl: api.url, failed, quarantine, connect, close: api.close }
+    const addOwnWorker = () => Promise.reject(quarantine.refusal)
+    return { peerId, addresses: [], apiUrl: api.url, failed, slots: () => 0, addOwnWorker, quarantine, connect, close: api.close }
   }
 
   if (why !== undefined) return await quarantined(why)

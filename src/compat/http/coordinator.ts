@@ -49,8 +49,10 @@ function blobRoutes(server: Routes, service: Service): void {
 }
 
 function legacyImageRoutes(server: Routes, service: Service): void {
-  server.addHook('preValidation', async ({ method, query }) => {
-    if (method === 'PUT') requireImageName((query as { name?: string }).name)
+  server.addHook('onRoute', route => {
+    if (route.method !== 'PUT') return
+    route.schema = { ...route.schema, querystring: { ...(route.schema?.querystring as object), required: [] } }
+    route.preHandler = async ({ query }) => void requireImageName((query as { name?: string }).name)
   })
   // Today's progress stream has blank keep-alive lines, which that release's readers would parse as JSON.
   server.addHook('onSend', async ({ method }, _, payload) =>

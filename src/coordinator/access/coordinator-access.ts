@@ -128,7 +128,7 @@ export class CoordinatorAccess {
   }
 
   /** Adds a machine that joined with a code of this coordinator. */
-  async addOwnMachine(peer: string, name: string): Promise<void> {
+  async addOwnMachine(peer: string, name?: string): Promise<void> {
     await this.#io.request({ kind: 'own-machine', peer, isOwn: true, name })
   }
 
