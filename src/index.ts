@@ -6,6 +6,12 @@ export type { RunRequest } from './api/client/run-request.ts'
 export type { ErrorCode } from './model/errors.ts'
 export { NightshiftError } from './model/errors.ts'
 export type { JobView } from './model/job.ts'
-export { startCoordinator, startWorker } from './compat/exports.ts'
-export type { JobRequest, ServedCoordinator, ServedOptions, WorkerNode, WorkerOptions } from './compat/exports.ts'
+export { startEmbeddedCoordinator as startCoordinator, startEmbeddedWorker as startWorker } from './compat/exports.ts'
+export type {
+  AnyJobRequest as JobRequest,
+  EmbeddedCoordinator as ServedCoordinator,
+  EmbeddedWorker as WorkerNode,
+  EmbeddedWorkerOptions as WorkerOptions,
+  ServedOptions
+} from './compat/exports.ts'
 export { createLogger, type Logger } from './util/logger.ts'

@@ -1,20 +1,20 @@
 // Starting nodes from a program. The nodes load on the first call, so that importing the client stays cheap.
-import type { JobRequest as ClientJobRequest, Nightshift } from '../api/client/nightshift.ts'
+import type { JobRequest, Nightshift } from '../api/client/nightshift.ts'
 import type { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import type { ImageRules, PriceRules } from '../model/owner-rules.ts'
 import type { WorkerFaults } from '../cluster/chaos/faults.ts'
-import type { ServedCoordinator as Coordinator, ServedCoordinatorOptions } from '../api/coordinator.ts'
+import type { ServedCoordinator, ServedCoordinatorOptions } from '../api/coordinator.ts'
 import type { ContainerOptions } from '../execution/containers/owner-settings.ts'
 import type { ReachOptions } from '../network/transport.ts'
-import type { WorkerNode as Worker } from '../node/worker-node.ts'
-import type { WorkerOptions as FullWorkerOptions } from '../node/worker-options.ts'
+import type { WorkerNode } from '../node/worker-node.ts'
+import type { WorkerOptions } from '../node/worker-options.ts'
 import type { Logger } from '../util/logger.ts'
 import type { BankedAccount } from './bank/worker.ts'
 import type { accountFields, workerStatusFields } from './fields.ts'
 import type { Quarantine } from './http/quarantine.ts'
 
-export type JobRequest = ClientJobRequest & {
+export type AnyJobRequest = JobRequest & {
   /** @deprecated Only `POST /v1/jobs` reads it. The client takes `files`. */
   source?: FileRef[]
 }
@@ -54,7 +54,7 @@ export interface ServedOptions
   readonly apiHost?: string
 }
 
-export interface ServedCoordinator extends Coordinator {
+export interface EmbeddedCoordinator extends ServedCoordinator {
   /** a client with the owner's rights */
   readonly connect: () => Promise<Nightshift>
   /** @deprecated See `apiHost`. */
@@ -63,8 +63,8 @@ export interface ServedCoordinator extends Coordinator {
 
 type Capacity = 'slots' | 'cores' | 'memoryMiB' | 'sandboxes' | 'ownerSettings'
 
-export interface WorkerOptions
-  extends NodeOptions, Pick<FullWorkerOptions, Capacity | 'name' | 'operator' | 'priceLevel' | 'creditLimit'> {
+export interface EmbeddedWorkerOptions
+  extends NodeOptions, Pick<WorkerOptions, Capacity | 'name' | 'operator' | 'priceLevel' | 'creditLimit'> {
   /** `minimum` and `maximum` bound the bid for a chunk. The owner's settings take precedence */
   readonly price?: Partial<PriceRules>
   /** peer id of the coordinator that may net what this worker is owed */
@@ -73,10 +73,10 @@ export interface WorkerOptions
   readonly behaviour?: WorkerFaults
 }
 
-export interface WorkerNode extends Worker {
+export interface EmbeddedWorker extends WorkerNode {
   readonly status: () => ReturnType<typeof workerStatusFields>
   /** @deprecated Use `setOwnerCommand`. */
-  readonly say: Worker['setOwnerCommand']
+  readonly say: WorkerNode['setOwnerCommand']
   /** @deprecated Use `coordinatorAccounts`. */
   readonly accounts: () => readonly ReturnType<typeof accountFields<BankedAccount>>[]
 }
@@ -86,16 +86,19 @@ export interface WorkerNode extends Worker {
  * @param why deprecated: starts it quarantined for this reason
  * @throws NS_E_DATA_LOCKED when another node uses the data directory, NS_E_DATA_CORRUPT when that is damaged
  */
-export async function startCoordinator(options: ServedOptions, why?: NightshiftError): Promise<ServedCoordinator> {
-  return await (await loadNodes()).startCoordinator(options, why)
+export async function startEmbeddedCoordinator(
+  options: ServedOptions,
+  why?: NightshiftError
+): Promise<EmbeddedCoordinator> {
+  return await (await loadNodes()).embedCoordinator(options, why)
 }
 
 /**
  * Starts a worker in this process.
  * @throws as `startCoordinator`, and NS_E_ISOLATION when this machine cannot sandbox apps
  */
-export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
-  return await (await loadNodes()).startWorker(options)
+export async function startEmbeddedWorker(options: EmbeddedWorkerOptions): Promise<EmbeddedWorker> {
+  return await (await loadNodes()).embedWorker(options)
 }
 
 async function loadNodes() {

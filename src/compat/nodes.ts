@@ -9,7 +9,13 @@ import { loadIdentity } from '../network/identity.ts'
 import { systemRandom } from '../node/system-services.ts'
 import { createLogger } from '../util/logger.ts'
 import type { BankedAccount } from './bank/worker.ts'
-import type { NodeOptions, ServedCoordinator, ServedOptions, WorkerNode, WorkerOptions } from './exports.ts'
+import type {
+  NodeOptions,
+  EmbeddedCoordinator,
+  ServedOptions,
+  EmbeddedWorker,
+  EmbeddedWorkerOptions
+} from './exports.ts'
 import { accountFields, workerStatusFields } from './fields.ts'
 import { createQuarantineApi, quarantineFor } from './http/quarantine.ts'
 import { perChunkPrices } from './worker-options.ts'
@@ -31,7 +37,7 @@ function withDefaults({ dataDir, listen, peers = [], mdns = false, profile, cont
   }
 }
 
-export async function startCoordinator(given: ServedOptions, why?: NightshiftError): Promise<ServedCoordinator> {
+export async function embedCoordinator(given: ServedOptions, why?: NightshiftError): Promise<EmbeddedCoordinator> {
   const { apiHost, apiPort = 0, trusted = [] } = given
   if (apiHost !== undefined && !LOOPBACK.test(apiHost))
     throw new NightshiftError(
@@ -47,7 +53,7 @@ export async function startCoordinator(given: ServedOptions, why?: NightshiftErr
   const { dataDir, log } = options
   const connect = async () => await findCoordinator(dataDir)
 
-  const quarantined = async (damage: NightshiftError): Promise<ServedCoordinator> => {
+  const quarantined = async (damage: NightshiftError): Promise<EmbeddedCoordinator> => {
     const { peerId } = await loadIdentity(dataDir)
     const quarantine = quarantineFor(damage)
     const token = newLocalToken()
@@ -55,7 +61,17 @@ export async function startCoordinator(given: ServedOptions, why?: NightshiftErr
     log.error({ code: quarantine.refusal.code, remedy: damage.remedy }, quarantine.refusal.message)
     const failed = new Promise<Error>(() => undefined)
     const addOwnWorker = () => Promise.reject(quarantine.refusal)
-    return { peerId, addresses: [], apiUrl: api.url, failed, slots: () => 0, addOwnWorker, quarantine, connect, close: api.close }
+    return {
+      peerId,
+      addresses: [],
+      apiUrl: api.url,
+      failed,
+      slots: () => 0,
+      addOwnWorker,
+      quarantine,
+      connect,
+      close: api.close
+    }
   }
 
   if (why !== undefined) return await quarantined(why)
@@ -68,7 +84,7 @@ export async function startCoordinator(given: ServedOptions, why?: NightshiftErr
   }
 }
 
-export async function startWorker(given: WorkerOptions): Promise<WorkerNode> {
+export async function embedWorker(given: EmbeddedWorkerOptions): Promise<EmbeddedWorker> {
   const { allowProcessIsolation = false, behaviour, price = {} } = given
   const node = await serveWorker({
     ...given,

@@ -27,7 +27,7 @@ import { type AuctionView, viewAuctions } from '../worker/auction-history.ts'
 import { owesResults } from '../worker/availability.ts'
 import { isNew } from '../worker/credit.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../worker/effect-runner.ts'
-import type { LoadExtension } from '../worker/extension.ts'
+import type { LoadWorkerExtension } from '../worker/extension.ts'
 import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
 import { hasNoTrafficLeft, imageDenied, lentSlots, type OwnerCommand, runShareOf } from '../worker/owner/allowance.ts'
@@ -107,7 +107,7 @@ export interface WorkerNode {
  * Builds and starts a worker. Throws NS_E_DATA_LOCKED, NS_E_DATA_CORRUPT when its database is damaged, or
  * NS_E_ISOLATION where strangers' apps could not be contained.
  */
-export async function startWorker(options: WorkerOptions, extend?: LoadExtension): Promise<WorkerNode> {
+export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExtension): Promise<WorkerNode> {
   const { dataDir, log } = options
   const containerOptions = options.containers ?? NO_CONTAINERS
   const opened = new ResourceStack(log)

@@ -13,4 +13,4 @@ export interface WorkerExtension {
   onNetting(turn: WorkerTurn, coordinator: string, netting: Netting): void
 }
 
-export type LoadExtension = (state: WorkerState, store: Store) => Promise<WorkerExtension>
+export type LoadWorkerExtension = (state: WorkerState, store: Store) => Promise<WorkerExtension>

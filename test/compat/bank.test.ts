@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { offsetsOf } from '../../src/compat/bank/books.ts'
 import {
-  type Claim,
+  type NettedClaim,
   encodeNetting,
   type Netting,
   signAnswer,
@@ -30,7 +30,7 @@ const debts = () => [A.balance('peer:b1'), B.balance('peer:a1')]
 const net = async (limit?: bigint) => await A.finish(await B.answer(await A.propose(limit)))
 const fund = async (units: bigint) => await bank.transact(turn => deposit(turn, 'A', units))
 const redeemB1 = async () => await bank.transact(redeem, world.b1.receipt!)
-const altered = ({ netting, document }: SignedNetting, change: Partial<Netting>, claim: Partial<Claim> = {}) =>
+const altered = ({ netting, document }: SignedNetting, change: Partial<Netting>, claim: Partial<NettedClaim> = {}) =>
   signNetting(
     { ...netting, claims: netting.claims.map(one => ({ ...one, ...claim })), ...change },
     document.belongings,
@@ -110,7 +110,7 @@ describe('netting', () => {
     expect(debts()).toEqual([60n, 40n])
   })
 
-  it.each<[string, Partial<Netting>, Partial<Claim>]>([
+  it.each<[string, Partial<Netting>, Partial<NettedClaim>]>([
     ['more than the receipt', { amount: 71n }, { amount: 71n, netted: 71n }],
     ['an invented receipt', {}, { receipt: { seq: 1, hash: 'f'.repeat(64), cumulative: 90n } }],
     ['a wrong total', { amount: 20n }, { amount: 20n }],

@@ -1,7 +1,7 @@
 import type { Books } from '../../src/compat/bank/books.ts'
 import { type Bank, loadBank } from '../../src/compat/bank/coordinator.ts'
 import { encodeNetting, openNetting, type SignedNetting, signOwnership } from '../../src/compat/bank/documents.ts'
-import { answer, finish, propose } from '../../src/compat/bank/netting.ts'
+import { answer, finishNetting, propose } from '../../src/compat/bank/netting.ts'
 import { type BankedAccount, loadPayee } from '../../src/compat/bank/worker.ts'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
@@ -95,7 +95,7 @@ export class Coordinator extends Node {
   }
 
   async finish(signed: SignedNetting): Promise<SignedNetting> {
-    return (await this.transact(finish, openNetting(encodeNetting(signed), this.state.signer)))!
+    return (await this.transact(finishNetting, openNetting(encodeNetting(signed), this.state.signer)))!
   }
 }
 

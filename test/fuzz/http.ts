@@ -146,7 +146,7 @@ function leadsOut(name: unknown): boolean {
 }
 
 function pulls({ url }: Request): boolean {
-  return url.startsWith('/v1/dev/images/pull')
+  return url.includes('/images/pull')
 }
 
 function named(body: unknown): unknown {

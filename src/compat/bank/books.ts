@@ -6,11 +6,11 @@ import {
   decodeNetting,
   encodeNetting,
   type NettingDocument,
-  type Ownership,
+  type SignedOwnership,
   type Redemption,
   type SignedNetting
 } from './documents.ts'
-import { type Records, Table } from './table.ts'
+import { type Records, CachedTable } from './table.ts'
 
 type Totals = ReadonlyMap<string, bigint>
 type StoredTotals = readonly (readonly [key: string, units: string])[]
@@ -83,28 +83,31 @@ const NETTED_ELSEWHERE: Records<bigint> = {
 /** What a coordinator keeps for bank and netting, beside its ledger. */
 export interface Books {
   /** as a bank, by channel: the last redemption, and what its parties have netted */
-  readonly redemptions: Table<Redemption>
-  readonly nettedElsewhere: Table<bigint>
+  readonly redemptions: CachedTable<Redemption>
+  readonly nettedElsewhere: CachedTable<bigint>
   /** by worker */
-  readonly offsets: Table<Offsets>
-  readonly agreements: Table<SignedNetting>
-  readonly ownerships: Table<Ownership>
-  readonly doubleUses: Table<DoubleUse>
+  readonly offsets: CachedTable<Offsets>
+  readonly agreements: CachedTable<SignedNetting>
+  readonly ownerships: CachedTable<SignedOwnership>
+  readonly doubleUses: CachedTable<DoubleUse>
   /** by coordinator */
-  readonly chains: Table<Chain>
-  readonly equivocations: Table<EquivocationProof>
+  readonly chains: CachedTable<Chain>
+  readonly equivocations: CachedTable<EquivocationProof>
 }
 
 export async function loadBooks(store: Store): Promise<Books> {
   return {
-    redemptions: await Table.load(store, stored('redeemed').collection<Redemption>()),
-    nettedElsewhere: await Table.load(store, NETTED_ELSEWHERE),
-    offsets: await Table.load(store, OFFSETS),
-    agreements: await Table.load(store, stored('netted').collection<SignedNetting, NettingDocument>(AGREEMENT_CODEC)),
-    ownerships: await Table.load(store, stored('belonging').collection<Ownership>()),
-    doubleUses: await Table.load(store, stored('double-use').collection<DoubleUse>()),
-    chains: await Table.load(store, CHAINS),
-    equivocations: await Table.load(store, stored('proof').collection<EquivocationProof>())
+    redemptions: await CachedTable.load(store, stored('redeemed').collection<Redemption>()),
+    nettedElsewhere: await CachedTable.load(store, NETTED_ELSEWHERE),
+    offsets: await CachedTable.load(store, OFFSETS),
+    agreements: await CachedTable.load(
+      store,
+      stored('netted').collection<SignedNetting, NettingDocument>(AGREEMENT_CODEC)
+    ),
+    ownerships: await CachedTable.load(store, stored('belonging').collection<SignedOwnership>()),
+    doubleUses: await CachedTable.load(store, stored('double-use').collection<DoubleUse>()),
+    chains: await CachedTable.load(store, CHAINS),
+    equivocations: await CachedTable.load(store, stored('proof').collection<EquivocationProof>())
   }
 }
 

@@ -8,7 +8,7 @@ import { shortPeer } from '../../model/words.ts'
 import { readWallet } from '../../node/wallet-file.ts'
 import { saveNamed } from '../../util/files/replace-file.ts'
 import type { Bank } from './coordinator.ts'
-import type { Ownership, Redemption } from './documents.ts'
+import type { SignedOwnership, Redemption } from './documents.ts'
 import type { NettingStep } from './routes.ts'
 import type { BankedAccount } from './worker.ts'
 
@@ -17,17 +17,17 @@ interface Redeemed {
   readonly receipt: BankedAccount['receipt']
 }
 interface Wallet {
-  readonly belonging?: Ownership
+  readonly belonging?: SignedOwnership
   readonly coordinators: readonly BankedAccount[]
 }
 
-export async function deposit(peer: string, amount: string, options: CommandOptions): Promise<void> {
+export async function depositCommand(peer: string, amount: string, options: CommandOptions): Promise<void> {
   const result = await post<{ balance: string }>(options, 'deposit', { peer, amount })
   printResult(options.output, result, `${shortPeer(peer)} has ${result.balance} BYC at this bank`)
 }
 
 /** Fails only when none of the worker's receipts can be redeemed: its payers need not all use this bank. */
-export async function redeem(workerDir: string, options: CommandOptions & { out?: string }): Promise<void> {
+export async function redeemCommand(workerDir: string, options: CommandOptions & { out?: string }): Promise<void> {
   const receipts = (await walletIn(workerDir)).coordinators.flatMap(({ receipt }) => receipt ?? [])
   const done: Redeemed[] = []
   const errors: unknown[] = []
@@ -54,7 +54,7 @@ export async function redeem(workerDir: string, options: CommandOptions & { out?
   })
 }
 
-export async function redeemed(file: string, options: CommandOptions): Promise<void> {
+export async function redeemedCommand(file: string, options: CommandOptions): Promise<void> {
   const text = await givenText(file)
   const { peerId } = await (await findCoordinator(options.data)).get<{ peerId: string }>('/v1/computing/status')
   let ours: readonly Redeemed[]
@@ -77,7 +77,7 @@ export async function redeemed(file: string, options: CommandOptions): Promise<v
   })
 }
 
-export async function propose(
+export async function proposeCommand(
   peer: string,
   options: CommandOptions & { worker?: string[]; amount?: string; out: string }
 ): Promise<void> {
@@ -95,7 +95,7 @@ export async function propose(
   say(`next, at the other coordinator: nightshift wallet net accept ${options.out} --out ANSWER`)
 }
 
-export async function accept(
+export async function acceptCommand(
   file: string,
   options: CommandOptions & { decline?: boolean; out: string }
 ): Promise<void> {
@@ -103,7 +103,7 @@ export async function accept(
   say(`next, at the other coordinator: nightshift wallet net finish ${options.out}`)
 }
 
-export async function finish(file: string, options: CommandOptions): Promise<void> {
+export async function finishCommand(file: string, options: CommandOptions): Promise<void> {
   await step(options, 'finish', { document: (await givenText(file)).trim() })
 }
 

@@ -8,7 +8,7 @@ import type { Signer } from '../../model/services.ts'
 import { hashOf, isSigned, sign, type Verifier } from './signatures.ts'
 
 /** Channels in one agreement. */
-export const MAX_CLAIMS = 32
+export const MAX_NETTED_CHANNELS = 32
 /** An agreement must fit in a control frame beside a receipt. */
 export const MAX_NETTING_CHARS = 48 * 1024
 
@@ -18,14 +18,14 @@ const Seq = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })
 
 /** A worker's irrevocable permission for one coordinator to net what others owe the worker. */
 export const OwnershipSchema = Type.Object({ worker: PeerId, owner: PeerId, signature: Signature }, closed)
-export type Ownership = Static<typeof OwnershipSchema>
+export type SignedOwnership = Static<typeof OwnershipSchema>
 
-export function signOwnership(owner: string, signer: Signer): Ownership {
+export function signOwnership(owner: string, signer: Signer): SignedOwnership {
   const fields = { worker: signer.self, owner }
   return { ...fields, signature: sign('belonging', JSON.stringify(fields), signer) }
 }
 
-export function isValidOwnership({ worker, owner, signature }: Ownership, verifier: Verifier): boolean {
+export function isValidOwnership({ worker, owner, signature }: SignedOwnership, verifier: Verifier): boolean {
   return isSigned(worker, 'belonging', JSON.stringify({ worker, owner }), signature, verifier)
 }
 
@@ -57,7 +57,7 @@ export function isValidRedemption(redemption: Redemption, verifier: Verifier): b
 }
 
 /** The debt that an agreement cancels on one channel, in units. */
-export interface Claim {
+export interface NettedClaim {
   /** one of the two coordinators */
   readonly payer: string
   /** a worker of the other one */
@@ -79,7 +79,7 @@ export interface Netting {
   readonly seq: number
   readonly prevHash: string
   readonly amount: bigint
-  readonly claims: readonly Claim[]
+  readonly claims: readonly NettedClaim[]
 }
 
 const ClaimSchema = Type.Object({
@@ -95,13 +95,13 @@ const NettingSchema = Type.Object({
   seq: Seq,
   prevHash: Sha256,
   amount: Units,
-  claims: Type.Array(ClaimSchema, { minItems: 2, maxItems: MAX_CLAIMS })
+  claims: Type.Array(ClaimSchema, { minItems: 2, maxItems: MAX_NETTED_CHANNELS })
 })
 const DocumentSchema = Type.Object(
   {
     body: Type.String(),
     signature: Signature,
-    belongings: Type.Array(OwnershipSchema, { maxItems: MAX_CLAIMS }),
+    belongings: Type.Array(OwnershipSchema, { maxItems: MAX_NETTED_CHANNELS }),
     answer: Type.Optional(Type.Object({ accepted: Type.Boolean(), signature: Signature }, closed))
   },
   closed
@@ -115,7 +115,7 @@ export interface SignedNetting {
   readonly document: NettingDocument
 }
 
-export function signNetting(netting: Netting, ownerships: readonly Ownership[], signer: Signer): SignedNetting {
+export function signNetting(netting: Netting, ownerships: readonly SignedOwnership[], signer: Signer): SignedNetting {
   const body = canonical(netting)
   return decodeNetting({ body, signature: sign('netting', body, signer), belongings: [...ownerships] })
 }
@@ -132,7 +132,7 @@ export const isAgreed = ({ document }: SignedNetting): boolean => document.answe
 export const counterparty = ({ netting }: SignedNetting, self: string): string =>
   netting.proposer === self ? netting.accepter : netting.proposer
 
-export const claimOf = (signed: SignedNetting | undefined, payer: string, payee: string): Claim | undefined =>
+export const claimOf = (signed: SignedNetting | undefined, payer: string, payee: string): NettedClaim | undefined =>
   signed?.netting.claims.find(claim => claim.payer === payer && claim.payee === payee)
 
 export const encodeNetting = ({ document }: SignedNetting): string => JSON.stringify(document)

@@ -7,13 +7,13 @@ import { formatByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Books, type Chain, chainWith, max, min, offsetsOf, sum, totalOf } from './books.ts'
 import {
-  type Claim,
+  type NettedClaim,
   counterparty,
   encodeNetting,
   isAgreed,
   isValidOwnership,
-  MAX_CLAIMS,
-  type Ownership,
+  MAX_NETTED_CHANNELS,
+  type SignedOwnership,
   signAnswer,
   type SignedNetting,
   signNetting
@@ -24,13 +24,13 @@ import { refund, reportDoubleUse } from './redemption.ts'
 /** A receipt of the other coordinator to one of this coordinator's workers. */
 export interface Receivable {
   readonly receipt: SignedReceipt
-  readonly ownership: Ownership
+  readonly ownership: SignedOwnership
 }
 
 /** A channel on which `left` units can still be netted. */
-interface Debt extends Omit<Claim, 'amount'> {
+interface Debt extends Omit<NettedClaim, 'amount'> {
   readonly left: bigint
-  readonly ownership: Ownership
+  readonly ownership: SignedOwnership
 }
 
 /**
@@ -105,10 +105,10 @@ function largest(debts: readonly Debt[]): Debt[] {
   return debts
     .filter(({ left }) => left > 0n)
     .sort((a, b) => Number(b.left - a.left))
-    .slice(0, MAX_CLAIMS / 2)
+    .slice(0, MAX_NETTED_CHANNELS / 2)
 }
 
-function spread(total: bigint, debts: readonly Debt[]): (Debt & Claim)[] {
+function spread(total: bigint, debts: readonly Debt[]): (Debt & NettedClaim)[] {
   let remaining = total
   return debts.flatMap(debt => {
     const amount = min(debt.left, remaining)
@@ -145,7 +145,12 @@ export function answer(turn: Turn, books: Books, signed: SignedNetting, accepted
 }
 
 /** Only debts that have a receipt and are not settled yet can be netted. */
-function checkClaim(turn: Turn, books: Books, chain: Chain, { payer, payee, receipt, amount, netted }: Claim): void {
+function checkClaim(
+  turn: Turn,
+  books: Books,
+  chain: Chain,
+  { payer, payee, receipt, amount, netted }: NettedClaim
+): void {
   const isOurs = payer === turn.state.self
   const before = isOurs ? offsetsOf(books, payee).netted : (chain.netted.get(channelId(payer, payee)) ?? 0n)
   if (isOurs ? netted !== before + amount : netted < before + amount)
@@ -164,7 +169,7 @@ function checkClaim(turn: Turn, books: Books, chain: Chain, { payer, payee, rece
  * @returns undefined when the answer proves that the other side equivocated
  * @throws NS_E_RECEIPT, NS_E_BEHIND
  */
-export function finish(turn: Turn, books: Books, signed: SignedNetting): SignedNetting | undefined {
+export function finishNetting(turn: Turn, books: Books, signed: SignedNetting): SignedNetting | undefined {
   const { self } = turn.state
   const { proposer, accepter, seq } = signed.netting
   if (signed.document.answer === undefined)

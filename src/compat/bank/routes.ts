@@ -9,7 +9,7 @@ import type { Service } from '../../service/service.ts'
 import { Bank } from './coordinator.ts'
 import {
   counterparty,
-  MAX_CLAIMS,
+  MAX_NETTED_CHANNELS,
   MAX_NETTING_CHARS,
   openNetting,
   OwnershipSchema,
@@ -17,7 +17,7 @@ import {
   Signature,
   type SignedNetting
 } from './documents.ts'
-import { answer, equivocated, finish, propose } from './netting.ts'
+import { answer, equivocated, finishNetting, propose } from './netting.ts'
 import { bankAccount, deposit, recordRedemption, redeem } from './redemption.ts'
 import { requirePeerId } from './signatures.ts'
 
@@ -29,7 +29,7 @@ const Document = Type.String({ maxLength: MAX_NETTING_CHARS })
 const Deposit = Type.Object({ peer: PeerId, amount: Amount }, closed)
 const Redeemed = Type.Object({ redemption: RedemptionSchema, receipt: Receipt }, closed)
 const Claims = Type.Array(Type.Object({ receipt: Receipt, belonging: OwnershipSchema }, closed), {
-  maxItems: 4 * MAX_CLAIMS
+  maxItems: 4 * MAX_NETTED_CHANNELS
 })
 const Proposal = Type.Object({ peer: PeerId, claims: Claims, amount: Type.Optional(Amount) }, closed)
 const Answer = Type.Object({ document: Document, accepted: Type.Boolean() }, closed)
@@ -66,7 +66,7 @@ export function bankRoutes(server: Routes, { coordinator }: Service): void {
     return viewStep(await ledger.transact(turn => propose(turn, bank().books, peer, receivables, limit)))
   })
 
-  const step = async (text: string, decide: typeof finish): Promise<NettingStep> => {
+  const step = async (text: string, decide: typeof finishNetting): Promise<NettingStep> => {
     const signed = openNetting(text, VERIFIER)
     const result = await ledger.transact(turn => decide(turn, bank().books, signed))
     // Thrown only now that the proof is on disk.
@@ -78,7 +78,11 @@ export function bankRoutes(server: Routes, { coordinator }: Service): void {
     { schema: { body: Answer } },
     async ({ body }) => await step(body.document, (...args) => answer(...args, body.accepted))
   )
-  server.post('/wallet/net/finish', { schema: { body: Finish } }, async ({ body }) => await step(body.document, finish))
+  server.post(
+    '/wallet/net/finish',
+    { schema: { body: Finish } },
+    async ({ body }) => await step(body.document, finishNetting)
+  )
 }
 
 const verified = ({ body, signature }: { body: string; signature: string }) => openReceipt(body, signature, VERIFIER)

@@ -4,7 +4,7 @@ import type { Store, Write } from '../../model/services.ts'
 export type Records<T> = Pick<Collection<T>, 'put' | 'entries'>
 
 /** A small collection that is kept in memory and written through. */
-export class Table<T> extends Map<string, T> {
+export class CachedTable<T> extends Map<string, T> {
   readonly #records: Records<T>
 
   private constructor(records: Records<T>) {
@@ -12,8 +12,8 @@ export class Table<T> extends Map<string, T> {
     this.#records = records
   }
 
-  static async load<T>(store: Store, records: Records<T>): Promise<Table<T>> {
-    const table = new Table(records)
+  static async load<T>(store: Store, records: Records<T>): Promise<CachedTable<T>> {
+    const table = new CachedTable(records)
     for await (const [key, value] of records.entries(store)) table.set(key, value)
     return table
   }

@@ -4,7 +4,7 @@ import { formatByc } from '../../model/bytechip.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { Store } from '../../model/services.ts'
 import { recordOf } from '../../worker/coordinator-records.ts'
-import type { LoadExtension, WorkerExtension } from '../../worker/extension.ts'
+import type { LoadWorkerExtension, WorkerExtension } from '../../worker/extension.ts'
 import type { CoordinatorAccount } from '../../worker/reports.ts'
 import type { WorkerState } from '../../worker/state.ts'
 import { AGREEMENT_CODEC } from './books.ts'
@@ -18,7 +18,7 @@ import {
   signOwnership
 } from './documents.ts'
 import { requirePeerId } from './signatures.ts'
-import { Table } from './table.ts'
+import { CachedTable } from './table.ts'
 
 /** By coordinator: the latest agreement that reduced its debt to this worker. */
 const AGREEMENTS = stored('worker-netting').collection<SignedNetting, NettingDocument>(AGREEMENT_CODEC)
@@ -33,14 +33,14 @@ export interface BankedAccount extends CoordinatorAccount {
  * A worker's part in bank and netting.
  * @param owner the coordinator that may net what this worker is owed
  */
-export function payeeOf(owner?: string): LoadExtension {
+export function payeeOf(owner?: string): LoadWorkerExtension {
   if (owner !== undefined) requirePeerId(owner)
   return async (state, store) => await loadPayee(state, store, owner)
 }
 
 export async function loadPayee(state: WorkerState, store: Store, owner?: string): Promise<WorkerExtension> {
   const { self, signer } = state
-  const agreements = await Table.load(store, AGREEMENTS)
+  const agreements = await CachedTable.load(store, AGREEMENTS)
   const ownership = owner === undefined ? undefined : signOwnership(owner, signer)
   const nettedBy = (payer: string, signed = agreements.get(payer)): bigint => claimOf(signed, payer, self)?.netted ?? 0n
   return {

@@ -6,7 +6,7 @@ import { clusterIsRunning, readCluster } from '../../cluster/cluster.ts'
 import { clusterFolder } from '../../util/paths.ts'
 
 /** Unlike `cluster up`, succeeds when the cluster is running already. */
-export async function clusterUp(options: CommandOptions): Promise<void> {
+export async function ensureCluster(options: CommandOptions): Promise<void> {
   const cluster = await readCluster(resolve(options.data ?? clusterFolder()))
   if (cluster === undefined || !(await clusterIsRunning(cluster))) return await up(options)
   const { coordinator, workers } = cluster

@@ -42,14 +42,14 @@ const optionOf = ({ options }: Command, flag: string): Option | undefined => opt
 
 /** `up` was `cluster up`, and still is with any of that command's flags. */
 function up(command: Command, run: Run): void {
-  const clusterUp = run(later(async () => (await import('./actions.ts')).clusterUp))
+  const ensureCluster = run(later(async () => (await import('./actions.ts')).ensureCluster))
   for (const option of [
     hidden('--data <dir>'),
     hidden('--workers <n>').argParser(wholeIn(1, 100)),
     hidden('--liars <n>').argParser(anyWhole),
     hidden('--slow <n>').argParser(anyWhole)
   ])
-    command.addOption(option).on(`option:${option.name()}`, () => command.action(clusterUp))
+    command.addOption(option).on(`option:${option.name()}`, () => command.action(ensureCluster))
 }
 
 function worker(command: Command): void {
@@ -82,23 +82,23 @@ function wallet(command: Command, run: Run): void {
     run(later(async () => (await import('../bank/commands.ts'))[name]))
   const add = (spec: string, description: string): Command =>
     withCoordinator(withOutput(command.command(spec, { hidden: true }).description(description)))
-  add('deposit <peer> <byc>', 'as a bank: credit a node').action(action('deposit'))
+  add('deposit <peer> <byc>', 'as a bank: credit a node').action(action('depositCommand'))
   add('redeem <worker-dir>', "redeem a worker's receipts at a bank")
     .option('--out <file>', "save the bank's statements for the payers")
-    .action(action('redeem'))
-  add('redeemed <file>', "as a payer: book a bank's statements").action(action('redeemed'))
+    .action(action('redeemCommand'))
+  add('redeemed <file>', "as a payer: book a bank's statements").action(action('redeemedCommand'))
 
   const net = command.command('net', { hidden: true }).description('cancel the mutual debts of two coordinators')
   withCoordinator(addCommand(net, 'propose <peer>', 'sign a proposal to another coordinator'))
     .option('--worker <dir>', 'data directory of a worker of yours that it owes, repeatable', repeatable)
     .option('--amount <byc>', 'maximum on each side; default all')
     .requiredOption('--out <file>', 'where to write the proposal')
-    .action(action('propose'))
+    .action(action('proposeCommand'))
   withCoordinator(addCommand(net, 'accept <file>', 'book and sign a proposal'))
     .option('--decline', 'decline it instead')
     .requiredOption('--out <file>', 'where to write the answer')
-    .action(action('accept'))
+    .action(action('acceptCommand'))
   withCoordinator(addCommand(net, 'finish <file>', 'book an answer, as the proposer or a bank')).action(
-    action('finish')
+    action('finishCommand')
   )
 }

@@ -3,7 +3,7 @@ import { ById, type Routes } from '../../api/routes/common-schemas.ts'
 import { builtinEngines } from '../../engines/engines.ts'
 import type { Service } from '../../service/service.ts'
 
-export function blockRoutes(server: Routes, { catalog, people }: Service): void {
+export function legacyBlockRoutes(server: Routes, { catalog, people }: Service): void {
   server.post('/blocks', { schema: { body: PushedBlockSchema } }, async request => {
     // In 7e27023 a push always replaced the same version.
     return await catalog.push(request.user, { ...request.body, replace: true }, people.rightOf(request))

@@ -17,8 +17,8 @@ import {
   withFormerNames
 } from '../fields.ts'
 import { requireImageName } from '../image-name.ts'
-import { blockRoutes } from './blocks.ts'
-import { jobRoutes } from './jobs.ts'
+import { legacyBlockRoutes } from './blocks.ts'
+import { legacyJobRoutes } from './jobs.ts'
 import { limitOf, streamLines } from './responses.ts'
 
 /** Call it before today's routes are added: it extends one of them. */
@@ -36,7 +36,15 @@ export function legacyCoordinatorRoutes(server: FastifyInstance, service: Servic
         await reply.status(409).send(errorBody(error, 409))
       })
       takeLongBodies(scope)
-      for (const add of [jobRoutes, blockRoutes, blobRoutes, legacyImageRoutes, nodeRoutes, ledgerRoutes, bankRoutes])
+      for (const add of [
+        legacyJobRoutes,
+        legacyBlockRoutes,
+        blobRoutes,
+        legacyImageRoutes,
+        nodeRoutes,
+        ledgerRoutes,
+        bankRoutes
+      ])
         scope.register(async (inner: Routes) => add(inner, service))
     },
     { prefix: '/v1' }

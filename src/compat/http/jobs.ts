@@ -20,7 +20,7 @@ const Text = Type.Optional(Type.String())
 const TaskQuery = Type.Object({ limit: Text, state: Text })
 const LogQuery = Type.Object({ chunk: Type.Optional(Type.Integer()), follow: Text })
 
-export function jobRoutes(server: Routes, { orders, people, coordinator: { jobs, content } }: Service): void {
+export function legacyJobRoutes(server: Routes, { orders, people, coordinator: { jobs, content } }: Service): void {
   const byId = () => ({ schema: { params: ById } })
   server.addHook('preSerialization', async (_request, _reply, payload) => withFormerNames(payload))
 
