@@ -29,6 +29,7 @@ import { fileLinks, type Signed } from './routes/links.ts'
 import { liveRoutes } from './routes/live.ts'
 import { logRoutes } from './routes/logs.ts'
 import { machineRoutes } from './routes/machines.ts'
+import { mapRoute } from './routes/map.ts'
 import { pageRoutes } from './routes/page.ts'
 import { sampleRoutes } from './routes/sample.ts'
 import { type PageAccess, pageSessionRoutes, sessionOf } from './routes/sessions.ts'
@@ -144,6 +145,9 @@ export function createCoordinatorApi(
       describeBase(routes, base)
     }
     routes.register(async scope => pageSessionRoutes(routesAbout('account', scope), page), { prefix: '/v1/auth' })
+    const ownToken = given === undefined ? localToken : undefined
+    for (const prefix of ['/v1/computing', '/v1/customer'])
+      routes.register(async scope => mapRoute(routesAbout('jobs', scope), ownToken), { prefix })
     metricsRoute(routes, service)
     describeAll(routes)
   })

@@ -1,15 +1,10 @@
 import { ApiClient } from '../api/client/api-client.ts'
 import { coordinatorFolders } from '../api/client/connect.ts'
 import { readEndpoint } from '../api/endpoint.ts'
-import { sentBlock, sentFiles } from '../api/client/sent-files.ts'
-import { uploadFile } from '../api/client/uploads.ts'
 import type { BlockFolder } from '../blocks/block-folder.ts'
 import { NightshiftError } from '../model/errors.ts'
-import type { FileRef } from '../model/files.ts'
-import { counted } from '../model/words.ts'
-import { openSource } from '../sources/input-files.ts'
+import type { SendOptions } from '../sdk/jobs/sending.ts'
 import { dataFolder } from '../util/paths.ts'
-import { withByteProgress } from './progress.ts'
 import { say } from './output.ts'
 
 /** The answer of a coordinator; undefined when none runs. */
@@ -57,58 +52,28 @@ export async function connectWorker(dataDir = dataFolder('worker')): Promise<Api
   })
 }
 
-interface SendCommand {
-  readonly hidden?: boolean | undefined
-  readonly trust?: string | undefined
-}
-
-function sayLeftOut(what: string, leftOut: readonly Pick<FileRef, 'path'>[]): void {
-  if (leftOut[0] === undefined) return
-  say(
-    `left out ${counted(leftOut.length, 'hidden file')}, such as ${leftOut[0].path}, ` +
-      `as machines of others may get ${what}; --hidden sends them`
-  )
-}
-
 /**
- * A block as this coordinator gets it. Says what is left out, and what may be sent by mistake.
+ * Asks before a directory goes to a coordinator whose workers could get private files through it.
  * @throws as `requireTrustToShare`
  */
-export async function blockToSend(
-  client: ApiClient,
-  folder: BlockFolder,
-  { hidden: withHidden = false, trust }: SendCommand,
-  signal?: AbortSignal
-): Promise<BlockFolder> {
-  // loaded here, as most commands need neither: they bring the sandbox, and the tools that make images, with them
+export async function approveSharing(client: ApiClient, folder: BlockFolder, signal?: AbortSignal): Promise<void> {
+  // Loaded late: they bring the sandbox and the image builder with them.
   const { requireTrustToShare } = await import('./consent.ts')
   const isOwn = async (name: string) => await (await import('./image.ts')).isOwnImage(client, name, signal)
   await requireTrustToShare(client, folder, isOwn)
-  const { sent, leftOut } = await sentBlock(client, folder, { trust, withHidden })
-  sayLeftOut(folder.block.manifest.name, leftOut)
-  const secrets = sent.block.files.find(({ path }) => /(^|\/)\.env$/.test(path))
-  if (secrets !== undefined) say(`app/${secrets.path} goes to all machines that run the app: is there a secret in it?`)
-  return sent
 }
 
-/** Uploads the files at `input` that the coordinator lacks. `-` is standard input. */
-export async function uploadInput(
+/** A block as this coordinator gets it, once that is approved. */
+export async function blockToSend(
   client: ApiClient,
-  input: string,
-  { hidden: withHidden = false, trust, toAddress }: SendCommand & { readonly toAddress?: boolean },
-  signal: AbortSignal
-): Promise<readonly FileRef[]> {
-  const source = await openSource(input, { signal })
-  try {
-    const { sent: files, leftOut } = await sentFiles(client, source.files, { input, trust, withHidden, toAddress })
-    sayLeftOut('the input', leftOut)
-    const total = files.reduce((sum, { size }) => sum + size, 0)
-    return await withByteProgress('uploading the input', total, async counter => {
-      const refs: FileRef[] = []
-      for (const file of files) refs.push(await uploadFile(client, file, signal, counter))
-      return refs
-    })
-  } finally {
-    await source.close()
-  }
+  folder: BlockFolder,
+  { hidden, trust }: Pick<SendOptions, 'hidden' | 'trust'>,
+  signal?: AbortSignal
+): Promise<BlockFolder> {
+  await approveSharing(client, folder, signal)
+  const [{ sendableBlock }, { TERMINAL }] = await Promise.all([
+    import('../sdk/jobs/sending.ts'),
+    import('./terminal.ts')
+  ])
+  return await sendableBlock(client, folder, { frontend: TERMINAL, hidden, trust })
 }

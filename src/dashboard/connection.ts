@@ -58,20 +58,22 @@ async function send(method: string, path: string, init: RequestInit = {}): Promi
   )
 }
 
+function jsonBody(body: unknown): RequestInit {
+  return body === undefined ? {} : { body: JSON.stringify(body), headers: { 'content-type': 'application/json' } }
+}
+
 /** Asks the node. Every refusal becomes a `Refusal` with its code and remedy. */
 export async function ask<T>(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<T> {
-  const answer = await send(method, path, {
-    ...(signal === undefined ? {} : { signal }),
-    ...(body === undefined ? {} : { body: JSON.stringify(body), headers: { 'content-type': 'application/json' } })
-  })
+  const answer = await send(method, path, { ...(signal === undefined ? {} : { signal }), ...jsonBody(body) })
   const text = await answer.text()
   return (text === '' ? undefined : JSON.parse(text)) as T
 }
 
 /** Text that comes line by line, each a JSON value. Empty lines only say that the connection lives. */
-export async function* lines<T>(path: string, signal: AbortSignal): AsyncGenerator<T> {
+export async function* lines<T>(path: string, signal: AbortSignal, body?: object): AsyncGenerator<T> {
   let rest = ''
-  for await (const text of textOf(await send('GET', path, { signal }))) {
+  const answer = await send(body === undefined ? 'GET' : 'POST', path, { signal, ...jsonBody(body) })
+  for await (const text of textOf(answer)) {
     const parts = (rest + text).split('\n')
     rest = parts.pop() ?? ''
     for (const part of parts) if (part !== '') yield JSON.parse(part) as T

@@ -20,6 +20,7 @@ function later<Props>(load: () => Promise<ComponentType<Props>>) {
 }
 const JobsPage = later(async () => (await import('./pages/jobs/jobs.tsx')).JobsPage)
 const JobPage = later(async () => (await import('./pages/jobs/job.tsx')).JobPage)
+const MapPage = later(async () => (await import('./pages/map.tsx')).MapPage)
 const NewJobPage = later(async () => (await import('./pages/new-job/new-job.tsx')).NewJobPage)
 const MachinesPage = later(async () => (await import('./pages/machines.tsx')).MachinesPage)
 const MachinePage = later(async () => (await import('./pages/machines.tsx')).MachinePage)
@@ -71,6 +72,7 @@ function SignedIn({ user }: { user: UserView }) {
           <Route path="/" component={HomePage} />
           <Route path="/jobs" component={JobsPage} />
           <Route path="/jobs/:id">{({ id }) => <JobPage key={id} id={id} />}</Route>
+          <Route path="/map" component={MapPage} />
           <Route path="/new" component={NewJobPage} />
           <Route path="/machines" component={MachinesPage} />
           <Route path="/machines/:peer">{({ peer }) => <MachinePage key={peer} peer={peer} />}</Route>

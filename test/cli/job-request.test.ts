@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { basename, dirname, join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
-import { requestOf } from '../../src/api/client/run-request.ts'
+import { requestOf } from '../../src/sdk/jobs/run-request.ts'
 import type { JobOptions } from '../../src/cli/job/job-options.ts'
 import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
 import { startService } from '../sources/service.ts'
@@ -39,6 +39,29 @@ describe('a job whose app has a template', () => {
     const { partitioner, params } = await prepareJob({ app: await app(), param: ['partitioner.count=7'] })
     expect(partitioner).toBe('lines')
     expect(params).toEqual({ partitioner: { count: 7 }, app: { width: 3 }, assembler: {} })
+  })
+
+  it('is the same job from the command line and from a program', async () => {
+    const block = { version: '1.0', entrypoint: 'main.py', platform: 'python-wasm' }
+    const params = { partitioner: { count: 1000 }, app: { width: 3, height: 4 } }
+    const dir = await folder({
+      'manifest.json': { ...block, name: 'hello' },
+      'app/main.py': 'pass\n',
+      'join/manifest.json': { ...block, name: 'join', type: 'assembler' },
+      'join/app/main.py': 'pass\n',
+      'template.json': { ...TEMPLATE, assembler: './join', params, config: { trust: 'private', retries: 2 } }
+    })
+    const post = async (_: string, body: { manifest: { name: string } }) => ({ hash: body.manifest.name })
+    const client = { hasContent: async () => true, post } as unknown as Nightshift
+    const typed = await prepareJob({ app: dir, param: ['app.width=5', 'partitioner.size="8 MiB"'] })
+    for (const job of [
+      await uploadJob(client, typed, new AbortController().signal),
+      await requestOf(client, { app: dir, params: { app: { width: 5 }, partitioner: { size: '8 MiB' } } })
+    ]) {
+      expect(job).toMatchObject({ app: 'sha256:hello', partitioner: 'lines', assembler: 'sha256:join' })
+      expect(job.params).toEqual({ app: { width: 5, height: 4 }, partitioner: { size: '8 MiB' }, assembler: {} })
+      expect(job.config).toEqual({ trust: 'private', retries: 2 })
+    }
   })
 
   it('takes no room for all numbers below one that is a name in its parameters', async () => {

@@ -9,8 +9,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { findCoordinator } from '../../src/api/client/connect.ts'
-import { requestOf } from '../../src/api/client/run-request.ts'
-import { uploadInput } from '../../src/cli/connection.ts'
+import { requestOf } from '../../src/sdk/jobs/run-request.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
+import { uploadInput } from '../../src/sdk/jobs/sending.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { folder } from '../support/folder.ts'
@@ -118,7 +119,7 @@ describe('people on the command line', () => {
       options: { hidden?: boolean; trust?: string },
       dataDir?: string
     ): Promise<readonly string[]> => {
-      const files = await uploadInput(await findCoordinator(dataDir), input, options, new AbortController().signal)
+      const files = await uploadInput(await findCoordinator(dataDir), input, { ...options, frontend: TERMINAL })
       return files.map(({ path }) => path)
     }
     expect(await sent({ trust: 'private' })).toEqual(['a.txt'])

@@ -17,7 +17,8 @@ import { JobHandle } from './job.ts'
 import type { JobInput, PlanInput } from '../routes/job-shapes.ts'
 import type { TransactionView } from '../routes/transactions.ts'
 import type { BalanceView } from '../routes/wallet.ts'
-import type { RunRequest } from './run-request.ts'
+import type { RunRequest } from '../../sdk/jobs/run-request.ts'
+import type { MapRequest, MapSummary } from '../../sdk/map.ts'
 import { pushBlock } from './uploads.ts'
 
 const PAGE = 500
@@ -55,9 +56,17 @@ export class Nightshift extends ApiClient {
 
   /** Starts a job. An app whose name is a path, such as `./hello`, is uploaded, and so is input of this machine. */
   async run(request: RunRequest): Promise<JobHandle> {
-    const { requestOf } = await import('./run-request.ts')
+    const { requestOf } = await import('../../sdk/jobs/run-request.ts')
     const { id } = await this.jobs.submit(await requestOf(this, request))
     return this.job(id)
+  }
+
+  /**
+   * Runs a command for each input, as `nightshift map` does, and commits the files that the commands write. A command
+   * that fails is a result, not an error.
+   */
+  async map(request: MapRequest): Promise<MapSummary> {
+    return await (await import('../../sdk/map.ts')).map(this, request)
   }
 
   /** A job that was made before. */
@@ -246,13 +255,8 @@ class Blocks {
     dir: string,
     { replace = false, hidden = false, allowProcessIsolation }: PushOptions = {}
   ): Promise<{ readonly tag: string }> {
-    const read = await (await import('../../blocks/block-folder.ts')).readBlock(dir)
-    const { sentBlockWithWarning } = await import('./run-request.ts')
-    const folder = await sentBlockWithWarning(this.#client, read, {
-      trust: undefined,
-      withHidden: hidden,
-      allowProcessIsolation
-    })
+    const { pushedBlock } = await import('../../sdk/jobs/run-request.ts')
+    const folder = await pushedBlock(this.#client, dir, { hidden, allowProcessIsolation })
     return await pushBlock(this.#client, folder, replace ? 'replace' : true)
   }
 

@@ -1,4 +1,4 @@
-import { basename, dirname, join } from 'node:path'
+import { basename, join } from 'node:path'
 import { findCoordinator } from '../../api/client/connect.ts'
 import type { JobRequest, Nightshift } from '../../api/client/nightshift.ts'
 import { checkNoLinkToTemplate } from '../../api/client/sent-files.ts'
@@ -12,17 +12,15 @@ import { MONEY_SETTINGS } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
 import { compacted } from '../../util/json-memory.ts'
-import { blockToSend, uploadInput } from '../connection.ts'
-import { uploadBlock } from '../../api/client/uploads.ts'
-import { bringImage, pullImage } from '../image.ts'
-import { recipeOf } from '../../sdk/images.ts'
+import { buildJob } from '../../sdk/jobs/build-job.ts'
+import { defaultParams, jobConfig, type Params, templateEngine } from '../../sdk/jobs/template-defaults.ts'
+import { TERMINAL } from '../terminal.ts'
+import { approveSharing } from '../connection.ts'
 import { jsonOrText } from '../options.ts'
 import { say } from '../output.ts'
 import { namesFolder } from '../user-input.ts'
 import { requireTrustInBlock, requireTrustInPackages, requireTrustInTemplate } from '../consent.ts'
 import type { JobOptions } from './job-options.ts'
-
-type Params = Record<'partitioner' | 'app' | 'assembler', Record<string, unknown>>
 
 /** A job that was read and checked on this machine; nothing is sent yet. */
 export interface PreparedJob {
@@ -53,22 +51,17 @@ export async function prepareJob(options: JobOptions): Promise<PreparedJob> {
   const file = options.template ?? (typeof app === 'string' ? undefined : join(app.dir, 'template.json'))
   if (named === undefined && file !== undefined) await requireTrustInTemplate(file, { ...template, app: undefined })
   const typed = mergeParams({ partitioner: {}, app: {}, assembler: {} }, options.param ?? [])
-  const defaults = paramsOf(template, options, typed)
+  const defaults = defaultParams(template, options, typed)
   return {
     template,
     fromTemplate:
       template === undefined || file === undefined ? undefined : templateLine(template, defaults, options, file),
     app,
-    partitioner: await blockOf(options.partitioner, engineOf(template?.partitioner, file), 'partitioner'),
-    assembler: await blockOf(options.assembler, engineOf(template?.assembler, file), 'assembler'),
+    partitioner: await blockOf(options.partitioner, templateEngine(template?.partitioner, file), 'partitioner'),
+    assembler: await blockOf(options.assembler, templateEngine(template?.assembler, file), 'assembler'),
     params: mergeParams(defaults, options.param ?? []),
     options
   }
-}
-
-/** An engine that a template names with "./" is a folder beside the template. */
-function engineOf(name = 'passthrough', templateFile: string | undefined): string {
-  return name.startsWith('./') && templateFile !== undefined ? join(dirname(templateFile), name) : name
 }
 
 /** By the name alone: a file that came with a stranger's data must not take the place of a stored template. */
@@ -112,35 +105,13 @@ export async function blockOrTag(name: string, kind: BlockKind): Promise<string 
   return name
 }
 
-/**
- * The template's parameters, as far as nothing that was typed replaces them. Another block does not get them, and of
- * parameters that say the same in different ways, such as `count` and `size`, the typed one counts alone.
- */
-function paramsOf(template: Template | undefined, options: JobOptions, typed: Params): Params {
-  const params = { partitioner: {}, app: {}, assembler: {}, ...template?.params }
-  const left = (kind: 'partitioner' | 'assembler'): Record<string, unknown> => {
-    if (options[kind] !== undefined && options[kind] !== template?.[kind]) return {}
-    const { alternatives = [] } = builtinEngines[kind](template?.[kind] ?? '') ?? {}
-    const isReplaced = alternatives.some(name => name in typed[kind])
-    return Object.fromEntries(
-      Object.entries(params[kind]).filter(
-        ([name]) => !isReplaced || name in typed[kind] || !alternatives.includes(name)
-      )
-    )
-  }
-  return { app: params.app, partitioner: left('partitioner'), assembler: left('assembler') }
-}
-
 /** What a template may set of a job. That in the folder of an app has nothing about money. */
 const SETTINGS = ['taskTimeout', 'jobTimeout', 'retries', 'trust', ...MONEY_SETTINGS] as const
 
 /** The template's settings, as far as nothing that was typed replaces them. */
 function settingsOf(template: Template | undefined, options: JobOptions): Record<string, unknown> {
-  const left = SETTINGS.filter(
-    // a number of replicas would take the place of the confidence
-    name => options[name] === undefined && !(name === 'replicas' && options.confidence !== undefined)
-  )
-  return pick(template?.config ?? {}, left)
+  const left = SETTINGS.filter(name => options[name] === undefined)
+  return pick(jobConfig(template, pick(options, SETTINGS)), left)
 }
 
 /** "cut by lines, 1000 a chunk: from hello/template.json" */
@@ -220,35 +191,21 @@ export async function uploadJob(client: Nightshift, job: PreparedJob, signal: Ab
   const { options, template } = job
   if (options.template !== undefined && isTemplateFile(options.template))
     await checkNoLinkToTemplate(client, options.template)
-  const sending = { hidden: options.hidden, trust: options.trust ?? template?.config.trust }
-  const toSend = async (block: string | BlockFolder): Promise<string | BlockFolder> =>
-    typeof block === 'string' ? block : await blockToSend(client, block, sending, signal)
-  const app = await toSend(job.app)
-  if (typeof app !== 'string') await sayWhichApp(client, options.app ?? '', app)
-  // pulled before the job is submitted, because here progress can be shown
-  for (const [name, dir] of publicImages(job)) {
-    const recipe = await recipeOf(dir, name)
-    if (recipe === undefined) await pullImage(client, name, signal)
-    else await bringImage(client, name, recipe, signal)
-  }
   const { input, out, secret, outSecret = secret } = options
   const dataSource = input === undefined ? remote(template?.dataSource) : locationOf(input, secret)
   const dataDestination = out === undefined ? remote(template?.dataDestination) : locationOf(out, outSecret)
-  const ofInput = { ...options, toAddress: dataDestination !== undefined }
-  const files = input === undefined || dataSource !== undefined ? [] : await uploadInput(client, input, ofInput, signal)
   if (secret !== undefined && dataSource === undefined && dataDestination === undefined)
     throw new NightshiftError('NS_E_USAGE', '--secret is for addresses, and neither --input nor --out is one', {
       remedy: 'leave it out, or name an address such as s3://BUCKET/PATH'
     })
-  const upload = async (block: string | BlockFolder): Promise<string> =>
-    typeof block === 'string' ? block : `sha256:${(await uploadBlock(client, block, false, signal)).hash}`
-  return {
+  const local = {
     name: options.name ?? (options.template === undefined ? undefined : template?.id) ?? nameOf(job),
-    app: await upload(app),
-    partitioner: await upload(await toSend(job.partitioner)),
-    assembler: await upload(await toSend(job.assembler)),
+    app: job.app,
+    partitioner: job.partitioner,
+    assembler: job.assembler,
     params: job.params,
-    files: [...files],
+    files: [],
+    input: dataSource === undefined ? input : undefined,
     dataSource,
     dataDestination,
     config: {
@@ -257,6 +214,14 @@ export async function uploadJob(client: Nightshift, job: PreparedJob, signal: Ab
       ...pick(options, [...SETTINGS, 'priority', 'allowWasm', 'allowPartial'])
     }
   }
+  return await buildJob(client, local, {
+    frontend: TERMINAL,
+    hidden: options.hidden,
+    trust: options.trust,
+    signal,
+    approve: async folder => await approveSharing(client, folder, signal),
+    onBlock: async (kind, sent) => (kind === 'app' ? await sayWhichApp(client, options.app ?? '', sent) : undefined)
+  })
 }
 
 /** The location if it is one that this command knows. The other kinds are for jobs that begin without it. */
@@ -273,18 +238,6 @@ async function sayWhichApp(client: Nightshift, typed: string, { block }: BlockFo
     `the app is the folder ${typed} as it is now, not ${pushed.tag}${pushed.active ? '' : ', which is inactive'}; ` +
       `"--app ${pushed.tag}" means the pushed one`
   )
-}
-
-/** Images that the job's folders name and that need no login, each with the folder. */
-function publicImages({ app, partitioner, assembler, options }: PreparedJob): ReadonlyMap<string, string> {
-  const names = [app, partitioner, assembler].flatMap(block => {
-    if (typeof block === 'string' || block.block.manifest.platform !== 'docker') return []
-    const { container, private_image: isPrivate, allow_wasm: allowWasm } = block.block.manifest.platform_config
-    return container === undefined || isPrivate === true || allowWasm === true || options.allowWasm === true
-      ? []
-      : [[container, block.dir] as const]
-  })
-  return new Map(names)
 }
 
 function nameOf({ app, options }: PreparedJob): string {

@@ -187,6 +187,12 @@ function Form({ apps, engines, templates, first }: FormProps) {
                 ) : (
                   <ChooseApp apps={apps} templates={templates} value={draft.app} onChange={choose} />
                 )}
+                {draft.kind === 'command' && (
+                  <Quiet>
+                    For files on the coordinator's machine, <Link href="/map">run it on each file</Link> without an
+                    upload.
+                  </Quiet>
+                )}
                 {typed.error !== undefined && <FailureNotice error={typed.error} />}
                 {draft.kind === 'app' && (
                   <SchemaForm

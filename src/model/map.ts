@@ -1,0 +1,39 @@
+import { type Static, Type } from '@sinclair/typebox'
+import { COMMAND_LIMITS } from './command.ts'
+import { Choice, closed } from './files.ts'
+
+const Texts = (description: string) => Type.Optional(Type.Array(Type.String(), { description }))
+const Flag = (description: string) => Type.Optional(Type.Boolean({ description }))
+const Positive = Type.Optional(Type.Number({ exclusiveMinimum: 0 }))
+const Values = Type.Array(Type.Union([Type.String(), Type.Number()]))
+
+/** What `nightshift.map()` and `POST /v1/computing/map` take. Inputs of several kinds are combined, each with each. */
+export const MapParametersSchema = Type.Object(
+  {
+    command: Type.Union([Type.String({ minLength: 1 }), Type.Array(Type.String(), { minItems: 1 })], {
+      description: 'a shell line or an argument vector, with replacement strings such as {}'
+    }),
+    cwd: Type.Optional(Type.String()),
+    files: Texts('input files and globs'),
+    values: Type.Optional(Values),
+    grid: Type.Optional(Type.Record(Type.String(), Values, { description: 'values for {name}' })),
+    basefiles: Texts('files and directories that every command needs'),
+    env: Type.Optional(Type.Record(Type.String(), Type.String(), { description: 'added to the environment' })),
+    write: Texts('further directories that commands may write to'),
+    network: Flag('commands may use the network'),
+    overwrite: Flag('make no .old backups'),
+    inPlace: Flag('run in the real directory, without sandbox or transaction'),
+    resume: Type.Optional(Choice(['ended', 'succeeded'])),
+    image: Type.Optional(Type.String({ minLength: 1 })),
+    trust: Type.Optional(Choice(['open', 'verified', 'private', 'local'])),
+    jobs: Type.Optional(Type.Integer({ minimum: 1, maximum: COMMAND_LIMITS.parallel })),
+    tries: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
+    timeoutS: Positive,
+    cores: Positive,
+    memoryGiB: Positive,
+    priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
+    encoding: Type.Optional(Choice(['utf8', 'base64']))
+  },
+  closed
+)
+export type MapParameters = Static<typeof MapParametersSchema>

@@ -1,0 +1,75 @@
+import { Readable } from 'node:stream'
+import type { ApiClient } from '../../api/client/api-client.ts'
+import type { JobRequest } from '../../api/client/nightshift.ts'
+import { uploadBlock } from '../../api/client/uploads.ts'
+import type { BlockFolder } from '../../blocks/block-folder.ts'
+import { isRemote } from '../../model/address.ts'
+import type { BlockKind, DataLocation } from '../../model/block.ts'
+import { imageTools, recipeOf } from '../images.ts'
+import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
+
+export const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
+
+/** A job whose blocks and input may still be on this machine. */
+export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKind]?: string | BlockFolder } & {
+  /** a file, a directory, `-` for standard input, or the data itself */
+  readonly input?: string | Uint8Array | AsyncIterable<Uint8Array> | undefined
+}
+
+interface BuildOptions extends Omit<SendOptions, 'toAddress'> {
+  /** throws if a directory must not go to this coordinator */
+  readonly approve: (folder: BlockFolder) => Promise<void>
+  /** sees a block as it is sent */
+  readonly onBlock?: (kind: BlockKind, sent: BlockFolder) => Promise<void>
+  /** goes on without an image that cannot be pulled or built; by default the error is thrown */
+  readonly onImageError?: (error: unknown) => void
+}
+
+/** Uploads the blocks, images and input that the coordinator lacks, and returns the request to submit. */
+export async function buildJob(client: ApiClient, job: LocalJob, options: BuildOptions): Promise<JobRequest> {
+  const { input, app: _app, partitioner: _partitioner, assembler: _assembler, ...rest } = job
+  const request: JobRequest = rest
+  const folders = new Map<BlockKind, BlockFolder>()
+  for (const kind of BLOCK_KINDS) {
+    const block = job[kind]
+    if (typeof block === 'string') request[kind] = block
+    if (typeof block !== 'object') continue
+    await options.approve(block)
+    const sent = await sendableBlock(client, block, { ...options, trust: job.config?.trust })
+    await options.onBlock?.(kind, sent)
+    folders.set(kind, sent)
+  }
+  if (job.config?.allowWasm !== true)
+    for (const folder of folders.values()) await provideImageOf(client, folder, options).catch(options.onImageError)
+  if (typeof input === 'string')
+    request.files = await uploadInput(client, input, { ...options, toAddress: await goesToAddress(client, request) })
+  else if (input !== undefined) {
+    const data = input instanceof Uint8Array ? Readable.from([input]) : input
+    request.files = [{ path: 'data.bin', ...(await client.upload(data, options.signal)) }]
+  }
+  for (const [kind, folder] of folders)
+    request[kind] = `sha256:${(await uploadBlock(client, folder, false, options.signal)).hash}`
+  return request
+}
+
+/** The coordinator would pull a public image by itself, but could show no progress. */
+async function provideImageOf(
+  client: ApiClient,
+  { dir, block: { manifest } }: BlockFolder,
+  { frontend, signal = new AbortController().signal }: SendOptions
+): Promise<void> {
+  const { container, private_image: isPrivate, allow_wasm: allowsWasm } = manifest.platform_config
+  if (manifest.platform !== 'docker' || container === undefined || isPrivate === true || allowsWasm === true) return
+  const { pullImage, bringImage } = imageTools(frontend)
+  const recipe = await recipeOf(dir, container)
+  await (recipe === undefined ? pullImage(client, container, signal) : bringImage(client, container, recipe, signal))
+}
+
+/** Whether the result goes to an address, by the request or by the template that it names. */
+async function goesToAddress(client: ApiClient, { dataDestination, templateId = '' }: JobRequest): Promise<boolean> {
+  if (dataDestination !== undefined) return isRemote(dataDestination)
+  if (templateId === '') return false
+  const path = `/v1/dev/templates/${encodeURIComponent(templateId)}`
+  const stored = await client.get<{ readonly dataDestination: DataLocation | null }>(path)
+  return stored.dataDestination !== null && isRemote(stored.dataDestination)
+}

@@ -1,0 +1,106 @@
+import { basename, join, resolve } from 'node:path'
+import type { ApiClient } from '../../api/client/api-client.ts'
+import { requireIsolation } from '../../api/client/isolation.ts'
+import type { JobRequest } from '../../api/client/nightshift.ts'
+import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
+import { readBlockWithPackages } from '../../execution/python/python-packages.ts'
+import { realLocation, RootedDir } from '../../fs/rooted-dir.ts'
+import { locationOf } from '../../model/address.ts'
+import type { BlockKind } from '../../model/block.ts'
+import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
+import { UNATTENDED } from '../frontend.ts'
+import { BLOCK_KINDS, buildJob } from './build-job.ts'
+import { sendableBlock } from './sending.ts'
+import { defaultParams, jobConfig, templateEngine } from './template-defaults.ts'
+
+/** What `run` takes: a job whose app and data may be on this machine. */
+export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> {
+  /** a file, a folder or an address such as `s3://bucket/logs/*.gz`; or the data itself */
+  readonly input?: string | Uint8Array | AsyncIterable<Uint8Array>
+  /** an address such as `s3://bucket/results/`; without it the coordinator keeps the output for you */
+  readonly output?: string
+  /** the stored secret for these addresses */
+  readonly secret?: string
+  /** sends hidden files of the input and the app to machines of others too; without it they are left out there */
+  readonly hidden?: boolean
+  /** sends folders to a local cluster without isolation too, where they can do everything you can */
+  readonly allowProcessIsolation?: boolean
+}
+
+/** Uploads what a job needs of this machine, and names it as the coordinator knows it. */
+export async function requestOf(
+  client: ApiClient,
+  { input, output, secret, hidden = false, allowProcessIsolation, ...request }: RunRequest
+): Promise<JobRequest> {
+  const dataSource = typeof input === 'string' ? locationOf(input, secret) : undefined
+  const dataDestination = output === undefined ? undefined : locationOf(output, secret)
+  if (output !== undefined && dataDestination === undefined)
+    throw new NightshiftError('NS_E_USAGE', `${output} is no address that the coordinator can write to`, {
+      remedy: 'leave it out, and save the results: for (const file of await job.results()) await file.save(PATH)'
+    })
+  const app = await blockNamed(request.app, 'app')
+  const folder = typeof app === 'object' ? app : undefined
+  // A downloaded app must not open up what a stored template keeps private.
+  const template = (request.templateId ?? '') === '' ? folder?.template : undefined
+  const engine = async (kind: 'partitioner' | 'assembler'): Promise<string | BlockFolder | undefined> => {
+    const name = template?.[kind]
+    if (request[kind] !== undefined || folder === undefined) return await blockNamed(request[kind], kind)
+    if (name?.startsWith('./') !== true) return name
+    const dir = resolve(templateEngine(name, join(folder.dir, 'template.json')))
+    return new RootedDir(folder.dir).contains(realLocation(dir)) ? await readFolder(dir, kind) : name
+  }
+  const params = { ...request.params }
+  const defaults = defaultParams(template, request, params)
+  if (template !== undefined) for (const kind of BLOCK_KINDS) params[kind] = { ...defaults[kind], ...params[kind] }
+  const job = {
+    description: template?.description,
+    dataSource: template?.dataSource,
+    dataDestination: template?.dataDestination,
+    ...request,
+    name: request.name ?? template?.id ?? (request.app === undefined ? undefined : basename(request.app)),
+    app,
+    partitioner: await engine('partitioner'),
+    assembler: await engine('assembler'),
+    params,
+    config: jobConfig(template, request.config),
+    ...(dataSource === undefined ? { input } : { dataSource }),
+    ...(dataDestination === undefined ? {} : { dataDestination })
+  }
+  return await buildJob(client, job, {
+    frontend: UNATTENDED,
+    hidden,
+    trust: request.config?.trust,
+    approve: async block => (allowProcessIsolation === true ? undefined : await requireIsolation(client, block)),
+    onImageError: warnOfBuild
+  })
+}
+
+/** A directory as `blocks.push` sends it. */
+export async function pushedBlock(
+  client: ApiClient,
+  dir: string,
+  { hidden, allowProcessIsolation }: Pick<RunRequest, 'hidden' | 'allowProcessIsolation'>
+): Promise<BlockFolder> {
+  const folder = await readFolder(dir)
+  if (allowProcessIsolation !== true) await requireIsolation(client, folder)
+  return await sendableBlock(client, folder, { frontend: UNATTENDED, hidden })
+}
+
+async function blockNamed(name: string | undefined, kind: BlockKind): Promise<string | BlockFolder | undefined> {
+  return name !== undefined && /^\.|[/\\]/.test(name) ? await readFolder(name, kind) : name
+}
+
+async function readFolder(dir: string, kind?: BlockKind): Promise<BlockFolder> {
+  const approve = async (real: string): Promise<void> => await UNATTENDED.approveBuild(real, 'packages')
+  return await readBlockWithPackages(dir, kind, UNATTENDED.say, approve).catch(async (error: unknown) => {
+    const folder = await readBlock(dir, kind)
+    warnOfBuild(error)
+    return folder
+  })
+}
+
+/** Not an error: a program may have provided the image or the packages in another way. */
+function warnOfBuild(error: unknown): void {
+  const { message, remedy } = asNightshiftError(error)
+  UNATTENDED.warn(`skipped a build step: ${message}; ${remedy}`)
+}

@@ -1,0 +1,61 @@
+import type { ApiClient } from '../../api/client/api-client.ts'
+import { sentBlock, sentFiles } from '../../api/client/sent-files.ts'
+import { uploadFile } from '../../api/client/uploads.ts'
+import type { BlockFolder } from '../../blocks/block-folder.ts'
+import type { FileRef } from '../../model/files.ts'
+import { counted } from '../../model/words.ts'
+import { openSource } from '../../sources/input-files.ts'
+import type { Frontend } from '../frontend.ts'
+
+export interface SendOptions {
+  readonly frontend: Frontend
+  /** send dotfiles to untrusted workers too */
+  readonly hidden?: boolean | undefined
+  readonly trust?: string | undefined
+  /** the result goes to an address without the user seeing it */
+  readonly toAddress?: boolean | undefined
+  readonly signal?: AbortSignal | undefined
+}
+
+/** A block as this coordinator may get it. */
+export async function sendableBlock(
+  client: ApiClient,
+  folder: BlockFolder,
+  { frontend, hidden: withHidden = false, trust }: SendOptions
+): Promise<BlockFolder> {
+  const { sent, leftOut } = await sentBlock(client, folder, { trust, withHidden })
+  warnOfLeftOut(frontend, folder.block.manifest.name, leftOut)
+  const secrets = sent.block.files.find(({ path }) => /(^|\/)\.env$/.test(path))
+  if (secrets !== undefined)
+    frontend.say(`app/${secrets.path} goes to all machines that run the app: is there a secret in it?`)
+  return sent
+}
+
+/** Uploads the files at `input` that the coordinator lacks. `-` is standard input. */
+export async function uploadInput(
+  client: ApiClient,
+  input: string,
+  { frontend, hidden: withHidden = false, trust, toAddress, signal }: SendOptions
+): Promise<FileRef[]> {
+  const source = await openSource(input, { signal })
+  try {
+    const { sent, leftOut } = await sentFiles(client, source.files, { input, trust, withHidden, toAddress })
+    warnOfLeftOut(frontend, 'the input', leftOut)
+    const total = sent.reduce((sum, { size }) => sum + size, 0)
+    return await frontend.transfer('uploading the input', total, async counter => {
+      const refs: FileRef[] = []
+      for (const file of sent) refs.push(await uploadFile(client, file, signal, counter))
+      return refs
+    })
+  } finally {
+    await source.close()
+  }
+}
+
+function warnOfLeftOut(frontend: Frontend, what: string, leftOut: readonly Pick<FileRef, 'path'>[]): void {
+  if (leftOut[0] === undefined) return
+  frontend.warn(
+    `left out ${counted(leftOut.length, 'hidden file')}, such as ${leftOut[0].path}, ` +
+      `as machines of others may get ${what}; --hidden sends them, as "hidden: true" does in a program`
+  )
+}
