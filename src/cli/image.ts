@@ -13,7 +13,6 @@ import { checkHardLinks } from '../util/files/hard-links.ts'
 import { OF_SHELL, openChecked } from '../util/files/other-users.ts'
 import { imageTools } from '../sdk/images.ts'
 import { TERMINAL } from './terminal.ts'
-import { checkExport } from './export-place.ts'
 import { Leaving } from './leaving.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, EXIT, formatBytes, printResult, saveOrPrint, printRows, say } from './output.ts'
@@ -140,7 +139,6 @@ async function sizeOf(file: string): Promise<number> {
 
 async function exportImage(name: string, command: CommandOptions & { readonly out: string }): Promise<void> {
   const client = await findCoordinator(command.data)
-  if (command.out !== '-') await checkExport(client, command.out)
   await saveOrPrint(
     command.out,
     async () => await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`)

@@ -11,7 +11,6 @@ import { TemplateSchema } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../service/templates.ts'
 import { withHeldFolder } from '../util/files/other-users.ts'
-import { checkExport } from './export-place.ts'
 import { requireTrustInTemplate, requireTrustToReplaceTemplate, showsName } from './consent.ts'
 import { forgetTrustIn, trustFolder } from '../sdk/trusted-folders.ts'
 import { quoted } from '../sdk/template/shell-line.ts'
@@ -99,7 +98,6 @@ const IN_FILES = new Set(Object.keys(TemplateSchema.properties))
 async function pull(id: string, { data, output, out }: FileCommand): Promise<void> {
   const client = await findCoordinator(data)
   const file = out ?? `${id}.json`
-  await checkExport(client, file)
   const fields = Object.entries(await stored(client, id)).filter(
     ([name, value]) => value !== null && IN_FILES.has(name)
   )

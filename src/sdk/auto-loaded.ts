@@ -14,7 +14,7 @@ export async function autoLoadedIn(directory: string): Promise<(path: string) =>
   const root = new RootedDir(directory)
   const isHome = root.path === new RootedDir(homedir()).path
   const searched = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute).map(realLocation).map(anySpelling)
-  const isOfNightshift = await obeyedByNightshift(root.path, root.path)
+  const isOfNightshift = await obeyedByNightshift(root.path)
   return async given => {
     // A symlink may lead there under a plain name.
     const located = root.locate(given)

@@ -134,9 +134,8 @@ async function runFor(part: string): Promise<(file: string) => boolean> {
 
 /**
  * Tells files below a folder that commands and nodes obey without a question. All paths are real ones.
- * @param top the highest folder that may be that of a node
  */
-export async function obeyedByNightshift(folder: string, top: string): Promise<(file: string) => Promise<boolean>> {
+export async function obeyedByNightshift(folder: string): Promise<(file: string) => Promise<boolean>> {
   const named = await namedPlaces()
   const parts = new Map<string, (file: string) => boolean>()
   for (const part of await trustedParts(folder, named)) parts.set(part, await runFor(part))
@@ -153,7 +152,7 @@ export async function obeyedByNightshift(folder: string, top: string): Promise<(
     return (
       [...parts.values()].some(isRun => isRun(file)) ||
       own.some(path => mayContain(path, file)) ||
-      isOfNode(dirname(file), top)
+      isOfNode(dirname(file), folder)
     )
   }
 }

@@ -4,15 +4,15 @@ import { once } from 'node:events'
 import { chmod, chown, mkdir, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { ApiClient } from '../../src/api/client/api-client.ts'
-import { obeyedIn } from '../../src/cli/job/result-folder.ts'
+import { autoLoadedIn } from '../../src/sdk/auto-loaded.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { trustFolder, trustIn } from '../../src/sdk/trusted-folders.ts'
 import { readRecipe } from '../../src/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
-import { hear, type } from '../support/heard.ts'
+import { hear } from '../support/heard.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const input = { isHere: true, size: 6, sha256: createHash('sha256').update('theirs').digest('hex') }
@@ -50,18 +50,13 @@ it.each([
   `job get ${JOB} --chunk 0`,
   `job get ${JOB} --chunk 0 --input`,
   'engine test lines --input data'
-])('"%s" follows no link that came with the folder of a stranger to one of other things', async command => {
-  const [home, empty] = [await folder({ 'receipt.json': 'mine', '.bashrc.d/a': '' }), await folder()]
-  await Promise.all([symlink(home, 'home'), symlink(join(home, '.bashrc.d'), 'hidden'), symlink(empty, 'disk')])
-  expect((await run(command, 'home')).told).toContain('among other files')
-  expect((await run(command, 'hidden')).told).toContain('the hidden folder')
-  expect((await readdir(home, { recursive: true })).sort()).toEqual(['.bashrc.d', '.bashrc.d/a', 'receipt.json'])
-  expect(await readFile(join(home, 'receipt.json'), 'utf8')).toBe('mine')
-  // only the first call asks
-  for (const answer of ['y\n', 'n\n']) {
-    type(answer)
-    expect((await run(command, 'disk')).exitCode).toBe(0)
-  }
+])('"%s" writes through a symlink that the user names', async command => {
+  const scratch = await folder({ notes: 'mine' })
+  await symlink(scratch, 'disk')
+  await chmod('.', 0o2777)
+  expect((await run(command, 'disk')).exitCode).toBe(0)
+  expect((await readdir(scratch)).length).toBeGreaterThan(1)
+  expect(await readFile(join(scratch, 'notes'), 'utf8')).toBe('mine')
 })
 
 it('logs go to no hidden folder by a link that stays in the folder for results', async () => {
@@ -72,41 +67,16 @@ it('logs go to no hidden folder by a link that stays in the folder for results',
 })
 
 it.each(['ledger export', 'ledger checkpoint', 'image export x'])(
-  '"%s" writes no file where a link leads',
+  '"%s" replaces a symlink to a file, and follows one to a directory',
   async command => {
     const home = await folder({ notes: 'mine' })
     await Promise.all([symlink(join(home, 'notes'), 'file'), symlink(home, 'folder')])
     expect((await run(command, 'file')).exitCode).toBe(0)
-    // any user can have made the link then, which counts for a coordinator of this machine too
-    vi.spyOn(ApiClient.prototype, 'isElsewhere', 'get').mockReturnValue(false)
-    await chmod('.', 0o777)
-    if (process.platform === 'linux') expect((await run(command, 'folder/notes')).told).toContain('NS_E_PATH_UNSAFE')
+    expect((await run(command, 'folder/export')).exitCode).toBe(0)
+    expect(await readdir(home)).toEqual(['export', 'notes'])
     expect(await readFile(join(home, 'notes'), 'utf8')).toBe('mine')
   }
 )
-
-it.each(['ledger export', 'ledger checkpoint', 'image export x', 'template pull x'])(
-  '"%s" adds none to a folder that the link of a stranger leads to',
-  async command => {
-    const home = await folder({ '.bashrc.d/a': '', 'cron.d/a': '' })
-    const [hidden, away] = [join(home, '.bashrc.d'), join(home, 'cron.d')]
-    await Promise.all([symlink(hidden, 'hidden'), symlink(away, 'away')])
-    for (const out of ['hidden/x', 'away/x']) expect((await run(command, out)).told).toContain('by a link')
-    // a coordinator of this machine may have members, and their images
-    vi.spyOn(ApiClient.prototype, 'isElsewhere', 'get').mockReturnValue(false)
-    expect((await run(command, 'hidden/x')).told).toContain('by a link')
-    expect((await run(command, 'away/mine')).exitCode).toBe(0)
-    vi.stubEnv('PWD', resolve('hidden'))
-    process.chdir('hidden')
-    expect((await run(command, 'x')).told).toContain('a link has led your shell')
-    expect([await readdir(hidden), await readdir(away)]).toEqual([['a'], ['a', 'mine']])
-  }
-)
-
-it('nor does "receipt export" to a hidden one', async () => {
-  await symlink(join(await folder({ '.bashrc.d/a': '' }), '.bashrc.d'), 'hidden')
-  expect((await run('receipt export', 'hidden/x')).told).toContain('by a link')
-})
 
 it.each([
   ['nightly.json', 'nightly.json'],
@@ -126,7 +96,7 @@ it('no result takes the name of a trusted template that was removed', async () =
   await writeFile('nightly.json', '{}')
   await trustFolder('nightly.json')
   await rm('nightly.json')
-  const isObeyed = await obeyedIn('.')
+  const isObeyed = await autoLoadedIn('.')
   expect([await isObeyed('nightly.json'), await isObeyed('other.json')]).toEqual([true, false])
 })
 
@@ -166,21 +136,6 @@ it('"job get" replaces an earlier receipt, but no other file of that name', asyn
   expect((await run(`job get ${JOB}`, '.')).told).toContain('it is receipt.json.old now')
   expect(await readFile('receipt.json.old', 'utf8')).toBe('mine')
 })
-
-it.each(['python3/dist-packages', 'Library/LaunchAgents', 'opt/any/plugins', 'Documents/PowerShell'])(
-  'a link leads no result to %s, whose files run by themselves, even where it is empty',
-  async name => {
-    const place = join(await folder(), name)
-    await mkdir(place, { recursive: true })
-    await symlink(place, 'result')
-    for (const out of ['result', 'result/new']) {
-      type('n\n')
-      expect((await run('engine test lines --input data', out)).told).toContain('has had no result yet')
-    }
-    expect(await readdir(place)).toEqual([])
-    expect((await run('engine test lines --input data', place)).exitCode).toBe(0)
-  }
-)
 
 it('a coordinator elsewhere gets no file as an image that a link leads away to', async () => {
   await symlink(join(await folder({ key: 'mine' }), 'key'), 'image.tar')

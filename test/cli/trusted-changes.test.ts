@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { requireTrustInPackages } from '../../src/cli/consent.ts'
 import { trustFolder } from '../../src/sdk/trusted-folders.ts'
-import { copyResult, obeyedIn } from '../../src/cli/job/result-folder.ts'
+import { autoLoadedIn } from '../../src/sdk/auto-loaded.ts'
+import { copyResult } from '../../src/cli/job/result-folder.ts'
 import { fileSha256 } from '../../src/util/files/file-hash.ts'
 import { PROGRAM_FOLDER } from '../../src/util/program-files.ts'
 import { folder } from '../support/folder.ts'
@@ -103,7 +104,7 @@ it.each(['job.json', 'made/image.json'])('nor %s of an earlier result, once the 
 })
 
 it('nor a file of the program or of its examples, where results go to a checkout', async () => {
-  const isObeyed = await obeyedIn(PROGRAM_FOLDER)
+  const isObeyed = await autoLoadedIn(PROGRAM_FOLDER)
   const paths = ['dist/cli/main.js', 'examples/new/image.json', 'result/total.json']
   expect(await Promise.all(paths.map(isObeyed))).toEqual([true, true, false])
 })

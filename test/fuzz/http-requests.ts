@@ -39,7 +39,8 @@ export function routesOf(server: FastifyInstance, least: number): readonly Route
   const unknown = routes.filter(({ method, url }) => !server.hasRoute({ method: method, url }))
   if (routes.length < least || unknown.length > 0)
     throw new Error(`the routes are not read right: ${JSON.stringify(unknown.length > 0 ? unknown : routes)}`)
-  return routes
+  // These would run what the fuzzer makes up.
+  return routes.filter(({ url }) => !/\/(map|commands)$/.test(url))
 }
 
 /** A node that is opened anew after so many requests: what it keeps must not grow with all of them. */

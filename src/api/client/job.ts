@@ -5,8 +5,9 @@ import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
-import { keptName } from '../../model/paths.ts'
-import { checkStartOf, existingPart, ledByLink, placeBehindLink } from '../../util/files/folder-files.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
+import { isHidden, keptName } from '../../model/paths.ts'
+import { ledByLink } from '../../util/files/folder-files.ts'
 import { checkHardLinks } from '../../util/files/hard-links.ts'
 import { checkOwner, makeFolders, openNoPipe, withHeldFolder } from '../../util/files/other-users.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
@@ -94,14 +95,17 @@ export class ResultFile {
 
   /**
    * Writes it to a file; missing folders are made.
-   * @throws NS_E_PATH_UNSAFE for a link, behind one that leads out of its folder or to a hidden one, and where another
-   * user was first in a shared folder or leads the way elsewhere
+   * @throws NS_E_PATH_UNSAFE if the file is a symlink, if one in the part of the path that the job chose leads
+   * elsewhere, or if another user was first to create a part of the path in a directory like /tmp
    */
   async save(named: string, signal?: AbortSignal): Promise<void> {
-    await checkStartOf(named)
     const path = resolve(named)
-    const place = await placeBehindLink(existingPart(dirname(path)))
-    if (place !== undefined) throw ledByLink(named, place)
+    // In `save(`out/${file.name}`)` the program chose `out`, and the job the rest.
+    if (path.endsWith(`/${this.name}`)) {
+      const root = new RootedDir(path.slice(0, -this.name.length))
+      const located = root.confine(this.name)
+      if (isHidden(root.display(located)) && !isHidden(this.name)) throw ledByLink(named, located)
+    }
     await makeFolders(dirname(path))
     await checkHardLinks([path])
     const file = await withHeldFolder(path, async held => await openNoPipe(held, REPLACING)).catch((error: unknown) => {

@@ -14,7 +14,7 @@ import { fileBytes, openChecked } from '../../util/files/other-users.ts'
 import { removeFolder } from '../../util/files/remove-tree.ts'
 import { workFolder } from '../../util/files/work-folder.ts'
 import { cacheFolder } from '../../util/paths.ts'
-import { checkResultFolder, folderBelow, copyResult } from '../job/result-folder.ts'
+import { folderBelow, copyResult } from '../job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 
 /** What several runs of a block on the same input say about its determinism. */
@@ -43,7 +43,6 @@ export async function runRepeatedly(
 ): Promise<RepeatedRuns> {
   const { out, onLog: _, ...quiet } = given
   if (out !== undefined) {
-    await checkResultFolder(out)
     await folderBelow(out, '.')
   }
   // not in that folder: another user could put one of this user's in its place, and have it removed

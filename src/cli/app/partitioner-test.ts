@@ -12,7 +12,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import { openSource } from '../../sources/input-files.ts'
 import { requireConsent } from '../consent.ts'
-import { claimResultFolder, saveBelow } from '../job/result-folder.ts'
+import { saveBelow } from '../job/result-folder.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { EXIT, formatBytes, print, printJson, say } from '../output.ts'
 import { parseParams, type TestCommand } from './app-test.ts'
@@ -38,7 +38,6 @@ export async function testPartitioner(name: string, command: TestCommand): Promi
         remedy: 'see it at work: nightshift example run cutting'
       })
     const params = await validateParams(engine, parseParams(command.param ?? []))
-    if (out !== undefined) await claimResultFolder(out)
     const made: { path: string; size: number }[] = []
     const keep: Keep = async (path, data) => {
       let size = 0

@@ -9,13 +9,14 @@ import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
 import { counted } from '../../model/words.ts'
+import { autoLoadedIn } from '../../sdk/auto-loaded.ts'
+import { ledByLink } from '../../util/files/folder-files.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { hidesByLink, ledByLink } from '../../util/files/folder-files.ts'
 import { fileBytes, withHeldFolder } from '../../util/files/other-users.ts'
 import { openNew, replaceFile, saveNamed } from '../../util/files/replace-file.ts'
 import { sealStart } from '../../verification/sealed-file.ts'
 import { type CommandOptions, EXIT, formatBytes, formatTime, printResult, say } from '../output.ts'
-import { claimResultFolder, downloadFiles, folderBelow, saveFiles, saveResult, setAside } from './result-folder.ts'
+import { downloadFiles, folderBelow, saveFiles, saveResult, setAside } from './result-folder.ts'
 
 interface GetCommand extends CommandOptions {
   readonly out?: string
@@ -47,8 +48,7 @@ async function getOutput(client: Nightshift, id: string, command: GetCommand): P
         `"nightshift job logs ${job.id}" shows what its tasks printed so far`
     })
   const out = command.out ?? `job-${job.id}`
-  await claimResultFolder(out)
-  const [outputs, logFolder] = [await folderBelow(out, 'outputs'), await folderBelow(out, 'logs')]
+  const [outputs, logFolder] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]
   const files = await saveResult(client, job.id, outputs)
   await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logFolder, 'tasks.ndjson'))
   const receipt = join(out, 'receipt.json')
@@ -84,7 +84,6 @@ export async function saveInput(
   out = chunkFolder(chunk),
   signal?: AbortSignal
 ): Promise<{ readonly out: string; readonly data: string; readonly params: string }> {
-  await claimResultFolder(out)
   const data = await downloadInput(client, chunk, out, signal)
   const params = join(out, 'params.json')
   const text = `${JSON.stringify(chunk.environment.params ?? {}, undefined, 2)}\n`
@@ -120,9 +119,8 @@ async function setOtherAside(file: string, sha256: string): Promise<void> {
 async function getChunkResult(client: Nightshift, chunk: ChunkView, command: GetCommand): Promise<void> {
   const { jobId, chunk: index, state, result, error } = chunk
   const out = command.out ?? chunkFolder(chunk)
-  await claimResultFolder(out)
   const [results, logs] = [join(out, 'result'), join(out, 'logs.ndjson')]
-  if (result !== undefined) await saveFiles(client, jobId, result, await folderBelow(out, 'result'))
+  if (result !== undefined) await saveFiles(client, jobId, result, await subdirectory(out, 'result'))
   await saveLogs(client, `/v1/computing/jobs/${jobId}/logs?chunk=${index}`, logs)
   printResult(
     command.output,
@@ -132,6 +130,15 @@ async function getChunkResult(client: Nightshift, chunk: ChunkView, command: Get
       : `${counted(result.length, 'file')} in ${results}, logs in ${logs}`
   )
   if (error !== undefined) say(`error ${error.code}: ${error.message}\n  what to do: ${error.remedy ?? ''}`)
+}
+
+/** The user did not type this name: as a symlink it must not lead to a directory like `.bashrc.d`. */
+async function subdirectory(out: string, name: string): Promise<string> {
+  const folder = await folderBelow(out, name)
+  const isAutoLoaded = await autoLoadedIn(out)
+  if ((await lstat(folder)).isSymbolicLink() && (await isAutoLoaded(join(name, 'file'))))
+    throw ledByLink(folder, await realpath(folder))
+  return folder
 }
 
 function chunkFolder({ jobId, chunk }: ChunkView): string {
@@ -159,9 +166,7 @@ async function isOtherFile(file: string): Promise<boolean> {
 }
 
 async function saveLogs(client: Nightshift, path: string, target: string): Promise<void> {
-  const place = await realpath(await folderBelow(dirname(target), '.'))
-  // a link that stays in the folder for results may lead to one whose files all run, as those of `.bashrc.d` do
-  if (await hidesByLink(dirname(target), place)) throw ledByLink(dirname(target), place)
+  await folderBelow(dirname(target), '.')
   const file = (await withHeldFolder(target, openNew)).createWriteStream()
   await pipeline(async function* () {
     for await (const line of client.textLines(path)) yield `${line}\n`

@@ -1,40 +1,24 @@
 import { constants, existsSync } from 'node:fs'
-import { lstat, open, readdir, realpath, rename, rmdir, stat } from 'node:fs/promises'
-import { homedir } from 'node:os'
-import { basename, delimiter, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path'
+import { lstat, open, readdir, rename, rmdir, stat } from 'node:fs/promises'
+import { basename, dirname, join, posix, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { Nightshift } from '../../api/client/nightshift.ts'
+import { backupName } from '../../fs/operations.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
+import { autoLoadedIn } from '../../sdk/auto-loaded.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import { anySpelling, checkRelativePath, isObeyed, keptName } from '../../model/paths.ts'
+import { anySpelling, checkRelativePath, keptName } from '../../model/paths.ts'
 import { counted } from '../../model/words.ts'
 import { type ByteCounter, withByteProgress } from '../progress.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { checkStartOf, existingPart, folderAround, hidesByLink, leavesByLink } from '../../util/files/folder-files.ts'
-import {
-  checkOwner,
-  fileBytes,
-  folderContains,
-  isLedAway,
-  makeFolders,
-  withHeldFolder,
-  withoutWayUp
-} from '../../util/files/other-users.ts'
+import { existingPart } from '../../util/files/folder-files.ts'
+import { checkOwner, fileBytes, makeFolders, withHeldFolder, withoutWayUp } from '../../util/files/other-users.ts'
 import { modeAfter, openNew } from '../../util/files/replace-file.ts'
 import { removeFile } from '../../util/files/remove-tree.ts'
-import { saysYes } from '../consent.ts'
-import { holdsTrusted, obeyedByNightshift } from '../../sdk/trusted-folders.ts'
+import { holdsTrusted } from '../../sdk/trusted-folders.ts'
 import { say } from '../output.ts'
-import {
-  chosenForResults,
-  earlierFiles,
-  isEmpty,
-  markForResults,
-  modifiedMsOf,
-  RESULT_RECORD,
-  type ResultTimes,
-  writeResultRecord
-} from './result-record.ts'
+import { earlierFiles, modifiedMsOf, RESULT_RECORD, type ResultTimes, writeResultRecord } from './result-record.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
 const MOST_NAMES = 3
@@ -148,85 +132,24 @@ async function replaceResult(
 }
 
 /**
- * A link may have come with the folder of a stranger, and lead to one whose files start by themselves. Many are
- * empty, and nothing tells them from a new disk: so a link leads away only to a folder that its user chose for results.
- * @throws NS_E_USAGE where it leads to a hidden or obeyed folder, or away to one that is not for results
+ * The user typed this path, so its symlinks are trusted.
+ * @throws NS_E_PATH_UNSAFE if another user was first to create a part of it in a directory like /tmp
  */
 export async function checkResultFolder(dir: string): Promise<void> {
-  await checkStartOf(dir)
-  const place = await realPlace(resolve(dir))
-  const refusal = (what: string): NightshiftError =>
-    new NightshiftError('NS_E_USAGE', `${dir} leads to ${what}`, { remedy: 'name that folder itself, if you mean it' })
-  if (await hidesByLink(dir, place)) throw refusal(`the hidden folder ${place}`)
-  const there = existingPart(resolve(dir))
-  if (await isLedAway(there, await realpath(there))) throw refusal(`${place} by way of another user's folder or link`)
-  // also a new or empty folder there, which Python would take for a package
-  if ((await folderAround(dir, place)) !== place && (await (await obeyedIn(dir))('file')))
-    throw refusal(`${place}, whose files other programs may obey`)
-  if (!(await leavesByLink(dir))) return
-  const chosen = await chosenForResults(place)
-  // it gets no folder that a result in the chosen one could not have
-  if (chosen === place || (chosen !== undefined && !(await isObeyedFolder(chosen, place)))) return
-  if (!(await isEmpty(there))) throw refusal(`${place}, among other files`)
-  await checkOwner(there)
-  if (!(await saysYes(`${dir} leads to ${place} by a link. Did you make it, for results?`)))
-    throw refusal(`${place}, which has had no result yet`)
-  await markForResults(there)
-}
-
-async function isObeyedFolder(above: string, folder: string): Promise<boolean> {
-  const isObeyedThere = await obeyedIn(above)
-  return await isObeyedThere(join(relative(above, folder), 'file'))
+  await checkOwner(existingPart(resolve(dir)))
 }
 
 /**
- * The same for a folder that gets other files of strangers than the output of a job: logs, chunks, a receipt.
- * @throws as `checkResultFolder`
- */
-export async function claimResultFolder(dir: string): Promise<void> {
-  await checkResultFolder(dir)
-  // or the next call would find it full of other things
-  if (await leavesByLink(dir)) await markForResults(await folderBelow(dir, '.'))
-}
-
-/**
- * Makes a folder below another, and returns its path. Links there may have come with the folder of a stranger, and what
- * an app writes must not leave by them.
- * @throws NS_E_PATH_UNSAFE
+ * Makes a directory below the output directory, and returns its path.
+ * @throws NS_E_PATH_UNSAFE if a symlink below `dir` leads out of it
  */
 export async function folderBelow(dir: string, path: string): Promise<string> {
+  new RootedDir(dir).confine(join(path, 'file'))
   const folder = withoutWayUp(join(dir, path))
-  if (await leadsOut(dir, folder))
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${folder} leads out of ${dir} by a link`, {
-      remedy: 'remove the link, or choose another folder'
-    })
   await makeFolders(folder)
   // not earlier, or another user could make it meanwhile
   await checkOwner(folder)
   return folder
-}
-
-async function leadsOut(dir: string, folder: string): Promise<boolean> {
-  return !folderContains(await realPlace(resolve(dir)), await realPlace(resolve(folder)))
-}
-
-/**
- * Where a path really leads: the part of it that exists tells.
- * @throws NS_E_PATH_UNSAFE for a link to nothing, which may lead anywhere once a result has made a folder on its way
- */
-async function realPlace(path: string): Promise<string> {
-  return await realpath(path).catch(async () => {
-    const place = join(await realPlace(dirname(path)), basename(path))
-    const mayBeLink = await lstat(place).then(
-      info => info.isSymbolicLink(),
-      // by links the system gets to places that no path is short enough to name
-      (error: NodeJS.ErrnoException) => error.code === 'ENAMETOOLONG'
-    )
-    if (!mayBeLink) return place
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link to nothing, or too long`, {
-      remedy: 'remove the link, or choose another folder'
-    })
-  })
 }
 
 /** Where a file of a result goes; its folder is made. */
@@ -235,36 +158,9 @@ export async function placeBelow(dir: string, path: string): Promise<string> {
   return join(await folderBelow(dir, dirname(checked)), basename(checked))
 }
 
-/** Where systems find programs in a home: some at every command, others when its user logs in. */
-const PROGRAMS_AT_HOME = /^(bin|Library|AppData)[/\\]/i
-/** Python and Node load what they find in such folders, some of it at every start. */
-const LIBRARIES = /(^|[/\\])(site-packages|__pycache__|node_modules)[/\\]/i
-
-/** Tells files that other programs would obey in this folder without being asked. */
-export async function obeyedIn(folder: string): Promise<(path: string) => Promise<boolean>> {
-  const [home, place] = [await realPlace(homedir()), await realPlace(resolve(folder))]
-  const named = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute)
-  const searched = await Promise.all(named.map(async path => anySpelling(await realPlace(path).catch(() => path))))
-  // its own name may be a link into such a place, which its user has not seen
-  const top = await folderAround(folder, place)
-  const isObeyedByUs = await obeyedByNightshift(place, top)
-  return async given => {
-    // a link may lead to such a place under a plain name
-    const parent = await realPlace(join(place, dirname(given)))
-    const paths = [given, relative(top, join(parent, basename(given)))].map(anySpelling)
-    return (
-      paths.some(path => isObeyed(path) || LIBRARIES.test(path) || (place === home && PROGRAMS_AT_HOME.test(path))) ||
-      searched.includes(anySpelling(parent)) ||
-      (await isObeyedByUs(join(parent, basename(given)))) ||
-      // an environment of Python joins the PATH when its user activates it
-      (anySpelling(basename(parent)) === 'BIN' && existsSync(join(parent, 'activate')))
-    )
-  }
-}
-
 /** A stranger may have made the result. */
 async function checkObeyed(dir: string, files: readonly FileRef[], earlier: ReadonlySet<string>): Promise<void> {
-  const isObeyedHere = await obeyedIn(dir)
+  const isObeyedHere = await autoLoadedIn(dir)
   // a yes to an earlier result would count for this one
   const hasTrusted = await holdsTrusted(dir)
   let obeyed: FileRef | undefined
@@ -384,26 +280,19 @@ async function setOwnFilesAside(dir: string, files: readonly FileRef[], earlier:
 
 /** Renames a file of the user that stands in the way, and says so. */
 export async function setAside(file: string): Promise<void> {
-  const name = await freeName(file)
+  const name = backupName(file)
   await withHeldFolder(file, async held => await rename(held, join(dirname(held), basename(name))))
   say(`warning: ${file} was not a result of a job, or was changed: it is ${name} now`)
-}
-
-/** A name beside a file that no other has. */
-export async function freeName(file: string): Promise<string> {
-  for (let i = 1; ; i++) {
-    const name = `${file}.old${i === 1 ? '' : `-${i}`}`
-    if ((await stat(name).catch(() => undefined)) === undefined) return name
-  }
 }
 
 /** Removes what the result before left, unless it was changed since or belongs to the new one. Returns how many. */
 async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<number> {
   const kept = new Set(files.map(({ path }) => path))
+  const root = new RootedDir(dir)
   let removed = 0
   for (const path of (await earlierFiles(dir)).keys()) {
     const full = join(dir, checkRelativePath(path))
-    if (kept.has(path) || (await leadsOut(dir, dirname(full)))) continue
+    if (kept.has(path) || !root.contains(root.locate(path))) continue
     await withHeldFolder(full, removeFile)
     removed++
     // only empty folders can be removed this way

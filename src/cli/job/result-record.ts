@@ -1,8 +1,7 @@
-import { type Dirent, existsSync } from 'node:fs'
-import { readdir, stat, writeFile } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { existsSync } from 'node:fs'
+import { stat } from 'node:fs/promises'
+import { join } from 'node:path'
 import { checkRelativePath } from '../../model/paths.ts'
-import { existingPart } from '../../util/files/folder-files.ts'
 import { checkOwner, ownText, withHeldFolder } from '../../util/files/other-users.ts'
 import { replaceFile } from '../../util/files/replace-file.ts'
 
@@ -29,40 +28,6 @@ export async function writeResultRecord(dir: string, job: string, times: ResultT
   const files = [...times].flatMap(([path, modifiedMs]) => (modifiedMs === undefined ? [] : { path, modifiedMs }))
   const record: ResultRecord = { job, files }
   await withHeldFolder(join(dir, RESULT_RECORD), async held => await replaceFile(held, JSON.stringify(record)))
-}
-
-/** Gives a folder an empty record, unless it has one. Several commands may do so at once. */
-export async function markForResults(dir: string): Promise<void> {
-  const text = JSON.stringify({ job: '', files: [] } satisfies ResultRecord)
-  await withHeldFolder(join(dir, RESULT_RECORD), async held => {
-    // where nothing can be written, the result says so
-    await writeFile(held, text, { flag: 'wx', mode: 0o600 }).catch(() => undefined)
-  })
-}
-
-/** Without unfinished files, and those that systems put on a new disk or into any folder. */
-async function entriesOf(folder: string): Promise<readonly Dirent[]> {
-  const entries = await readdir(folder, { withFileTypes: true })
-  return entries.filter(({ name }) => !/\.part$|^(lost\+found|\.DS_Store)$/.test(name))
-}
-
-export async function isEmpty(folder: string): Promise<boolean> {
-  return (await entriesOf(folder)).length === 0
-}
-
-/**
- * The folder that the user chose for results, if this place is one, or is new or empty in one. A new folder counts as
- * the one that it is made in: Python would take it for a package there.
- */
-export async function chosenForResults(place: string): Promise<string | undefined> {
-  const hasRecord = (folder: string): boolean => existsSync(join(folder, RESULT_RECORD))
-  const there = existingPart(place)
-  const entries = await entriesOf(there)
-  if (hasRecord(there)) return there
-  if (entries.length === 0) return hasRecord(dirname(there)) ? dirname(there) : undefined
-  // a project has results below it too, and a stranger's folder there may say that it is one
-  const hasFiles = entries.some(entry => !entry.isDirectory() && !entry.name.endsWith('.receipt.json'))
-  return there !== place && !hasFiles && entries.some(({ name }) => hasRecord(join(there, name))) ? there : undefined
 }
 
 /**

@@ -11,7 +11,6 @@ import { checkMirror } from '../../storage/mirror-files.ts'
 import { checkDatabase, repairFromMirror } from '../../storage/repair.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { saveNamed } from '../../util/files/replace-file.ts'
-import { checkExport } from '../export-place.ts'
 import { confirmed } from '../consent.ts'
 import { coordinatorFolders, findCoordinator } from '../../api/client/connect.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
@@ -63,7 +62,6 @@ function folderOf(data: string | undefined): string {
 async function checkpoint(command: CommandOptions & { readonly out?: string }): Promise<void> {
   const { out } = command
   const api = await findCoordinator(command.data)
-  if (out !== undefined) await checkExport(api, out)
   const taken = await api.post<Checkpoint>('/v1/wallet/checkpoint')
   if (out !== undefined)
     await saveNamed(out, async () => Readable.from(`${JSON.stringify(await api.get('/v1/wallet/checkpoint'))}\n`))
@@ -83,7 +81,6 @@ async function exportJournal(
   const { out } = command
   const since = command.sinceCheckpoint === true ? '?since=checkpoint' : ''
   const api = await findCoordinator(command.data)
-  if (out !== '-') await checkExport(api, out)
   await saveOrPrint(out, async () => await api.stream(`/v1/wallet/journal${since}`))
   if (out !== '-')
     printResult(

@@ -23,7 +23,6 @@ import { MOST_LINE_CHARS, type Problems } from '../../verification/sealed-file.t
 import type { WorkerReceiptCheck, WorkerStatement } from '../../verification/worker-receipt.ts'
 import { lifetimeReceipt } from '../../worker/payments.ts'
 import { fileSha256 } from '../../util/files/file-hash.ts'
-import { checkExport } from '../export-place.ts'
 import { givenLines } from '../user-input.ts'
 import { addCommand, ALLOW_PROCESS_ISOLATION, type Run, wholeIn, withCoordinator } from '../options.ts'
 import { type CommandOptions, EXIT, present, printResult } from '../output.ts'
@@ -179,7 +178,6 @@ function jobLines(
 /** `nightshift receipt export` */
 async function exportLifetime(command: CommandOptions & { readonly out: string }): Promise<void> {
   // the data may have come in an archive, together with a link
-  await checkExport({ isElsewhere: false }, command.out)
   const folder = command.data ?? dataFolder('worker')
   if (!existsSync(join(folder, 'state')))
     throw new NightshiftError('NS_E_CONFIG', `no worker has run on ${folder}`, {

@@ -114,17 +114,6 @@ export async function isEnteredByHidingLink(place: string): Promise<boolean> {
   return (await realpath(shown).catch(() => undefined)) === place || (await mayHaveLedElsewhere(shown))
 }
 
-/**
- * To be called before results are written by a name. Programs obey all below some hidden folders, as vim its plugins.
- * @throws NS_E_USAGE where the name begins in one that the shell has entered by such a link
- */
-export async function checkStartOf(named: string): Promise<void> {
-  if (isAbsolute(named) || !(await isEnteredByHidingLink(process.cwd()))) return
-  throw new NightshiftError('NS_E_USAGE', `a link has led your shell to the hidden folder ${process.cwd()}`, {
-    remedy: 'if results may go there, say "cd -P ." first'
-  })
-}
-
 /** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */
 export async function placeBehindLink(named: string): Promise<string | undefined> {
   const place = await realpath(named)
@@ -132,14 +121,6 @@ export async function placeBehindLink(named: string): Promise<string | undefined
   // with ".." behind a link, another place is read than the name says
   const isPlain = place === (await realpath(resolve(named)).catch(() => undefined))
   return !isPlain || (await hidesByLink(named, place)) || (await leavesByLink(named)) ? place : undefined
-}
-
-/** The nearest real folder that has both a name and the place where it leads: without a link, that place itself. */
-export async function folderAround(named: string, place: string): Promise<string> {
-  const path = await withRealStart(named)
-  let folder = place
-  while (!folderContains(folder, path) && folder !== dirname(folder)) folder = dirname(folder)
-  return folder
 }
 
 /** As `folderContains`, where a stranger has spelled the place. */

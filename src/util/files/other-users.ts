@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { constants, existsSync, fstatSync, readFileSync, type Stats } from 'node:fs'
+import { constants, existsSync, fstatSync, readFileSync, type Stats, statSync } from 'node:fs'
 import {
   access,
   type FileHandle,
@@ -15,7 +15,7 @@ import {
 import { userInfo } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { promisify } from 'node:util'
-import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import { closedMounts } from './mounts.ts'
 
 // Other users of the machine can swap what is theirs, or in a folder that they may write to, for a link at any time:
@@ -29,6 +29,8 @@ export const [STICKY, GROUP_WRITES, ALL_WRITE] = [0o1000, 0o20, 0o2]
 /** The id of a user or group that is not known. */
 const UNKNOWN = -1
 const ANYBODY: Rights = { uid: UNKNOWN, gid: UNKNOWN, mode: 0 }
+/** Those whom an ACL lets write. */
+const LISTED_USERS: Rights = { ...ANYBODY }
 /** The type of the file system at /proc. */
 const PROC = 0x9fa0
 /** Opens a folder that may not be listed, too. Node has no name for it. */
@@ -127,19 +129,15 @@ export async function obeyedText(path: string): Promise<string> {
 }
 
 /**
- * Opens a file for an app or a job, or to add to it.
+ * Opens a file for an app or a job.
  * @throws NS_E_PATH_UNSAFE where another user has led its name to a file that is not for them
  */
-export async function openChecked(named: string, flags: 'r' | 'a' = 'r'): Promise<FileHandle> {
+export async function openChecked(named: string): Promise<FileHandle> {
   const path = fromRoot(named)
-  const file = flags === 'a' ? await openToAdd(path) : await openNoPipe(path)
+  const file = await openNoPipe(path)
   try {
     const place = await placeOf(file, path)
-    // not every system refuses a file that another user has put in /tmp
-    if (flags === 'a' && !OF_SHELL.test(path)) await checkOwner(path)
     if (place === path || OF_SHELL.test(path)) return file
-    // that they may read a file gives them no right to have lines added to it
-    if (flags === 'a' && (await isLedAway(named, place))) throw ledAway(named, place)
     await checkWay(named, place, [{ hostPath: place, rights: await file.stat() }])
     return file
   } catch (error) {
@@ -166,21 +164,6 @@ export async function openNoPipe(path: string, flags = constants.O_RDONLY): Prom
   throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a pipe of another user`, {
     remedy: 'if you mean it, let your shell open it, as in <(cat PIPE)'
   })
-}
-
-/** Makes none where a link leads: even an empty file can stop logins. */
-async function openToAdd(path: string): Promise<FileHandle> {
-  const { O_WRONLY, O_APPEND, O_CREAT, O_NOFOLLOW } = constants
-  try {
-    if (OF_SHELL.test(path) || (await lstat(path).catch(() => undefined))?.isSymbolicLink() === true)
-      return await openNoPipe(path, O_WRONLY | O_APPEND)
-    return await withHeldFolder(path, async held => await openNoPipe(held, O_WRONLY | O_APPEND | O_CREAT | O_NOFOLLOW))
-  } catch (cause) {
-    throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `cannot add to ${path}: ${errorMessage(cause)}`, {
-      remedy: 'name another file',
-      cause
-    })
-  }
 }
 
 /** The bytes of such a file, from `start` to `end`, both included. */
@@ -222,7 +205,7 @@ export async function checkWay(
   place: string,
   files: readonly { readonly hostPath: string; readonly rights: Rights }[]
 ): Promise<void> {
-  for (const passed of await leadingAway(named, place)) {
+  for (const passed of await plantedAlong(named, place)) {
     const owner = (await mayBeInGroup(passed.owner)) ? passed.owner : { ...passed.owner, gid: UNKNOWN }
     let isOpen = files.every(({ rights }) => rights.uid !== process.getuid?.() && allows(rights, owner, READ))
     const folders = new Set(files.map(({ hostPath }) => dirname(hostPath)))
@@ -250,7 +233,7 @@ export async function withHeldFolder<T>(file: string, use: (file: string) => Pro
   const held = `/proc/self/fd/${folder.fd}/`
   try {
     const place = await placeOf(folder, named)
-    if (place !== named && (await isLedAway(named, place))) throw ledAway(named, place)
+    if (place !== named && (await plantedAlong(named, place)).length > 0) throw ledAway(named, place)
     return await use(held + basename(path))
   } catch (error) {
     if (error instanceof Error && error.message.includes(held))
@@ -348,6 +331,18 @@ function fromRoot(named: string): string {
   return join(resolve(up), sep) + named.slice(up.length)
 }
 
+/**
+ * Of what leads a path away, the entries that another user has put into a directory like /tmp. Whoever else may write
+ * along a path that the user typed is trusted.
+ */
+async function plantedAlong(named: string, place: string): Promise<readonly Passed[]> {
+  return (await leadingAway(named, place)).filter(
+    ({ theirs, owner }) =>
+      // ANYBODY: the path changed while it was in use, or passes /proc
+      owner === ANYBODY || (owner.uid !== UNKNOWN && isShared(statSync(dirname(theirs))))
+  )
+}
+
 async function leadingAway(named: string, place: string): Promise<readonly Passed[]> {
   const { passed, end } = await wayAlong(fromRoot(named))
   // they have put something else in the place of their link by now; some disks know no case
@@ -386,7 +381,7 @@ export async function wayAlong(path: string, { mayBeCut = false } = {}): Promise
       if ((await statfs(at)).type === PROC) passed.push({ theirs: next, owner: ANYBODY })
       // a link of this user's may have come with what they committed, and they can move it
       const listed = owner === undefined ? await openByAccessList(at) : undefined
-      if (listed !== undefined) passed.push({ theirs: listed, owner: ANYBODY })
+      if (listed !== undefined) passed.push({ theirs: listed, owner: LISTED_USERS })
       const target = await readlink(next)
       // bytes that are no UTF-8 are read as this sign: the system would go one way, and all checks another
       if ((next + target).includes('\uFFFD'))
