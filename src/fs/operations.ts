@@ -2,6 +2,7 @@ import * as fs from 'node:fs'
 import { dirname, join } from 'node:path'
 import { type Stamp, stampOf, tryLstat, tryStat } from './entries.ts'
 import { osPath } from '../util/os-string.ts'
+import { RootedDir } from './rooted-dir.ts'
 
 /** Bytes of a file. */
 export interface FileRange {
@@ -44,6 +45,16 @@ export function applyOperation(operation: Operation): void {
 
 export function removal(path: string, info: fs.Stats, backup?: string): Operation {
   return { op: 'remove', path, expected: stampOf(info), inode: info.ino, backup }
+}
+
+/** What removes the backup that an applied removal has made. */
+export function backupRemovals(operation: Operation): readonly Operation[] {
+  if (operation.op !== 'remove' || operation.backup === undefined) return []
+  const { backup, inode } = operation
+  const top = tryLstat(backup)
+  if (top?.ino !== inode) return []
+  const inside = top.isDirectory() ? [...new RootedDir(backup).walk()].map(({ hostPath }) => hostPath) : []
+  return [backup, ...inside].reverse().map(path => removal(path, fs.lstatSync(osPath(path))))
 }
 
 function makeDirectory(path: string): void {

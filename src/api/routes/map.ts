@@ -25,7 +25,7 @@ const Body = Type.Object(
   { additionalProperties: false }
 )
 
-/** @param localToken undefined for the API that other machines reach: a key must not be a login to this one */
+/** @param localToken undefined for the API that other machines reach */
 export function mapRoute(server: Routes, localToken: string | undefined): void {
   server.post(
     '/map',
@@ -37,10 +37,12 @@ export function mapRoute(server: Routes, localToken: string | undefined): void {
         response: streams('application/x-ndjson')
       }
     },
-    async ({ body, user, socket: { localPort } }, reply) => {
-      if (user.id !== OWNER || localToken === undefined || localPort === undefined)
+    async ({ body, user, keyId, tokenId, socket: { localPort } }, reply) => {
+      // An administrator can issue a key in the owner's name.
+      const isOwner = user.id === OWNER && keyId === undefined && tokenId === undefined
+      if (!isOwner || localToken === undefined || localPort === undefined)
         throw new NightshiftError('NS_E_FORBIDDEN', "only the coordinator's owner may run commands, from its machine", {
-          remedy: 'from another machine use "nightshift map" or nightshift.map(), which send the files'
+          remedy: 'use the token in api.json of its data directory; with a key, use nightshift.map()'
         })
       const client = new Nightshift({ url: `http://127.0.0.1:${localPort}`, token: localToken, pid: process.pid })
       const signal = readerGone(reply)

@@ -1,7 +1,9 @@
 import { fstatSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { ABSENT, type Stamp, stampAt, stampOf, tryLstat, tryRealpath, tryStat } from '../../fs/entries.ts'
 import { backupName, type Operation, removal } from '../../fs/operations.ts'
 import { projectFilter } from '../../fs/project.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import type { EarlierRun, Entry, Journal, Stamps } from './journal.ts'
@@ -122,9 +124,22 @@ export class Resumption<C extends Command> {
     // Its outputs may be all that is left of what it removed.
     if (entry.effects.some(({ path, kind, backup }) => kind === 'removed' && !isRestorable(backup) && isGone(path)))
       return []
-    return entry.effects.flatMap(({ path, kind, backup }): Operation[] => {
-      if (this.#writers.get(path) !== 1 || !this.#isOwnWrite(path, stampAt(path))) return []
+    const own = entry.effects.filter(
+      ({ path }) => this.#writers.get(path) === 1 && this.#isOwnWrite(path, stampAt(path))
+    )
+    const created = new Set(own.filter(({ kind }) => kind === 'created').map(({ path }) => path))
+    const moved = new Set<string>()
+    return own.flatMap(({ path, kind, backup }): Operation[] => {
       const info = tryLstat(path)
+      if (moved.has(dirname(path))) {
+        moved.add(path)
+        return []
+      }
+      if (info?.isDirectory() === true) {
+        if (![{ hostPath: path }, ...new RootedDir(path).walk()].every(({ hostPath }) => created.has(hostPath)))
+          return []
+        moved.add(path)
+      }
       if (isRestorable(backup)) return [{ op: 'install', path, from: backup, expected: stampOf(info) }]
       return kind === 'created' && info !== undefined ? [removal(path, info, backupName(path))] : []
     })
@@ -156,6 +171,11 @@ export class Resumption<C extends Command> {
   #whyStale(task: Task<C>, entry: Entry): Reason | undefined {
     const lost = entry.effects.find(({ path, kind }) => kind !== 'removed' && this.#isLost(path))
     if (lost !== undefined) return ['disappeared', lost.path]
+    const isConsumed = entry.effects.some(
+      ({ path, kind, backup }) =>
+        kind === 'removed' && isGone(path) && isGone(backup ?? path) && this.#list.paths.has(path)
+    )
+    if (isConsumed) return undefined
     const gone = entry.reads.find(
       ([path]) => this.#list.paths.get(path)?.type !== 'file' && isGone(path) && !this.#isOwnWrite(path, ABSENT)
     )?.[0]

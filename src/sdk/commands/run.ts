@@ -1,4 +1,5 @@
 import type { Nightshift } from '../../api/client/nightshift.ts'
+import { backupRemovals } from '../../fs/operations.ts'
 import type { CommandCapacity } from '../../model/command.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { CommandJob } from './command-job.ts'
@@ -165,17 +166,12 @@ export class CommandPlan<C extends Command = Command> {
     if (resumption === undefined) return
     const tasks = this.#tasks('run')
     const settles = session.committer.dropDeferred(new Set(tasks.map(({ key }) => key)))
-    const commits = tasks.flatMap(task => {
-      const operations = resumption.undo(task)
-      session.cleanups.set(
-        task.key,
-        operations.flatMap(step =>
-          step.op === 'remove' && step.backup !== undefined ? { ...step, path: step.backup, backup: undefined } : []
-        )
-      )
-      return operations.length === 0 ? [] : { keys: [], operations, effects: [] }
-    })
+    const undos = tasks.map(task => ({ key: task.key, operations: resumption.undo(task) }))
+    const commits = undos.flatMap(({ operations }) =>
+      operations.length === 0 ? [] : { keys: [], operations, effects: [] }
+    )
     this.#journal.commit([...commits, { keys: [], operations: [], effects: [], settles }], commits.length > 0)
+    for (const { key, operations } of undos) session.cleanups.set(key, operations.flatMap(backupRemovals))
     for (const task of tasks) this.#list.refresh(task)
   }
 

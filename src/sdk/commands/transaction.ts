@@ -121,7 +121,7 @@ export class Transaction {
         this.operations.push({ op: 'mkdir', path })
         this.#last.set(path, { op: 'attributes', path, mode, modifiedMs: isNew ? modifiedMs : undefined })
         this.claimed.add(path)
-        this.effects.push({ path, kind: 'touched' })
+        this.effects.push({ path, kind: isNew ? 'created' : 'touched' })
         return
       }
       default:
