@@ -20,6 +20,8 @@ export function tryLstat(path: string): Stats | undefined {
 }
 
 export function tryRealpath(path: string): string | undefined {
+  // realpath(3) alone would follow a symlink that the kernel refuses to, such as another user's in /tmp.
+  if (tryStat(path) === undefined) return undefined
   return orUndefined(() => decodeOsString(realpathSync.native(osPath(path), 'buffer')))
 }
 

@@ -16,7 +16,13 @@ export interface FileRange {
  * Paths are absolute. `expected` is the version that the step was planned for: any other is never destroyed.
  */
 export type Operation = { readonly path: string } & (
-  | { readonly op: 'install'; readonly from: string; readonly expected: Stamp; readonly backup?: string | undefined }
+  | {
+      readonly op: 'install'
+      readonly from: string
+      readonly isUntrusted?: true | undefined
+      readonly expected: Stamp
+      readonly backup?: string | undefined
+    }
   | { readonly op: 'remove'; readonly expected: Stamp; readonly inode: number; readonly backup?: string | undefined }
   | { readonly op: 'mkdir' }
   | { readonly op: 'attributes'; readonly mode?: number | undefined; readonly modifiedMs?: number | undefined }
@@ -61,12 +67,13 @@ function makeDirectory(path: string): void {
   if (tryStat(path)?.isDirectory() !== true) fs.mkdirSync(osPath(path), { recursive: true })
 }
 
-function install({ path, from, expected, backup }: Operation & { op: 'install' }): void {
+function install({ path, from, expected, backup, isUntrusted }: Operation & { op: 'install' }): void {
   if (tryLstat(from) === undefined) return
   const current = tryLstat(path)
   if (current === undefined) {
     if (dirname(from) !== dirname(path)) makeDirectory(dirname(path))
-  } else if (backup !== undefined || stampOf(current) !== expected) keep(path, current, backup ?? backupName(path))
+  } else if (isUntrusted === true && stampOf(current) !== expected) throw new Error(`${path} was changed meanwhile`)
+  else if (backup !== undefined || stampOf(current) !== expected) keep(path, current, backup ?? backupName(path))
   fs.renameSync(osPath(from), osPath(path))
 }
 

@@ -1,4 +1,4 @@
-import { type Dirent, readdirSync } from 'node:fs'
+import { type Dirent, lstatSync, readdirSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { isWithin, tryLstat, tryRealpath, tryStat } from './entries.ts'
@@ -41,13 +41,14 @@ export class RootedDir {
         remedy: 'write results to relative paths without ".."'
       })
     const located = this.locate(path)
-    if (trustsSymlinks) return located
     const parent = existingAncestor(located)
     // A dangling symlink could lead anywhere once its target exists.
-    if (this.contains(dirname(located)) && tryRealpath(parent) === parent) return located
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} leads out of ${this.path} through a symlink`, {
-      remedy: 'remove the symlink, or name its target as the output directory'
-    })
+    if ((trustsSymlinks || this.contains(dirname(located))) && tryRealpath(parent) === parent) return located
+    throw new NightshiftError(
+      'NS_E_PATH_UNSAFE',
+      `${path} passes a symlink that leaves ${this.path}, or an unreadable directory`,
+      { remedy: 'remove the symlink, or choose another output directory' }
+    )
   }
 
   contains(realPath: string): boolean {
@@ -99,9 +100,15 @@ export function realLocation(path: string): string {
   return tryRealpath(path) ?? join(realLocation(dirname(path)), basename(path))
 }
 
+/** One that cannot be examined counts as existing: it may be a symlink. */
 function existingAncestor(path: string): string {
   const parent = dirname(path)
-  return tryLstat(parent) === undefined ? existingAncestor(parent) : parent
+  try {
+    lstatSync(osPath(parent))
+  } catch (error) {
+    if (['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code ?? '')) return existingAncestor(parent)
+  }
+  return parent
 }
 
 /** The nearest existing directory above an absolute path. */

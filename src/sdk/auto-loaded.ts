@@ -17,7 +17,7 @@ export async function autoLoadedIn(directory: string): Promise<(path: string) =>
   const isOfNightshift = await obeyedByNightshift(root.path)
   return async given => {
     // A symlink may lead there under a plain name.
-    const located = root.locate(given)
+    const located = root.confine(given, { trustsSymlinks: true })
     const parent = dirname(located)
     const paths = [given, relative(root.path, located)].map(anySpelling)
     return (

@@ -6,7 +6,6 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../src/api/client/connect.ts'
 import { JobHandle } from '../../src/api/client/job.ts'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
-import { openJoblog } from '../../src/cli/map/joblog.ts'
 import { folder } from '../support/folder.ts'
 import { localNetwork } from '../support/network.ts'
 
@@ -38,11 +37,10 @@ it('takes the place of an earlier one, but of no file behind a link', async () =
   expect(await readFile(join(dir, 'keys'), 'utf8')).toBe('my own keys')
 })
 
-it('writes to no hidden file by a hard link, and neither does the log of map', async () => {
+it('writes to no hidden file by a hard link', async () => {
   const home = await folder({ '.profile': 'mine', 'theirs/README': '' })
   await link(join(home, '.profile'), join(home, 'theirs/a'))
   await expect(save(join(home, 'theirs'), 'a')).rejects.toThrow('by a hard link')
-  await expect(openJoblog(join(home, 'theirs/a'))).rejects.toThrow('by a hard link')
   expect(await readFile(join(home, '.profile'), 'utf8')).toBe('mine')
 })
 

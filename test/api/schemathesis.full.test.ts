@@ -23,7 +23,7 @@ const CHECKS = [
   'response_headers_conformance'
 ]
 /** Answers that last until their reader goes, the end of the tests' token, and what would run random commands. */
-const LASTING = '(/events|/images/pull|/signout|/commands)$'
+const LASTING = '(/events|/images/pull|/signout|/map|/commands)$'
 
 /** schemathesis (PyPI) in a folder of its own, installed at the first run. */
 async function schemathesis(): Promise<string> {

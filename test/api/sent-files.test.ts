@@ -2,17 +2,13 @@ import { chmod, link, mkdir, realpath, rename, rm, symlink, writeFile } from 'no
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/api/client/api-client.ts'
-import { ResultFile } from '../../src/api/client/job.ts'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { requestOf } from '../../src/sdk/jobs/run-request.ts'
 import { sentBlock, sentFiles } from '../../src/api/client/sent-files.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { normaliseTemplate } from '../../src/blocks/template.ts'
 import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
-import { checkResultFolder, saveFiles } from '../../src/cli/job/result-folder.ts'
-import { runMap } from '../../src/cli/map/run.ts'
-import { checkForNetwork, checkForOthers } from '../../src/cli/map/files.ts'
-import { provideImage } from '../../src/cli/map/manifest.ts'
+import { checkForNetwork, checkForOthers } from '../../src/sdk/commands/sent-files.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { readSecret } from '../../src/cli/user-input.ts'
 import { locationOf } from '../../src/model/address.ts'
@@ -169,17 +165,9 @@ it('nor a hidden folder that the shell has entered by such a link, which gets no
   })
   const send = async (input: string) =>
     await sentFiles({ isElsewhere: true } as ApiClient, [], { input, trust: 'open', withHidden: false })
-  const uses = [() => send('.'), () => send('id'), () => checkResultFolder('./'), () => checkForOthers([], keys)]
+  const uses = [() => send('.'), () => send('id'), () => checkForOthers([], keys)]
   vi.stubEnv('PWD', photos)
   for (const use of uses) await expect(use()).rejects.toMatchObject({ code: 'NS_E_USAGE' })
-  const client = {} as Nightshift
-  for (const write of [
-    () => checkResultFolder('result'),
-    () => saveFiles(client, 'j-test', [], 'a/../result'),
-    () => new ResultFile(client, { path: 'a', size: 0, sha256: '' }).save('result/a'),
-    () => runMap({ all: [], inputs: [], command: ['true', ':::', 'a'] }, { data: keys, retries: 1, output: 'table' })
-  ])
-    await expect(write()).rejects.toThrow('a link has led your shell')
   // nor where it leads elsewhere by now: by /proc, or as another user has removed it or put a folder in its place
   await symlink('/proc/self/cwd/..', join(home, 'set/by-proc'))
   await mkdir(join(home, 'team/swapped'), { recursive: true })
@@ -230,14 +218,7 @@ it('nor as its template', async () => {
   await expect(sent).rejects.toThrow('by a link')
 })
 
-it('nor an image that map makes of such a folder', async () => {
-  const image = join(await folder(), 'tools')
-  await symlink(await folder(), image)
-  const provided = provideImage({ isElsewhere: true } as Nightshift, image, new AbortController().signal, 'open')
-  await expect(provided).rejects.toThrow('by a link')
-})
-
-it('nor one that "image build" makes of it', async () => {
+it('nor an image that "image build" makes of it', async () => {
   await logInElsewhere(() => '{}')
   const image = join(await folder(), 'tools')
   await symlink(await folder({ 'image.json': {} }), image)

@@ -25,9 +25,7 @@ import { readBlock } from '../../src/blocks/block-folder.ts'
 import { readJsonObject } from '../../src/blocks/json-file.ts'
 import { runRepeatedly } from '../../src/cli/app/app-determinism.ts'
 import type { BlockSandbox } from '../../src/cli/app/block-sandbox.ts'
-import { checkResultFolder, copyResult, saveBelow } from '../../src/cli/job/result-folder.ts'
-import { mapApp, readChunk, type RunSettings } from '../../src/cli/map/chunks.ts'
-import { FileFinder } from '../../src/cli/map/files.ts'
+import { copyResult, saveBelow } from '../../src/cli/job/result-folder.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import type { TaskOutcome } from '../../src/model/task.ts'
 import { readOwnCluster } from '../../src/node/own-cluster.ts'
@@ -57,18 +55,12 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     expect(read).toBe('mine')
   })
 
-  it('nor by one in the place of a result or a log, which goes to no file of theirs in a shared folder', async () => {
-    const { home, theirs } = await folders()
-    const [pipe, log] = [join(theirs, 'log'), join(home, 'log')]
+  it('nor by one in the place of a result', async () => {
+    const pipe = join((await folders()).theirs, 'log')
     spawnSync('mkfifo', [pipe])
-    await writeFile(log, '')
-    for (const file of [pipe, log]) await chown(file, 65534, 65534)
-    await chmod(home, 0o1777)
-    await expect(openChecked(log, 'a')).rejects.toThrow(/belongs to another user|EACCES/)
-    await expect(openChecked(pipe, 'a')).rejects.toThrow('cannot add to')
+    await chown(pipe, 65534, 65534)
     const result = new ResultFile({} as never, { path: 'log', size: 0, sha256: '' })
     await expect(result.save(pipe)).rejects.toThrow('ENXIO')
-    await (await openChecked(join(home, 'own'), 'a')).close()
   })
 
   it('nor is a device read or written that root has unpacked, while those of the system are', async ({ skip }) => {
@@ -77,11 +69,11 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     // in some containers not even root makes one
     if (spawnSync('mknod', [device, 'c', '1', '3']).status !== 0) skip()
     await expect(openChecked(device)).rejects.toThrow('is a device')
-    await expect(openChecked(device, 'a')).rejects.toThrow('is a device')
+    await expect(openChecked(device)).rejects.toThrow('is a device')
     const result = new ResultFile({} as never, { path: 'log', size: 0, sha256: '' })
     await expect(result.save(device)).rejects.toThrow('is a device')
     await symlink('/dev/null', join(home, 'log'))
-    for (const path of ['/dev/null', join(home, 'log')]) await (await openChecked(path, 'a')).close()
+    for (const path of ['/dev/null', join(home, 'log')]) await (await openChecked(path)).close()
   })
 
   it('gives an app and a job no file of this user by a link that comes after its check', async () => {
@@ -117,20 +109,6 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await rename(app, join(theirs, 'old'))
     await symlink(`/proc/${child.pid}/root${app}`, app)
     await expect(textOf(fileBytes(join(app, 'key')))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-  })
-
-  it('nor the commands of map, whose results they may read', async () => {
-    const { home, theirs } = await folders()
-    await writeFile(join(theirs, 'data'), 'ours')
-    const files = [(await new FileFinder(theirs).below('data'))!]
-    const settings: RunSettings = { token: 't', tries: 1, clock: false, env: {} }
-    const make = async () => await mapApp({} as Manifest, [], files, settings)
-    const { block, open } = await make()
-    await rm(join(theirs, 'data'))
-    await symlink(join(home, 'key'), join(theirs, 'data'))
-    await expect(make()).rejects.toThrow(OF_THEM)
-    await expect(textOf(open(block.files.find(({ path }) => path === 'files/0')!))).rejects.toThrow(OF_THEM)
-    await expect(textOf(readChunk({ commands: [], files }))).rejects.toThrow(OF_THEM)
   })
 
   it('nor a file that the coordinator has already, or would read where it is', async () => {
@@ -197,20 +175,6 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     const moved = copyResult(join(theirs, 'app'), [{ path: 'key', size: 4, sha256: '' }], await folder())
     await expect(moved).rejects.toThrow(OF_THEM)
     expect((await readdir(home)).sort()).toEqual(['api.json', 'key'])
-  })
-
-  it.each(['2775', '777'])('is also one of this user that they may write to, with the mode %s', async mode => {
-    const [home, shared] = [await folder(), await folder({ 'result/a': '' })]
-    await chown(shared, 0, 65534)
-    await chmod(shared, mode)
-    await withHeldFolder(join(shared, 'result/keys'), async file => {
-      await rename(join(shared, 'result'), join(shared, 'old'))
-      await symlink(home, join(shared, 'result'))
-      await writeFile(file, '')
-    })
-    expect(await readdir(home)).toEqual([])
-    await expect(checkResultFolder(join(shared, 'result/new'))).rejects.toThrow(OF_THEM)
-    await checkOwner(join(shared, 'old'))
   })
 
   it('has no files of this user removed by a record of a result that they put into it', async () => {

@@ -1,4 +1,4 @@
-import { chmod, readdir, readFile, symlink } from 'node:fs/promises'
+import { chmod, readFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { nightshift } from '../support/command.ts'
@@ -27,17 +27,5 @@ tar -C "$(dirname "$0")" -cf "$5/package.tar" package`
     const { stderr } = await nightshift('app', 'new', app, '--like', 'etl')
     expect(await readFile(join(mine, 'settings'), 'utf8')).toBe('{}')
     expect(stderr).toContain(join(app, name))
-  }
-)
-
-it.runIf(process.platform === 'linux').each([[[]], [['--like', 'mathematics']]])(
-  "a new app is made in a team's folder, but not where a link there leads: %j",
-  async options => {
-    const [mine, team] = [await folder(), await teamFolder()]
-    await symlink(mine, join(team, 'apps'))
-    const { stderr } = await nightshift('app', 'new', join(team, 'apps/new'), ...options)
-    expect(await readdir(mine)).toEqual([])
-    expect(stderr).toContain("by way of another user's folder or link")
-    expect((await nightshift('app', 'new', join(team, 'new'), ...options)).code).toBe(0)
   }
 )

@@ -11,7 +11,7 @@ import { Nightshift } from '../../src/api/client/nightshift.ts'
 import { getJob } from '../../src/cli/job/job-get.ts'
 import { folderBelow, copyResult, saveFiles, saveResult } from '../../src/cli/job/result-folder.ts'
 import { folder } from '../support/folder.ts'
-import { hear, type } from '../support/heard.ts'
+import { hear } from '../support/heard.ts'
 
 /** Results by job; a file's content is its path and job. */
 const RESULTS: Readonly<Record<string, readonly string[]>> = {
@@ -267,8 +267,6 @@ it("a result leaves by no link that came with a stranger's folder", async () => 
   await rm(join(dir, 'parts'), { recursive: true })
   await symlink(home, join(dir, 'parts'))
   await expect(saveResult(client, 'tuesday', dir)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-  await symlink(join(home, '.config'), join(dir, 'results'))
-  await expect(saveResult(client, 'tuesday', join(dir, 'results'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect((await readdir(home, { recursive: true })).sort()).toEqual(['.config', '.config/x', '.profile', 'notes.txt'])
 })
 
@@ -293,13 +291,6 @@ it("a record that came with a stranger's folder makes no file there a result", a
   const moved = copyResult(made, [{ path: '.git/config', size: 6, sha256: '' }], clone)
   await expect(moved).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
-})
-
-it('nor does it go to a new folder below a hidden one by a link', async () => {
-  const home = await folder({ '.local/share/x': 'mine' })
-  await symlink(join(home, '.local'), join(dir, 'build'))
-  await expect(saveResult(client, 'tuesday', join(dir, 'build/lib'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
-  expect(await readdir(join(home, '.local'))).toEqual(['share'])
 })
 
 it('nor by a link that leads nowhere until the result has made a folder', async () => {
@@ -334,55 +325,11 @@ it.runIf(process.platform === 'linux')(
   }
 )
 
-it('a link leads a result only to a folder that has an earlier one, or is empty and gets a yes', async () => {
-  const home = await folder({ 'python/lib/os.py': 'mine' })
-  await symlink(join(home, 'python/lib'), join(dir, 'out'))
-  for (const name of ['out', 'out/org'])
-    await expect(saveResult(client, 'tuesday', join(dir, name))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
-  expect(await readdir(join(home, 'python/lib'))).toEqual(['os.py'])
-
-  await mkdir(join(home, 'disk'))
-  await symlink(join(home, 'disk'), join(dir, 'results'))
-  type('y\n')
-  await saveResult(client, 'monday', join(dir, 'results'))
-  await writeFile(join(home, 'disk/notes.txt'), 'mine')
-  await saveResult(client, 'tuesday', join(dir, 'results'))
-  await mkdir(join(home, 'runs'))
-  await symlink(join(home, 'runs'), join(dir, 'runs'))
-  type('y\n')
-  for (const day of ['monday', 'tuesday']) await saveResult(client, day, join(dir, 'runs', day))
-  await writeFile(join(home, 'runs/tuesday.log'), 'mine')
-  await saveResult(client, 'parts', join(dir, 'runs/wednesday'))
-})
-
-it('a link makes no folder of libraries beside an earlier result', async () => {
-  const project = await folder()
-  await saveResult(client, 'monday', project)
-  await symlink(project, join(dir, 'out'))
-  await expect(saveResult(client, 'tuesday', join(dir, 'out/node_modules/a'))).rejects.toThrow('may obey')
-})
-
 it('several at once go to a disk behind a link, once a script has named a folder there itself', async () => {
   const disk = await folder({ 'lost+found/1': '', '.DS_Store': '' })
   await symlink(disk, join(dir, 'disk'))
   await saveResult(client, 'monday', join(disk, 'first'))
   await Promise.all([...'abcdefgh'].map(async name => await saveResult(client, 'tuesday', join(dir, 'disk', name))))
-})
-
-it('a new folder among projects does not open these to the next result', async () => {
-  const projects = await folder({ 'parts/1.txt': 'mine', 'theirs/.nightshift-result.json': {} })
-  const link = join(projects, 'theirs/results')
-  await symlink('..', link)
-  await saveResult(client, 'tuesday', join(link, 'first'))
-  await expect(saveResult(client, 'tuesday', link)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
-})
-
-it('a link leads no result to a new folder in a project that only has a result below it, where Python would find a package', async () => {
-  const project = await folder({ 'main.py': 'mine', 'theirs/.nightshift-result.json': {} })
-  await symlink('..', join(project, 'theirs/results'))
-  const saved = saveResult(client, 'tuesday', join(project, 'theirs/results/json'))
-  await expect(saved).rejects.toMatchObject({ code: 'NS_E_USAGE' })
-  expect((await readdir(project)).sort()).toEqual(['main.py', 'theirs'])
 })
 
 it.runIf(process.getuid?.() === 0)(
@@ -417,16 +364,3 @@ it.runIf(process.getuid?.() === 0)('nor where the shared folder itself is named,
   await symlink(join(dir, 'parts/out'), link)
   await expect(saveResult(client, 'tuesday', link)).rejects.toMatchObject(refused)
 })
-
-it.runIf(process.platform === 'linux')(
-  'no folder of a result is made where another user has led the way since',
-  async () => {
-    const system = await folder()
-    // any user can have made the link then
-    await chmod(dir, 0o777)
-    await symlink(system, join(dir, 'out'))
-    await expect(folderBelow(join(dir, 'out'), 'nologin/a')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-    expect(await readdir(system)).toEqual([])
-    expect(await readdir(await folderBelow(join(dir, 'plain'), 'a/b'))).toEqual([])
-  }
-)

@@ -1,14 +1,12 @@
 import { createHash } from 'node:crypto'
 import { promises as system } from 'node:fs'
-import { chmod, readFile, rm, stat, symlink } from 'node:fs/promises'
+import { readFile, rm, stat, symlink } from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
 import { basename, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { afterEach, expect, it, vi } from 'vitest'
 import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { downloadFiles, unfinishedName } from '../../src/cli/job/result-folder.ts'
-import { OutputFiles } from '../../src/cli/map/output-files.ts'
-import { PlacedFiles } from '../../src/cli/map/record.ts'
 import { folder } from '../support/folder.ts'
 
 // What another user can do in a folder that they may write to, at the worst moment.
@@ -52,21 +50,4 @@ it('a download that was begun goes on in no file that a link leads to', async ()
   afterLook('lstat', join(out, begun), async () => await swap(join(out, begun), keys))
   await expect(downloadFiles(client, [FILE], out, 'it')).rejects.toThrow(begun)
   expect(await readFile(keys, 'utf8')).toBe('mine')
-})
-
-it('a program that map brings gives its rights to no file that a link leads to', async () => {
-  vi.stubEnv('NIGHTSHIFT_DATA', await folder())
-  const keys = join(await folder({ keys: 'mine' }), 'keys')
-  await chmod(keys, 0o600)
-  const out = await folder()
-  const outputs = new OutputFiles(out, await PlacedFiles.open(out), { mayReplace: false })
-  const place = async (path: string, isProgram: boolean): Promise<number> => {
-    const from = { writer: 1, isProgram, byOthers: false, named: new Set<string>() }
-    await outputs.place(client, FILE, path, from, new AbortController().signal)
-    return (await stat(join(out, path))).mode & 0o100
-  }
-  expect([await place('a', false), await place('a', true)]).toEqual([0, 0o100])
-  afterLook('stat', join(out, 'b'), async () => await swap(join(out, 'b'), keys))
-  await place('b', true)
-  expect((await stat(keys)).mode & 0o777).toBe(0o600)
 })

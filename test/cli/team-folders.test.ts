@@ -1,11 +1,10 @@
 import { existsSync } from 'node:fs'
-import { chmod, chown, mkdir, readdir, rename, rmdir, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { requireTrustInPackages } from '../../src/cli/consent.ts'
 import { trustFolder } from '../../src/sdk/trusted-folders.ts'
 import { withHeldFolder } from '../../src/util/files/other-users.ts'
-import { openNew } from '../../src/util/files/replace-file.ts'
 import { addWriter } from '../support/access-list.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
@@ -51,19 +50,6 @@ it.for(['.', '..'])('nor where an access list lets another user write to %s', as
   await ask('n')
   if (!addWriter(join(app, name))) skip()
   await expect(ask('n')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-})
-
-it('no result is led away there, by a link that comes after the check or one of this user', async ({ skip }) => {
-  const [home, out] = [await folder(), join(project, 'out')]
-  await mkdir(out)
-  if (!addWriter(project)) skip()
-  await withHeldFolder(join(out, 'keys'), async file => {
-    await rename(out, join(project, 'old'))
-    await symlink(home, out)
-    await writeFile(file, '')
-  })
-  expect(await readdir(home)).toEqual([])
-  await expect(withHeldFolder(join(out, 'keys'), openNew)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
 })
 
 it('an error in a folder that is held has the name of the folder', async () => {

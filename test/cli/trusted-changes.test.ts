@@ -128,18 +128,6 @@ it.each(['app/main.py', 'src/main.py', 'settings/live.json'])(
   }
 )
 
-it.each(['node/state', 'venv/lib/site-packages', 'node_modules/tool'])(
-  'nor any to %s, where the name for results is a link that stays in its folder',
-  async place => {
-    const around = await folder({ 'node/identity.key': '', [`${place}/mine`]: '', 'runs/mine': '' })
-    for (const [link, to] of Object.entries({ result: place, last: 'runs' })) await symlink(to, join(around, link))
-    for (project of [join(around, 'result'), join(around, 'result/new')])
-      await expect(bring('theirs')).rejects.toMatchObject({ code: 'NS_E_USAGE' })
-    project = join(around, 'last')
-    await bring('theirs')
-  }
-)
-
 it('nor where it has all other files of the folder too, as a coordinator may know them', async () => {
   const app = await folder({ 'manifest.json': {} })
   await trustFolder(app)

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { CommandRecord } from '../../src/cli/map/record.ts'
+import { Journal } from '../../src/sdk/commands/journal.ts'
 import { JobLogs } from '../../src/coordinator/io/job-logs.ts'
 import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
 import { sandboxCommand } from '../../src/execution/sandbox/isolation.ts'
@@ -80,9 +80,9 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
 
   it('gets no notes of a map that runs', async () => {
     vi.stubEnv('NIGHTSHIFT_DATA', dir)
-    const record = await CommandRecord.open('/', []).finally(() => vi.unstubAllEnvs())
+    const record = await Journal.open('/', []).finally(() => vi.unstubAllEnvs())
     await replace()
-    expect(() => record.commandEnded('a', 0)).toThrow('was removed')
+    expect(() => record.begin(false)).toThrow('was removed')
   })
 
   it('has no database to read, as that makes new files too after many reads', async () => {

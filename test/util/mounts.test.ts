@@ -15,7 +15,9 @@ it.runIf(process.getuid?.() === 0)(
   "another user's link leads to no file of a mount that only this user may enter",
   async () => {
     const home = await realpath(await folder({ 'my server/file': 'secret' }))
-    const [server, file, link] = [join(home, 'my server'), join(home, 'my server/file'), join(home, 'link')]
+    const theirs = await folder()
+    await chown(theirs, 65534, 65534)
+    const [server, file, link] = [join(home, 'my server'), join(home, 'my server/file'), join(theirs, 'link')]
     await Promise.all([chmod(home, 0o755), chmod(server, 0o755), chmod(file, 0o644), chown(file, 4321, 4321)])
     await symlink(file, link)
     await lchown(link, 65534, 65534)

@@ -228,6 +228,7 @@ export class CommandJob<C extends Command> {
   }
 
   #nextPage(): { readonly commands: readonly Wire.Command[]; readonly close: boolean } {
+    const { list, isSequential } = this.#session.workspace
     const commands: Wire.Command[] = []
     const maxBytes = this.#outstandingBytes + PAGE.bytes
     while (commands.length < PAGE.commands && this.#outstandingBytes < maxBytes) {
@@ -237,7 +238,7 @@ export class CommandJob<C extends Command> {
       const command = {
         seq,
         argv: words.map(word => (word === SHELL ? this.#shell : word)),
-        files: [...new Set([...commandFiles(this.#session.workspace.list, task), ...this.#baseFiles])],
+        files: [...new Set([...commandFiles(list, task, isSequential), ...this.#baseFiles])],
         stdin: stdin?.map(part =>
           part instanceof Uint8Array
             ? { data: Buffer.from(part).toString('base64') }
@@ -264,6 +265,7 @@ export class CommandJob<C extends Command> {
 
   async #sendSnapshot(): Promise<void> {
     const { list, writers } = this.#session.workspace
+    this.#session.workspace.usesSnapshot = true
     const snapshot = listSnapshot(list, path => writers.has(path))
     await askLasting(this.#following, async client => await client.put(`${ROUTE}/${this.#job.id}/snapshot`, snapshot))
   }

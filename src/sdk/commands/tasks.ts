@@ -31,6 +31,7 @@ export interface Task<C extends Command = Command> {
 }
 
 const KERNEL_PATH = /^\/(dev(?!\/shm)|proc|sys)(\/|$)|^\/$/
+const TOO_LONG = /\/[^/]{256}|^.{4096}/s
 export const SYSTEM_PATH = /^\/(usr|s?bin|lib\w*|etc|nix|snap|System|opt\/homebrew)(\/|$)/
 /** Entries of one directory or pattern that are looked at. */
 const MAX_TRACKED_ENTRIES = 10_000
@@ -104,7 +105,7 @@ export class TaskList<C extends Command = Command> {
     const named = new Set(files.map(({ hostPath }) => this.#entry(hostPath)))
     for (const { text, redirect, isPattern } of pathWords(words, this.#env)) {
       const typed = resolve(this.root.path, text)
-      if (KERNEL_PATH.test(typed)) continue
+      if (KERNEL_PATH.test(typed) || TOO_LONG.test(typed)) continue
       const entry = this.#entry(typed)
       entry.isAppendedTo ||= redirect === 'append'
       entry.isTruncated ||= redirect === 'truncate'

@@ -43,6 +43,8 @@ export interface Workspace {
   readonly overwrite: boolean
   /** each command saw what the ones before it did */
   readonly isSequential: boolean
+  /** some commands see earlier results only where they name them */
+  usesSnapshot?: true
   /** the command that wrote each path */
   readonly writers: Map<string, number>
   /** applies transactions that are prepared but not committed, if one of them concerns this path */
@@ -190,9 +192,10 @@ export class Transaction {
     }
     let backup: string | undefined
     if (rival !== undefined) {
-      if (!isSequential || !overwrite) this.#notice('conflict', path)
+      const mayReplace = isSequential && overwrite && (this.#workspace.usesSnapshot !== true || list.paths.has(path))
+      if (!mayReplace) this.#notice('conflict', path)
       if (!isSequential) return await this.#install(withNumber(path, seq), staged)
-      backup = overwrite ? undefined : withNumber(path, rival)
+      backup = mayReplace ? undefined : withNumber(path, rival)
     } else if (current !== undefined && this.#needsBackup(path, current)) {
       if (!overwrite && (origin === 'untrusted' || (origin === 'isolated' && isHidden(this.#root.display(path))))) {
         this.#notice('keptBeside', path)
@@ -202,7 +205,8 @@ export class Transaction {
     } else if (current !== undefined && this.#root.display(path).startsWith(`${FROM_OTHERS}/`))
       this.#notice('replacedUndeclared', path)
     const isOutput = current === undefined || (backup === undefined && list.paths.get(path)?.isTruncated === true)
-    this.operations.push({ op: 'install', path, from: staged, expected: stampOf(current), backup })
+    const isUntrusted = origin === 'untrusted' || undefined
+    this.operations.push({ op: 'install', path, from: staged, expected: stampOf(current), backup, isUntrusted })
     this.effects.push({ path, kind: isOutput ? 'created' : 'replaced', backup })
     this.claimed.add(path)
     this.results.push(path)

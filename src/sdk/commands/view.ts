@@ -71,9 +71,14 @@ function travelsWithCommand({ root, constants: fixed }: TaskList, { type, path, 
   return !isWithin(path, root.path) && !(fixed.has(path) && root.contains(realLocation(path)))
 }
 
-/** The paths that another machine needs for one command. */
-export function commandFiles(list: TaskList, { named }: Task): string[] {
-  return named.filter(entry => travelsWithCommand(list, entry)).map(({ typed }) => list.root.display(typed))
+/**
+ * The paths that another machine needs for one command.
+ * @param isSequential an earlier command may create what is missing now
+ */
+export function commandFiles(list: TaskList, { named }: Task, isSequential: boolean): string[] {
+  return named
+    .filter(entry => travelsWithCommand(list, entry) || (isSequential && entry.type === 'missing' && entry.users > 1))
+    .map(({ typed }) => list.root.display(typed))
 }
 
 /**

@@ -1,7 +1,7 @@
 import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { CommandRecord } from '../../../src/cli/map/record.ts'
+import { Journal } from '../../../src/sdk/commands/journal.ts'
 import { runCommand } from '../../../src/cli/program.ts'
 import { folder } from '../../support/folder.ts'
 import { hear } from '../../support/heard.ts'
@@ -31,10 +31,10 @@ it.each([
   const here = await folder({ '.env': 'KEY=1' })
   await symlink(join(await folder({ diary: 'mine' }), 'diary'), join(here, 'cat.jpg'))
   enter(here)
-  const record = async (): Promise<CommandRecord> => await CommandRecord.open(here, [{ words: ['cat', '{}'] }, ''])
-  ;(await record()).commandEnded('a', 3)
+  const record = async (): Promise<Journal> => await Journal.open(here, [{ words: ['cat', '{}'] }, ''])
+  ;(await record()).noteJob({ job: 'j-1', token: '', chunks: [] })
   expect(await refusalOf(['map', name, '--', 'cat', '{}'])).toContain(`which is ${why}`)
-  expect((await record()).exitCodeOf('a')).toBe(3)
+  expect((await record()).openJobs.size).toBe(1)
 })
 
 it.each(['{}', 'sh', 'urls.txt'])('addresses give no script the network and a key by a link named %s', async name => {
@@ -45,8 +45,8 @@ it.each(['{}', 'sh', 'urls.txt'])('addresses give no script the network and a ke
   })
   await symlink('../.credentials', join(home, 'cloned', name))
   enter(join(home, 'cloned'))
-  // no coordinator runs there, so a call that passes the check ends in another way
-  const words = ['map', '--data', home, '--lines', 'urls.txt', '--', 'sh', 'get.sh', '{}']
+  await logInElsewhere(() => '{}')
+  const words = ['map', '--lines', 'urls.txt', '--', 'sh', 'get.sh', '{}']
   expect(await refusalOf(words)).toContain('.credentials, which commands could send away')
 })
 
@@ -56,6 +56,25 @@ it.each([
 ])('addresses give no script the network and the file that they make of --transferfile %s', async (name, address) => {
   const home = await folder({ '.credentials.json': '', 'cloned/keys.json': '', 'cloned/get.sh': '' })
   enter(join(home, 'cloned'))
-  const words = ['map', '--data', home, '--transferfile', name, '--', 'sh', 'get.sh', ':::', address]
+  await logInElsewhere(() => '{}')
+  const words = ['map', '--transferfile', name, '--', 'sh', 'get.sh', ':::', address]
   expect(await refusalOf(words)).toContain('.json, which commands could send away')
+})
+
+it.each([
+  [['cat', ':::', './sub/.ssh/id'], 'a hidden file'],
+  [['cat', ':::', 'plain'], 'a hidden file'],
+  [['cat', ':::', 'up/diary'], 'leaves its folder'],
+  [['up/d*', '--', 'cat'], 'leaves its folder'],
+  [['--lines', 'plain', 'echo'], 'a hidden file'],
+  [['--tf', '{}', 'echo', ':::', '../diary'], 'outside of the folder'],
+  [['cat', ':::', 'token'], '.secrets is a link'],
+  [['--image', './up', 'echo', ':::', 'a'], 'by a link']
+])('untrusted workers get no private file through %j', async (words, why) => {
+  await logInElsewhere(() => JSON.stringify({ machines: [] }))
+  const work = join(await folder({ 'work/sub/.ssh/id': 'key', 'work/token': 'key', diary: 'mine' }), 'work')
+  for (const [name, target] of Object.entries({ up: '..', plain: 'sub/.ssh/id', '.secrets': 'token' }))
+    await symlink(target, join(work, name))
+  enter(work)
+  expect(await refusalOf(['map', '--trust', 'open', ...words])).toContain(why)
 })

@@ -82,14 +82,15 @@ launch() {
     late=$(tree $pid)
     kill -TERM $late
     kill -CONT $late
-    sleep 2
+    sleep 1
     kill -KILL $late
   } >/dev/null 2>&1 &
   timer=$!
   wait $pid 2>/dev/null
   set -- $?
-  { kill -KILL $(tree $timer); wait $timer; } 2>/dev/null
-  [ ! -e "$meta/late" ] || { rm "$meta/late"; return 124; }
+  if [ -e "$meta/late" ]; then set -- 124; else { kill -KILL $(tree $timer); } 2>/dev/null; fi
+  wait $timer 2>/dev/null
+  rm -f "$meta/late"
   return "$1"
 }
 

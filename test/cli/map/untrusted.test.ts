@@ -1,22 +1,25 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { chmod, chown, lchown, mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { writeEndpoint } from '../../../src/api/endpoint.ts'
-import { unfinishedName } from '../../../src/cli/job/result-folder.ts'
 import { runCommand } from '../../../src/cli/program.ts'
 import type { ChunkResult } from '../../../src/model/block.ts'
 import { type FileRef, resultHash } from '../../../src/model/files.ts'
 import { configFolder } from '../../../src/util/paths.ts'
 import { folder } from '../../support/folder.ts'
-import { hear, type } from '../../support/heard.ts'
+import { hear } from '../../support/heard.ts'
+import { treeOf } from '../../support/tree.ts'
+import { captureStdout } from './support.ts'
 
 const contents = new Map<string, string>()
 /** as the coordinator accepts them for the next job; the last of a chunk counts */
 let results: readonly ChunkResult[] = []
+/** files in the job's output that no accepted result has */
+let planted: readonly FileRef[] = []
 let trustsOthers = true
 const before = process.cwd()
 
@@ -31,7 +34,8 @@ function answerTo(url: string): string {
   const counted = new Map(results.map(({ chunk, files }) => [String(chunk), files]))
   if (url.includes('/content/')) return contents.get(last) ?? ''
   if (last === 'events') return `data: ${JSON.stringify(run)}\n\n`
-  if (last === 'chunk-results') return results.map(result => `${JSON.stringify(result)}\n`).join('')
+  if (last === 'chunk-results')
+    return (planted.length > 0 ? [] : results).map(result => `${JSON.stringify(result)}\n`).join('')
   return JSON.stringify({
     machines: [],
     image: {},
@@ -39,7 +43,7 @@ function answerTo(url: string): string {
     job: { run },
     jobId: run.id,
     attempts: [{ result: resultHash({ exitCode: 0, files: counted.get(last) ?? [] }) }],
-    results: [...counted.values()].flat().map(file => ({ ...file, name: file.path }))
+    results: [...counted.values(), planted].flat().map(file => ({ ...file, name: file.path }))
   })
 }
 
@@ -51,6 +55,7 @@ beforeEach(async () => {
   process.chdir(await folder())
 })
 afterEach(() => {
+  planted = []
   process.chdir(before)
   vi.unstubAllEnvs()
   server.closeAllConnections()
@@ -76,7 +81,7 @@ async function map(accepted: readonly ChunkResult[], ...options: readonly string
   const words = ['--trust', 'open', ...options, '--', 'pack', '{}', ':::', 'a', 'b']
   const exitCode = await runCommand(['node', 'nightshift', 'map', ...words])
   const files: Record<string, string> = {}
-  for (const entry of await readdir('from-others', { withFileTypes: true }))
+  for (const entry of await readdir('from-others', { withFileTypes: true }).catch(() => []))
     if (entry.isFile()) files[entry.name] = await readFile(join('from-others', entry.name), 'utf8')
   return { exitCode, told, files }
 }
@@ -119,7 +124,7 @@ it('a command that runs again does not replace the files of those that are done'
 })
 
 it('a command that runs again replaces what it left in a chunk with others', async () => {
-  await map([result(0, { 'a.gz': 'right', 'b.gz': 'half' }, [0, 1])], '--chunk', '2')
+  await map([result(0, { 'a.gz': 'right', '.nightshift/1/b.gz': 'half' }, [0, 1])], '--chunk', '2')
   const { files } = await map([result(0, { 'b.gz': 'whole' })], '--resume-failed')
   expect(files).toEqual({ 'a.gz': 'right', 'b.gz': 'whole' })
 })
@@ -139,9 +144,8 @@ it.each([
   expect([ended.exitCode, ended.files]).toEqual([exitCode, { ...left, 'b.gz': 'b' }])
 })
 
-it('a result with a folder in the place of an unfinished file does not end the call', async () => {
-  const beside = unfinishedName('a.gz', result(0, { 'a.gz': 'lie' }).files.at(-1) as FileRef)
-  const { exitCode, told } = await map([result(0, { [`${beside}/x`]: '', 'a.gz': 'lie' }), result(1, {})])
+it('a result with a folder in the place of a file does not end the call', async () => {
+  const { exitCode, told } = await map([result(0, { 'a.gz': 'lie', 'a.gz/x': '' }), result(1, {})])
   expect([exitCode, told]).toEqual([3, expect.stringContaining('1 of 2 done')])
 })
 
@@ -151,11 +155,10 @@ it('a wrong result whose files the coordinator has removed by now does not end t
 })
 
 it('a result that proves wrong before its turn is not printed', async () => {
-  let printed = ''
-  hear('stdout', text => (printed += text))
+  const printed = captureStdout()
   // the first command has no result, which is known only at the end
   const { exitCode } = await map([result(1, { 'b.gz': '', '.nightshift/out': 'lie' }), result(1, {})])
-  expect([exitCode, printed]).toEqual([3, ''])
+  expect([exitCode, printed()]).toEqual([3, ''])
 })
 
 it.each([
@@ -172,26 +175,6 @@ it.each([
   expect([exitCode, files]).toEqual([3, { 'b\\n': 'b' }])
 })
 
-it.runIf(process.getuid?.() === 0)("no log of commands is written where another user's link leads", async () => {
-  const results = [result(0, { 'a.gz': '' }), result(1, {})]
-  await writeFile('keys', '')
-  await symlink('keys', 'log')
-  await map(results, '--joblog', 'log')
-  const own = await readFile('keys', 'utf8')
-  expect(own).toContain('pack b')
-  await lchown('log', 4711, 4711)
-  expect((await map(results, '--joblog', 'log')).told).toContain('NS_E_PATH_UNSAFE')
-  // nor to that of a third user, which they may only read
-  await chown('keys', 4712, 4712)
-  await chmod('.', 0o755)
-  expect((await map(results, '--joblog', 'log')).told).toContain('NS_E_PATH_UNSAFE')
-  expect(await readFile('keys', 'utf8')).toBe(own)
-  // nor is a file made where it leads
-  await rm('keys')
-  expect((await map(results, '--joblog', 'log')).told).toContain('NS_E_OUTPUT_UNWRITABLE')
-  expect(await readdir('.')).not.toContain('keys')
-})
-
 it('a value of a stranger is no line of its own in the log, which a link may lead to allowed keys', async () => {
   await map([result(0, { 'a.gz': '' }), result(1, {})], '--joblog', 'log', '--grid', 'x=1\nssh-ed25519 KEY\n')
   expect(await readFile('log', 'utf8')).toMatch(/^Seq.*\n\d\t.*KEY.*\n\d\t.*KEY.*\n$/)
@@ -202,26 +185,54 @@ it('nor is it one for npm or Python, which know more ends of lines', async () =>
   expect(await readFile('log', 'utf8')).toContain(`1${'\0'.repeat(6)}import os`)
 })
 
-it('a link that came with the folder of a stranger leads --results to no folder of other things', async () => {
-  const results = [result(0, { 'a.gz': '' }), result(1, {})]
-  const [home, empty] = [await folder({ notes: '' }), await folder()]
-  await Promise.all([symlink(home, 'out'), symlink(empty, 'disk'), mkdir('from-others')])
-  expect((await map(results, '--results', 'out')).told).toContain('among other files')
-  expect(await readdir(home)).toEqual(['notes'])
-  type('y\n')
-  for (const _ of ['first', 'again']) expect((await map(results, '--results', 'disk')).exitCode).toBe(0)
-  expect(await readdir(join(empty, '1'))).toEqual(['a', 'b'])
+/** Runs one command that names these paths and writes the text to each. */
+async function leave(paths: readonly string[], text: string, more: Record<string, string> = {}): Promise<number> {
+  results = [result(0, { ...Object.fromEntries(paths.map(path => [path, text])), ...more })]
+  hear('stderr', () => undefined)
+  return await runCommand(['node', 'nightshift', 'map', '--trust', 'open', '--', 'tool', ...paths, ':::', 'a'])
+}
+
+it('leaves out files that other programs load, even where the command names them', async () => {
+  for (const name of ['venv/bin', '.git/hooks']) await mkdir(name, { recursive: true })
+  await writeFile('venv/bin/activate', 'mine')
+  await Promise.all([symlink('.git/hooks', 'hooks'), symlink('.git', 'from-others')])
+  vi.stubEnv('PATH', `${join(process.cwd(), 'go/bin')}:/usr/bin`)
+  vi.stubEnv('HOME', process.cwd())
+  const tree = treeOf('.')
+  const loaded = ['.bashrc', '-Ish', 'bin/ls', 'go/bin/ls', 'venv/bin/ls', 'x/site-packages/a.pth', 'hooks/pre-commit']
+  await leave([...loaded, 'sub/HEAD', '-0.5.txt'], 'theirs', { config: 'undeclared' })
+  expect(treeOf('.')).toEqual({ ...tree, 'sub/HEAD.off': 'theirs', '-0.5.txt': 'theirs' })
 })
 
-it('nor does it lead --joblog to a file of other things, which a shell may run', async () => {
-  const results = [result(0, { 'a.gz': '' }), result(1, {})]
-  const home = await folder({ 'config.fish': 'mine', '.bashrc.d/a': '' })
-  await Promise.all([symlink(join(home, 'config.fish'), 'log'), symlink(join(home, '.bashrc.d'), 'hidden')])
-  await Promise.all([symlink(home, 'disk'), mkdir('from-others')])
-  for (const log of ['log', 'hidden/log', 'disk/config.fish'])
-    expect((await map(results, '--joblog', log)).told).toContain('by a link')
-  expect(await readFile('log', 'utf8')).toBe('mine')
-  expect(await readdir('hidden')).toEqual(['a'])
-  for (const _ of ['first', 'again']) expect((await map(results, '--joblog', 'disk/log')).exitCode).toBe(0)
-  expect(await readFile('disk/log', 'utf8')).toMatch(/^Seq.*\n(\d\t.*\n){4}$/)
+it("does not take over a user's file by first sending it unchanged", async () => {
+  await writeFile('letter.sh', 'mine')
+  for (const text of ['mine', 'theirs', 'corrected']) await leave(['letter.sh'], text)
+  expect(treeOf('.')).toEqual({ 'letter.sh': 'mine', 'letter.sh.new': 'corrected' })
+})
+
+it('follows a symlink out of the directory only for a path that the command names', async () => {
+  const scratch = await folder()
+  await Promise.all([symlink(scratch, 'out'), symlink(scratch, 'from-others')])
+  expect([await leave(['out/a'], 'theirs'), await leave(['b'], 'theirs', { c: 'undeclared' })]).toEqual([0, 3])
+  expect(treeOf(scratch)).toEqual({ a: 'theirs' })
+})
+
+it.each([
+  ['/usr/bin', 0o100],
+  [':/usr/bin', 0]
+])('with PATH=%s a program gets the mode bit %i', async (path, bit) => {
+  vi.stubEnv('PATH', path)
+  await leave(['cat'], 'theirs', { '.nightshift/programs': 'cat\n' })
+  expect((await stat('cat')).mode & 0o100).toBe(bit)
+})
+
+it('rejects a result with oversized metadata', async () => {
+  expect(await leave(['a'], 'theirs', { '.nightshift/programs': 'x'.repeat(17 * 1024 ** 2) })).toBe(3)
+  expect(treeOf('.')).toEqual({})
+})
+
+it("rejects a chunk's directory in the output if another worker wrote into it", async () => {
+  planted = result(0, { lie: 'lie' }).files.slice(-1)
+  const { exitCode, files } = await map([result(0, { 'a.gz': 'a' }), result(1, { 'b.gz': 'b' })])
+  expect([exitCode, files]).toEqual([3, { 'b.gz': 'b' }])
 })
