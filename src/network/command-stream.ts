@@ -11,7 +11,7 @@ import { framed, StreamReader, toError, write } from './stream-io.ts'
 
 const MAX_MESSAGE_BYTES = 256 * 1024 * 1024
 const WRITE_BYTES = 256 * 1024
-const BATCH_DELAY_MS = 20
+const BATCH_DELAY_MS = 100
 const OPEN_TIMEOUT_MS = 10_000
 const NO_PAYLOAD = new Uint8Array()
 

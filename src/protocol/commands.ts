@@ -88,7 +88,7 @@ export type WorkerMessage =
   | { readonly type: 'offer'; readonly offer: WorkerOffer }
 
 export interface Sender<Out> {
-  /** Queues a message. With `canWait` it may be held for a few milliseconds to share a packet with later ones. */
+  /** Queues a message. With `canWait` it may be held briefly to share a packet with later ones. */
   readonly send: (message: Out, options?: { readonly payload?: Uint8Array; readonly canWait?: boolean }) => void
   /** Resolves when little is queued. Rejects once the channel is closed. */
   readonly drained: () => Promise<void>

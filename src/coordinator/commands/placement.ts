@@ -2,8 +2,8 @@ import type { Command, CommandJobSpec, CommandResult } from '../../model/command
 import type { WorkerOffer } from '../../protocol/commands.ts'
 
 /** A slot's queue holds about this much work, so that it does not wait for the coordinator. */
-const PREFETCH_MS = 150
-const MAX_PREFETCH_PER_SLOT = 64
+const PREFETCH_MS = 400
+const MAX_PREFETCH_PER_SLOT = 128
 /** For so long, a machine that is still fetching the snapshot keeps its share of a fixed number of slots. */
 const PREPARATION_MS = 5000
 

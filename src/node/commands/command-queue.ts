@@ -175,7 +175,7 @@ export class CommandQueue {
           await sendBlob(to, blob, createReadStream(content.pathOf(blob)), () => lane.abort.signal.aborted)
       to.send(
         { type: 'result', result, busyMs: performance.now() - begunAt },
-        { canWait: this.#waiting.length > 2 * this.#lanes.size }
+        { canWait: this.#waiting.length > this.#lanes.size }
       )
     }
     task.lease?.release()

@@ -158,9 +158,16 @@ export class CommandJob {
       (sum, machine) => sum + machine.slots.size + (machine.offer.slots > 0 ? machine.revoked.size : 0),
       0
     )
-    const reasons = machines.map(({ offer, dropped }) => `${offer.name}: ${dropped ?? offer.reason ?? 'preparing'}`)
+    const reasons = machines.map(
+      ({ offer, dropped }) => `${offer.name}: ${dropped ?? offer.reason ?? 'excluded by the job'}`
+    )
+    const isStarting = machines.some(
+      ({ state, offer, dropped }) => state !== 'refused' && dropped === undefined && offer.slots > 0
+    )
     const waiting =
-      slots > 0 ? undefined : reasons.join('; ') || 'none of your machines is connected; start one with "nightshift up"'
+      slots > 0 || isStarting
+        ? undefined
+        : reasons.join('; ') || 'none of your machines is connected; start one with "nightshift up"'
     this.#recorder.progress(machines, waiting)
     this.events.push({
       type: 'status',
