@@ -35,7 +35,7 @@ interface WorkersOptions {
 }
 
 /** The limit of a worker's `--slots`. */
-export const MAX_SLOTS = 256
+const MAX_SLOTS = 256
 
 /** Starts a cluster that ends with this process, in a folder of its own that `close` removes. */
 export async function throwAwayCluster(options: StandaloneOptions | WorkersOptions): Promise<ThrowAwayCluster> {

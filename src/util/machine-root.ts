@@ -25,13 +25,13 @@ const NETWORK_FILE_SYSTEMS = {
 }
 
 /** The hostname as a file name. */
-export function hostName(): string {
+export function safeHostname(): string {
   return os.hostname().replaceAll(/[^\w.-]|^\./g, '_')
 }
 
 /** The directory for the nodes of this machine: `root`, or one below it. */
 export function machineRootIn(root: string): string {
-  const own = join(root, HOSTS, hostName())
+  const own = join(root, HOSTS, safeHostname())
   return existsSync(own) || (isOfOtherHost(root) && isSharedRoot(root)) ? own : root
 }
 
@@ -42,8 +42,8 @@ export function claimMachineRootIn(root: string): void {
   // this tells the file server too, for which the directory is local
   if (isShared) mkdirSync(join(root, HOSTS), { recursive: true, mode: 0o700 })
   try {
-    if (machineRootIn(root) === root && readText(join(root, CLAIM)) !== hostName())
-      writeFileSync(join(root, CLAIM), `${hostName()}\n`, { flag: isShared ? 'wx' : 'w', mode: 0o600 })
+    if (machineRootIn(root) === root && readText(join(root, CLAIM)) !== safeHostname())
+      writeFileSync(join(root, CLAIM), `${safeHostname()}\n`, { flag: isShared ? 'wx' : 'w', mode: 0o600 })
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
   }
@@ -59,7 +59,7 @@ export function isSharedRoot(root: string): boolean {
 
 function isOfOtherHost(root: string): boolean {
   const claimed = readText(join(root, CLAIM))
-  if (claimed !== undefined) return claimed !== hostName()
+  if (claimed !== undefined) return claimed !== safeHostname()
   // Earlier releases wrote no claim. `up` noted the hostname, and a worker ends its scratch directory's name with it.
   const cluster = readJson<{ beside?: object; coordinator?: { name: string } }>(
     join(root, 'worker', 'own-cluster.json')

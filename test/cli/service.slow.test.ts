@@ -149,11 +149,12 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     const shell = {
       PATH: `${dir}/venv/bin:/usr/bin:/bin`,
       VIRTUAL_ENV: `${dir}/venv`,
+      https_proxy: 'http://127.0.0.1:9',
       AWS_SECRET_ACCESS_KEY: 'hunter2'
     }
     const { stdout } = await nightshift({ ...Object.fromEntries(names), ...shell }, 'install', '--dry-run', 'worker')
     for (const [name, path] of names) expect(stdout).toContain(`Environment="${name}=${path}%"`)
-    for (const name of ['PATH', 'VIRTUAL_ENV'] as const)
+    for (const name of ['PATH', 'VIRTUAL_ENV', 'https_proxy'] as const)
       expect(stdout).toContain(`Environment="${name}=${shell[name]}"`)
     expect(stdout).not.toContain('hunter2')
   })

@@ -27,8 +27,8 @@ const RESTART_STEPS = 254
 
 /**
  * A systemd unit. The node's runners are in its control group, so the memory limit counts for all together. Containers
- * and programs can have groups outside of it, and are held only in that the node lends no more. The unit holds no
- * secrets: keys and tokens stay in the data folder.
+ * and programs can have groups outside of it, and are held only in that the node lends no more. The node's
+ * keys and tokens stay in the data folder.
  */
 export function systemdUnit({
   role,

@@ -3,7 +3,7 @@ import { homedir, userInfo } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { hostName } from '../../util/machine-root.ts'
+import { safeHostname } from '../../util/machine-root.ts'
 import { homeSharing } from '../../util/paths.ts'
 import {
   commandInPlist,
@@ -109,7 +109,7 @@ const SYSTEMD: ServiceManager = {
 }
 
 function unitName(role: ServiceRole): string {
-  return `nightshift-${role}${homeSharing() === 'later' ? `-${hostName()}` : ''}.service`
+  return `nightshift-${role}${homeSharing() === 'later' ? `-${safeHostname()}` : ''}.service`
 }
 
 const LAUNCHD: ServiceManager = {

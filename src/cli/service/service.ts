@@ -114,7 +114,8 @@ async function installRole(role: ServiceRole, given: readonly string[], command:
   if (!isSame) {
     // by the umask, a group could swap the service, and the settings beside it
     await mkdir(dirname(file), { recursive: true, mode: 0o700 })
-    await replaceFile(file, text, { mode: 0o644 })
+    // the URL of a proxy may contain a password
+    await replaceFile(file, text, { mode: 0o600 })
     await manager.enable(role)
     if (command.output !== 'json') say(`${file} is installed; the ${role} starts …`)
   }
@@ -276,7 +277,7 @@ function memoryLimit(text: string): string {
 /** On top of its drain, a node needs a few seconds to close its files. */
 const STOP_MARGIN_SECONDS = 22
 
-/** Variables of the installing shell that decide which programs a node finds. No others: they may hold secrets. */
+/** Variables of the installing shell that decide which programs and servers a node finds. */
 const INHERITED_VARIABLES = [
   'PATH',
   'LD_LIBRARY_PATH',
@@ -284,6 +285,8 @@ const INHERITED_VARIABLES = [
   'VIRTUAL_ENV',
   'CONDA_PREFIX',
   'JAVA_HOME',
+  'NODE_EXTRA_CA_CERTS',
+  ...['HTTP_PROXY', 'HTTPS_PROXY', 'ALL_PROXY', 'NO_PROXY'].flatMap(name => [name, name.toLowerCase()]),
   TEAM_FOLDERS
 ]
 
