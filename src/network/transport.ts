@@ -1,6 +1,7 @@
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'
+import { nodeSigner } from '../protocol/signing.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
 import { NUMBER_HASHES, numberHashesAreKnown } from '../util/number-hashes.ts'
@@ -162,6 +163,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     node,
     context: {
       self: identity.peerId,
+      sign: nodeSigner(identity.peerId, identity.privateKey.raw).sign,
       hello: () => ({ ...options.hello(), sentAt: Date.now() }),
       clock,
       // coordinators pay with money that they make: to have paid gives none a right to a worker's time

@@ -154,7 +154,7 @@ describe('control stream', () => {
     const stream = await (await rawPeer()).open(a)
     // hello { version: 1, minVersion: 1, role: "worker" }
     stream.send(framed(Buffer.from('0a0e0a0c080110011a06776f726b6572', 'hex')))
-    // hello { version: 2, minVersion: 2 }
+    // hello { version: 2, minVersion: 2 }, and a signature
     expect(Buffer.from((await new StreamReader(stream).readMessage(1000)) ?? []).toString('hex')).toBe(
       '0a060a0408021002'
     )

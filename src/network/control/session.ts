@@ -1,6 +1,6 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import { LIMITS } from '../../model/limits.ts'
-import type { Clock } from '../../model/services.ts'
+import type { Clock, Signer } from '../../model/services.ts'
 import type { Hello, Message } from '../../protocol/control.ts'
 import { isPeerId } from '../../protocol/signing.ts'
 import type { ReceivedFrame } from '../../protocol/transport.ts'
@@ -12,8 +12,8 @@ import { Outbox } from './outbox.ts'
 import { siteAt } from '../limits/connection-places.ts'
 import { type HostRates, type Share, Throttle } from '../limits/host-rates.ts'
 import { PeerFault } from '../peer-faults.ts'
-import { StreamReader, toError, untilClosed } from '../stream-io.ts'
-import { FIRST_RELEASE_REFUSAL, firstReleaseMismatch, isFirstReleaseHello, versionMismatch } from './versions.ts'
+import { framed, StreamReader, toError, untilClosed } from '../stream-io.ts'
+import { firstReleaseMismatch, firstReleaseRefusal, isFirstReleaseHello, versionMismatch } from './versions.ts'
 
 const HELLO_DEADLINE_MS = 10_000
 /** How long a node that was dialled waits for the peer's Hello before it sends its own. */
@@ -31,6 +31,7 @@ const LAST_WORDS_MS = 2_000
 
 export interface SessionContext {
   readonly self: string
+  readonly sign: Signer['sign']
   readonly hello: () => Hello
   readonly clock: Clock
   /** the part of what a peer sends that counts against the strangers of its host, however many keys it has there */
@@ -248,10 +249,10 @@ export class ControlSession {
   async #exchangeHellos(): Promise<ReceivedFrame | undefined> {
     const own = this.#context.hello()
     let hasGreeted = false
-    const greet = (refusal?: Uint8Array<ArrayBuffer>): void => {
+    const greet = (): void => {
       if (hasGreeted) return
       hasGreeted = true
-      this.#outbox.push(refusal ?? encodeMessage({ hello: this.#context.hello() }))
+      this.send({ hello: this.#context.hello() })
       // the peer's Hello may end the stream in this turn, and the peer must learn why from ours
       this.#outbox.flushNow()
     }
@@ -260,7 +261,7 @@ export class ControlSession {
     const bytes = await this.#firstFrame().finally(() => clearTimeout(timer))
     if (bytes === undefined) return undefined
     if (isFirstReleaseHello(bytes)) {
-      greet(FIRST_RELEASE_REFUSAL)
+      if (!hasGreeted) this.#stream.send(framed(firstReleaseRefusal(this.peer, this.#context)))
       await this.#closeAfterReading()
       throw firstReleaseMismatch()
     }

@@ -1,3 +1,5 @@
+import { hash } from 'node:crypto'
+import type { Signer } from '../../model/services.ts'
 import { PeerFault } from '../peer-faults.ts'
 
 /** Names the side that has to upgrade. Both peers find this out from each other's Hello. */
@@ -19,8 +21,17 @@ export function isFirstReleaseHello(frame: Uint8Array): boolean {
   return FIRST_RELEASE_HELLO.test(Buffer.from(frame.subarray(0, 16)).toString('latin1'))
 }
 
-/** `hello { version: 2, minVersion: 2 }` in its encoding, from which it reports that its own version is too old. */
-export const FIRST_RELEASE_REFUSAL = Uint8Array.of(0x0a, 4, 0x08, 2, 0x10, 2)
+/** A frame with `hello { version: 2, minVersion: 2 }`, encoded and signed so that it reports its version as too old. */
+export function firstReleaseRefusal(
+  peer: string,
+  { self, sign }: Pick<Signer, 'self' | 'sign'>
+): Uint8Array<ArrayBuffer> {
+  const hello = Uint8Array.of(0x0a, 4, 0x08, 2, 0x10, 2)
+  const signature = sign(
+    Buffer.concat([Buffer.from(`nightshift/control/1\0${self}${peer}`), hash('sha256', hello, 'buffer')])
+  )
+  return Uint8Array.of(0x0a, hello.length, ...hello, 0x12, signature.length, ...signature)
+}
 
 export function firstReleaseMismatch(): PeerFault {
   return new PeerFault(
