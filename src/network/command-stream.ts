@@ -1,6 +1,6 @@
 import type { Libp2p, Stream } from '@libp2p/interface'
 import {
-  type Channel,
+  type CommandChannel,
   type ChannelToCoordinator,
   type ChannelToWorker,
   COMMAND_PROTOCOL
@@ -13,7 +13,7 @@ const MAX_MESSAGE_BYTES = 256 * 1024 * 1024
 const WRITE_BYTES = 256 * 1024
 const BATCH_DELAY_MS = 100
 const OPEN_TIMEOUT_MS = 10_000
-const NO_PAYLOAD = new Uint8Array()
+const NO_PAYLOAD: Uint8Array = new Uint8Array()
 
 export interface CommandServer {
   readonly isOwn: (peer: string) => boolean
@@ -45,7 +45,7 @@ export async function dialCommands(node: Libp2p, peer: string): Promise<ChannelT
 }
 
 /** A message is two length-prefixed frames: JSON, then its payload. */
-class StreamChannel<Out, In> implements Channel<Out, In> {
+class StreamChannel<Out, In> implements CommandChannel<Out, In> {
   readonly #stream: Stream
   readonly #reader: StreamReader
   #queue: Uint8Array[] = []
@@ -59,7 +59,7 @@ class StreamChannel<Out, In> implements Channel<Out, In> {
     this.#reader = new StreamReader(stream)
   }
 
-  send(message: Out, { payload = NO_PAYLOAD as Uint8Array, canWait = false } = {}): void {
+  send(message: Out, { payload = NO_PAYLOAD, canWait = false } = {}): void {
     if (this.#stream.status !== 'open') return
     for (const part of [...framed(Buffer.from(JSON.stringify(message))), ...framed(payload)]) {
       this.#queue.push(part)

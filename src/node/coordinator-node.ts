@@ -374,7 +374,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     }, ROUTERS_MS)
     opened.onClose('tickers', () => [ticker, diskWatch, routerWatch].forEach(clearInterval))
     const commands = opened.add('commands', await CommandService.open(io, dataDir, transport.dialCommands))
-    const access = new CoordinatorAccess(io, peer => commands.history.runningOn(peer))
+    const access = new CoordinatorAccess(io, peer => commands.history.workOf(peer))
     const service = await openService(serviceOptions, parts, access, commands)
     opened.add('webhooks', service.webhooks)
     ready.service = service

@@ -7,7 +7,7 @@ import { errorMessage } from '../model/errors.ts'
 export const COMMAND_PROTOCOL = '/nightshift/commands/1.0.0'
 
 /** Part of the caller's file system. `path` is absolute and has no symlink before its last component. */
-export type TreeEntry = { readonly path: string } & (
+export type SnapshotEntry = { readonly path: string } & (
   | { readonly kind: 'directory'; readonly mode: number; readonly mtimeMs: number }
   | { readonly kind: 'symlink'; readonly target: string }
   /** `key` is a hash that identifies this version of the file */
@@ -27,7 +27,7 @@ export interface Assignment {
   readonly command: Command
   readonly attempt: number
   /** for another machine: the command's files */
-  readonly entries?: readonly TreeEntry[]
+  readonly entries?: readonly SnapshotEntry[]
   /** for another machine: the key of its standard input */
   readonly stdinKey?: string
 }
@@ -62,7 +62,7 @@ export type SchedulingMessage =
 
 export type CoordinatorJobMessage =
   | { readonly type: 'open'; readonly spec: CommandJobSpec; readonly origin: JobOrigin }
-  | { readonly type: 'snapshot'; readonly entries: readonly TreeEntry[] }
+  | { readonly type: 'snapshot'; readonly entries: readonly SnapshotEntry[] }
   /** a file that the worker sees only if it shares the directory */
   | { readonly type: 'nonce'; readonly path: string }
   | { readonly type: 'close' }
@@ -95,14 +95,14 @@ export interface Sender<Out> {
 }
 
 /** An ordered stream of messages in both directions. */
-export interface Channel<Out, In> extends Sender<Out> {
+export interface CommandChannel<Out, In> extends Sender<Out> {
   /** Handles messages until the channel ends. Rejects if it breaks. */
   readonly receive: (handle: (message: In, payload: Uint8Array) => void) => Promise<void>
   readonly close: () => void
 }
 
-export type ChannelToWorker = Channel<CoordinatorMessage, WorkerMessage>
-export type ChannelToCoordinator = Channel<WorkerMessage, CoordinatorMessage>
+export type ChannelToWorker = CommandChannel<CoordinatorMessage, WorkerMessage>
+export type ChannelToCoordinator = CommandChannel<WorkerMessage, CoordinatorMessage>
 
 /** Sends a blob in parts. A failure to read it is reported to the receiver. */
 export async function sendBlob(

@@ -86,8 +86,9 @@ export async function startCluster() {
       }
       throw new Error('the events broke off')
     }
-    const add = async (more: readonly Command[]): Promise<void> =>
-      void (await api.call('POST', `${ROUTES}/${id}/tasks`, { commands: more, close: true }))
+    const add = async (more: readonly Command[]): Promise<void> => {
+      await api.call('POST', `${ROUTES}/${id}/tasks`, { commands: more, close: true })
+    }
     return { id, events, add, done: read() }
   }
 

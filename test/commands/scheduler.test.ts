@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import type { Machine } from '../../src/coordinator/commands/placement.ts'
+import type { JobMachine } from '../../src/coordinator/commands/placement.ts'
 import { CommandScheduler } from '../../src/coordinator/commands/scheduler.ts'
 import type { CommandJobSpec, CommandResult } from '../../src/model/command.ts'
 
@@ -11,13 +11,13 @@ const EMPTY = { size: 0, data: '' }
 function simulate(
   spec: Partial<CommandJobSpec>,
   durations: readonly number[],
-  fails = (_seq: number, _machine: Machine) => false
+  fails = (_seq: number, _machine: JobMachine) => false
 ) {
   const scheduler = new CommandScheduler({ name: 'test', cwd: '/', env: {}, ...spec })
-  const workers = new Map<Machine, { queue: number[]; running: Map<number, { seq: number; left: number }> }>()
+  const workers = new Map<JobMachine, { queue: number[]; running: Map<number, { seq: number; left: number }> }>()
   const [results, starts]: [CommandResult[], number[]] = [[], []]
   let now = 0
-  const join = (name: string): Machine => {
+  const join = (name: string): JobMachine => {
     const machine = scheduler.join(name, { ...OFFER, name }, now)
     scheduler.ready(machine, name === 'local')
     workers.set(machine, { queue: [], running: new Map() })
@@ -70,9 +70,9 @@ function simulate(
     join,
     step,
     busySlots: () => [...workers.values()].flatMap(({ running }) => [...running.keys()]),
-    pause: (machine: Machine, isSuspended: boolean) =>
+    pause: (machine: JobMachine, isSuspended: boolean) =>
       (machine.offer = { ...machine.offer, isSuspended, slots: isSuspended ? 0 : 2 }),
-    leave: (machine: Machine) => workers.delete(machine) && scheduler.leave(machine, now),
+    leave: (machine: JobMachine) => workers.delete(machine) && scheduler.leave(machine, now),
     finish: (): number => {
       for (let steps = 0; scheduler.unfinished > 0 && steps < 10_000; steps++) step()
       deliver()

@@ -19,6 +19,8 @@ const MOST_AWAY = 10
 /** Incidents shown, the latest. */
 const MAX_INCIDENTS = 1000
 
+export type CommandWork = Pick<MachineView, 'running' | 'accepted'>
+
 /**
  * All that the HTTP API may do with a coordinator. It reads views, never the state itself, and its commands resolve
  * when their decision is on disk.
@@ -31,10 +33,10 @@ export class CoordinatorAccess {
   readonly images: ImageLibrary
   readonly #io: CoordinatorIo
   readonly #startedAt: number
-  readonly #commandsOn: (peer: string) => number
+  readonly #commandsOn: (peer: string) => CommandWork
 
-  /** @param commandsOn how many commands of command jobs a worker is running */
-  constructor(io: CoordinatorIo, commandsOn: (peer: string) => number = () => 0) {
+  /** @param commandsOn a worker's share of command jobs */
+  constructor(io: CoordinatorIo, commandsOn: (peer: string) => CommandWork = () => ({ running: 0, accepted: 0 })) {
     this.#commandsOn = commandsOn
     this.jobs = new JobAccess(io)
     this.ledger = new LedgerAccess(io)
@@ -92,9 +94,7 @@ export class CoordinatorAccess {
 
   /** Workers that are connected, or that the coordinator remembers. */
   workers(): readonly MachineView[] {
-    return viewMachines(this.#io.state, this.#io.clock.now()).map(machine =>
-      machine.own ? { ...machine, running: machine.running + this.#commandsOn(machine.peer) } : machine
-    )
+    return viewMachines(this.#io.state, this.#io.clock.now()).map(machine => this.#withCommands(machine))
   }
 
   /**
@@ -130,6 +130,12 @@ export class CoordinatorAccess {
   /** Adds a machine that joined with a code of this coordinator. */
   async addOwnMachine(peer: string, name?: string): Promise<void> {
     await this.#io.request({ kind: 'own-machine', peer, isOwn: true, name })
+  }
+
+  #withCommands(machine: MachineView): MachineView {
+    if (!machine.own) return machine
+    const { running, accepted } = this.#commandsOn(machine.peer)
+    return { ...machine, running: machine.running + running, accepted: machine.accepted + accepted }
   }
 
   #find(end: string, mayBeMeant: (machine: MachineView) => boolean = () => true): string {

@@ -13,7 +13,7 @@ export interface CommandTask {
   /** failures that count against its tries */
   failures: number
   /** the error, by machine */
-  failedOn?: Map<Machine, string>
+  failedOn?: Map<JobMachine, string>
   /** the failure to report if no attempt succeeds */
   held?: { readonly result: CommandResult; readonly rank: number }
   /** how many queues and machines have it */
@@ -22,7 +22,7 @@ export interface CommandTask {
 }
 
 /** A worker as one job sees it. */
-export class Machine {
+export class JobMachine {
   readonly peer: string
   readonly joinedAt: number
   offer: WorkerOffer
@@ -58,14 +58,18 @@ export class Machine {
 }
 
 /** How many of the job's commands each machine should run at a time. `machines` has the caller's first. */
-export function slotQuotas(machines: readonly Machine[], spec: CommandJobSpec, now: number): Map<Machine, number> {
+export function slotQuotas(
+  machines: readonly JobMachine[],
+  spec: CommandJobSpec,
+  now: number
+): Map<JobMachine, number> {
   const usable = machines.filter(
     ({ state, dropped, offer, joinedAt }) =>
       dropped === undefined &&
       offer.slots > 0 &&
       (state === 'ready' || (state === 'preparing' && now - joinedAt < PREPARATION_MS))
   )
-  const capacity = ({ offer }: Machine): number =>
+  const capacity = ({ offer }: JobMachine): number =>
     Math.max(1, Math.floor(Math.min(offer.slots / (spec.cores ?? 1), offer.memoryMiB / (spec.memoryMiB ?? 1))))
   const total = usable.reduce((sum, machine) => sum + capacity(machine), 0)
   const scale = Math.max(1, (spec.parallel ?? 0) / total)
@@ -80,7 +84,7 @@ export function slotQuotas(machines: readonly Machine[], spec: CommandJobSpec, n
 }
 
 /** How many commands may wait at a machine besides those that run. */
-export function prefetchDepth({ slots, meanMs }: Machine, spec: CommandJobSpec): number {
+export function queueDepth({ slots, meanMs }: JobMachine, spec: CommandJobSpec): number {
   if (meanMs === undefined || spec.lockstep === true || (spec.delayMs ?? 0) > 0) return 0
   // in place, a command that was queued at a lost machine cannot be told from one that ran
   const round = spec.inPlace === true ? Math.floor : Math.ceil
@@ -88,7 +92,11 @@ export function prefetchDepth({ slots, meanMs }: Machine, spec: CommandJobSpec):
 }
 
 /** A command that has failed goes to a machine that has not tried it, the caller's first. */
-export function mayRun({ command, failedOn }: CommandTask, machine: Machine, active: readonly Machine[]): boolean {
+export function isEligibleFor(
+  { command, failedOn }: CommandTask,
+  machine: JobMachine,
+  active: readonly JobMachine[]
+): boolean {
   if (machine.assigned.has(command.seq)) return false
   if (failedOn === undefined) return true
   const untried = active.filter(other => !failedOn.has(other))

@@ -32,7 +32,7 @@ export function contentsOf({ stdout, stderr, changes }: CommandResult): Content[
 }
 
 /** The result of a command that did not run, or whose outcome is unknown. */
-export function failedResult(seq: number, machine: string, failure: CommandFailure, now: number): CommandResult {
+export function resultOfFailure(seq: number, machine: string, failure: CommandFailure, now: number): CommandResult {
   const empty = { size: 0, data: '' }
   return {
     seq,
@@ -49,7 +49,7 @@ export function failedResult(seq: number, machine: string, failure: CommandFailu
   }
 }
 
-export function inputFailure(why: string): CommandFailure {
+export function transferFailure(why: string): CommandFailure {
   return {
     code: 'INPUT_UNAVAILABLE',
     message: `its files could not be sent: ${why}`,

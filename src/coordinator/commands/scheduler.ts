@@ -1,7 +1,7 @@
 import type { Command, CommandFailure, CommandJobSpec, CommandResult } from '../../model/command.ts'
 import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
-import { type CommandTask, Machine, mayRun, prefetchDepth, slotQuotas } from './placement.ts'
-import { describeFailure, failedResult, missedSomething } from './results.ts'
+import { type CommandTask, JobMachine, isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
+import { describeFailure, resultOfFailure, missedSomething } from './results.ts'
 
 const DEFAULT_TRIES = 2
 /** A machine is dropped once others have completed this many of its failures, and more than it has completed. */
@@ -18,15 +18,15 @@ const LOST_IN_PLACE: CommandFailure = {
   remedy: 'check its files, then use --resume-failed'
 }
 
-export type Effect =
-  | { readonly kind: 'send'; readonly machine: Machine; readonly message: SchedulingMessage }
+export type SchedulerEffect =
+  | { readonly kind: 'send'; readonly machine: JobMachine; readonly message: SchedulingMessage }
   /** each result is either delivered or discarded */
   | { readonly kind: 'deliver' | 'discard'; readonly result: CommandResult }
 
 /** Decides where the commands of one job run, and which attempt counts. It does no I/O: `plan` returns the effects. */
 export class CommandScheduler {
   /** the caller's first */
-  readonly machines: Machine[] = []
+  readonly machines: JobMachine[] = []
   /** the earliest time of the next start */
   nextStartAt = 0
   readonly #spec: CommandJobSpec
@@ -36,7 +36,7 @@ export class CommandScheduler {
   #fresh: CommandTask[] = []
   /** retried or given back; these go first */
   #requeued: CommandTask[] = []
-  #effects: Effect[] = []
+  #effects: SchedulerEffect[] = []
   #unfinished = 0
   #isDraining = false
 
@@ -57,7 +57,7 @@ export class CommandScheduler {
   }
 
   /** Machines that have slots. */
-  get active(): Machine[] {
+  get active(): JobMachine[] {
     return this.machines.filter(({ slots }) => slots.size > 0)
   }
 
@@ -82,34 +82,34 @@ export class CommandScheduler {
     for (const machine of this.machines) this.#recall(machine, [...machine.assigned.keys()])
   }
 
-  join(peer: string, offer: WorkerOffer, now: number): Machine {
-    const machine = new Machine(peer, offer, now)
+  join(peer: string, offer: WorkerOffer, now: number): JobMachine {
+    const machine = new JobMachine(peer, offer, now)
     this.machines.push(machine)
     return machine
   }
 
-  ready(machine: Machine, isLocal: boolean): void {
+  ready(machine: JobMachine, isLocal: boolean): void {
     machine.state = 'ready'
     machine.isLocal = isLocal
     this.machines.sort((a, b) => Number(b.isLocal) - Number(a.isLocal))
   }
 
   /** For a machine that is still preparing. */
-  refuse(machine: Machine, reason: string | undefined): void {
+  refuse(machine: JobMachine, reason: string | undefined): void {
     machine.state = 'refused'
     machine.dropped = reason
   }
 
-  leave(machine: Machine, now: number): void {
+  leave(machine: JobMachine, now: number): void {
     machine.state = 'gone'
     for (const [seq, task] of machine.assigned) {
-      if (this.#spec.inPlace === true) this.#finish(task, failedResult(seq, machine.offer.name, LOST_IN_PLACE, now))
+      if (this.#spec.inPlace === true) this.#finish(task, resultOfFailure(seq, machine.offer.name, LOST_IN_PLACE, now))
       else this.#requeue(task)
     }
     for (const held of [machine.assigned, machine.slots, machine.revoked]) held.clear()
   }
 
-  returned(machine: Machine, seqs: readonly number[]): void {
+  returned(machine: JobMachine, seqs: readonly number[]): void {
     for (const seq of seqs) {
       const task = this.#unassign(machine, seq)
       if (task === undefined) continue
@@ -122,7 +122,7 @@ export class CommandScheduler {
     for (const machine of this.machines) machine.unacknowledged.delete(seq)
   }
 
-  result(machine: Machine, result: CommandResult, busyMs: number): void {
+  result(machine: JobMachine, result: CommandResult, busyMs: number): void {
     const task = this.#unassign(machine, result.seq)
     if (task === undefined || task.isDone) return void this.#effects.push({ kind: 'discard', result })
     task.attempts = Math.max(task.attempts, result.attempts)
@@ -136,7 +136,7 @@ export class CommandScheduler {
       return this.#finish(task, result, machine)
     }
     machine.failed++
-    task.failedOn = (task.failedOn ?? new Map<Machine, string>()).set(machine, describeFailure(result))
+    task.failedOn = (task.failedOn ?? new Map<JobMachine, string>()).set(machine, describeFailure(result))
     const reported = this.#hold(task, result, isExcused ? 0 : machine.isLocal ? LOCAL_RANK : 1)
     if (!isExcused) task.failures++
     const tries = this.#spec.tries ?? (this.#spec.inPlace === true ? 1 : DEFAULT_TRIES)
@@ -146,21 +146,21 @@ export class CommandScheduler {
   }
 
   /** @param mayStart false while the client is behind, or a more urgent job waits */
-  plan(now: number, mayStart: boolean): readonly Effect[] {
+  plan(now: number, mayStart: boolean): readonly SchedulerEffect[] {
     this.#assignSlots(now)
     const { active } = this
     if (mayStart && !this.#isDraining) {
       this.#duplicateSuspended(active, now)
       this.#requeued.sort((a, b) => a.command.seq - b.command.seq)
       this.#dispatch(active, now, () => 0)
-      this.#dispatch(active, now, machine => prefetchDepth(machine, this.#spec))
+      this.#dispatch(active, now, machine => queueDepth(machine, this.#spec))
       this.#steal(active)
     }
     return this.#effects.splice(0)
   }
 
   /** Such an attempt does not count as a try, provided that a better machine is left. */
-  #isMachineAtFault(machine: Machine, task: CommandTask, result: CommandResult): boolean {
+  #isMachineAtFault(machine: JobMachine, task: CommandTask, result: CommandResult): boolean {
     const code = result.failure?.code
     if (this.#spec.inPlace === true || (code === undefined && machine.isLocal)) return false
     const others = this.active.filter(other => other !== machine && task.failedOn?.has(other) !== true)
@@ -169,7 +169,7 @@ export class CommandScheduler {
     return this.#spec.memoryMiB === undefined && others.some(({ offer }) => offer.memoryMiB > machine.offer.memoryMiB)
   }
 
-  #contradict(failedOn: ReadonlyMap<Machine, string>, by: Machine): void {
+  #contradict(failedOn: ReadonlyMap<JobMachine, string>, by: JobMachine): void {
     for (const [machine, error] of failedOn) {
       if (machine.isLocal && by.isLocal) continue
       if (machine === by || ++machine.contradicted < MAX_CONTRADICTIONS || machine.contradicted <= machine.succeeded)
@@ -186,7 +186,7 @@ export class CommandScheduler {
     return kept.result
   }
 
-  #finish(task: CommandTask, result: CommandResult | undefined, from?: Machine): void {
+  #finish(task: CommandTask, result: CommandResult | undefined, from?: JobMachine): void {
     const { seq } = task.command
     task.isDone = true
     this.#unfinished--
@@ -199,7 +199,7 @@ export class CommandScheduler {
     for (const machine of this.machines) if (machine.assigned.has(seq)) this.#send(machine, { type: 'cancel', seq })
   }
 
-  #unassign(machine: Machine, seq: number): CommandTask | undefined {
+  #unassign(machine: JobMachine, seq: number): CommandTask | undefined {
     const task = machine.assigned.get(seq)
     machine.assigned.delete(seq)
     machine.recalled.delete(seq)
@@ -239,7 +239,7 @@ export class CommandScheduler {
     }
   }
 
-  #dispatch(active: readonly Machine[], now: number, depth: (machine: Machine) => number): void {
+  #dispatch(active: readonly JobMachine[], now: number, depth: (machine: JobMachine) => number): void {
     for (const machine of active) {
       while (machine.idleSlots + machine.revoked.size + depth(machine) > 0 && now >= this.nextStartAt) {
         const task = this.#next(machine, active)
@@ -251,20 +251,20 @@ export class CommandScheduler {
     }
   }
 
-  #next(machine: Machine, active: readonly Machine[]): CommandTask | undefined {
-    const index = this.#requeued.findIndex(task => mayRun(task, machine, active))
+  #next(machine: JobMachine, active: readonly JobMachine[]): CommandTask | undefined {
+    const index = this.#requeued.findIndex(task => isEligibleFor(task, machine, active))
     if (index >= 0) return this.#requeued.splice(index, 1)[0]
     if (this.#fresh.length === 0) this.#fresh = this.#incoming.splice(0).reverse()
     return this.#fresh.pop()
   }
 
   /** Takes back half of each queue for machines that have run dry. */
-  #steal(active: readonly Machine[]): void {
+  #steal(active: readonly JobMachine[]): void {
     const idle = active.filter(({ idleSlots }) => idleSlots > 0)
     if (idle.length === 0) return
     for (const machine of active) {
       const waiting = [...machine.assigned].slice(machine.slots.size + machine.revoked.size)
-      const movable = waiting.filter(([, task]) => idle.some(other => mayRun(task, other, active)))
+      const movable = waiting.filter(([, task]) => idle.some(other => isEligibleFor(task, other, active)))
       this.#recall(
         machine,
         movable.slice(Math.floor(movable.length / 2)).map(([seq]) => seq)
@@ -272,7 +272,7 @@ export class CommandScheduler {
     }
   }
 
-  #duplicateSuspended(active: readonly Machine[], now: number): void {
+  #duplicateSuspended(active: readonly JobMachine[], now: number): void {
     for (const machine of this.machines) {
       machine.suspendedAt = machine.offer.isSuspended ? (machine.suspendedAt ?? now) : undefined
       if (now - (machine.suspendedAt ?? now) < MAX_SUSPENDED_MS || this.#spec.inPlace === true) continue
@@ -285,13 +285,13 @@ export class CommandScheduler {
     }
   }
 
-  #recall(machine: Machine, wanted: readonly number[]): void {
+  #recall(machine: JobMachine, wanted: readonly number[]): void {
     const seqs = wanted.filter(seq => !machine.recalled.has(seq))
     for (const seq of seqs) machine.recalled.add(seq)
     if (seqs.length > 0) this.#send(machine, { type: 'recall', seqs })
   }
 
-  #send(machine: Machine, message: SchedulingMessage): void {
+  #send(machine: JobMachine, message: SchedulingMessage): void {
     this.#effects.push({ kind: 'send', machine, message })
   }
 }

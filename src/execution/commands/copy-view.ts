@@ -17,7 +17,7 @@ import {
   makeAccessible,
   readTarget
 } from './tree.ts'
-import type { CommandInputs, Layout, View } from './view.ts'
+import type { CommandInputs, ViewLayout, View } from './view.ts'
 
 /** Beyond these limits the caller's files appear as symlinks, unless the command names them. */
 const MAX_COPIED_ENTRIES = 2000
@@ -31,7 +31,7 @@ const NEVER_COPIED = ['.git', 'node_modules']
 export class CopyView implements View {
   readonly launcher: Launcher
   readonly cwd: string
-  readonly #layout: Layout
+  readonly #layout: ViewLayout
   readonly #copy: StagingArea
   /** before a path, leads a command to the original, and marks a symlink as a stand-in */
   readonly #realPrefix: string
@@ -39,7 +39,7 @@ export class CopyView implements View {
   #baseline: Map<string, SourcedEntry> | undefined
   #isPartial = false
 
-  constructor(layout: Layout, dir: string, isSandboxed: boolean) {
+  constructor(layout: ViewLayout, dir: string, isSandboxed: boolean) {
     this.#layout = layout
     this.#copy = new StagingArea(join(dir, 'copy'))
     this.#realPrefix = isSandboxed ? join(dir, 'real') : '/.'

@@ -5,7 +5,7 @@ import type { Variables } from '../../model/task.ts'
 import { clusterFolder, privateFolders } from '../../util/paths.ts'
 import { isWithin, outermost } from '../host/machine-programs.ts'
 import { threadCounts } from '../task-layout.ts'
-import type { Layout } from './view.ts'
+import type { ViewLayout } from './view.ts'
 
 /** Variables that describe a machine or a login session. Another machine uses its own. */
 const MACHINE_VARIABLE = new RegExp(
@@ -46,7 +46,7 @@ export function jobDirectories(
   { cwd, writable = [] }: CommandJobSpec,
   env: Variables,
   dataDirs: readonly string[]
-): Pick<Layout, 'cwd' | 'recorded' | 'temporary' | 'caches' | 'hidden'> {
+): Pick<ViewLayout, 'cwd' | 'recorded' | 'temporary' | 'caches' | 'hidden'> {
   const recorded = outermost([cwd, ...writable].filter(path => path !== '/' && path !== '/dev'))
   const hidden = hiddenDirectories(dataDirs, [cwd, ...writable])
   const scratch = (paths: readonly (string | undefined)[], taken: readonly string[]): readonly string[] =>

@@ -7,7 +7,7 @@ import { mountPoints, sandboxArgs } from './sandbox.ts'
 import { directoryEntries, isSameEntry, StagingArea } from './staging-area.ts'
 import { listNames, listNamesIfReadable, lstatIfExists, permissions } from './tree.ts'
 import { readUpperLayer } from './upper-layer.ts'
-import type { CommandInputs, Layout, View } from './view.ts'
+import type { CommandInputs, ViewLayout, View } from './view.ts'
 
 const MS_RDONLY = 1
 const MAX_DISCARDED = 16
@@ -28,14 +28,14 @@ interface Mount {
 export class OverlayView implements View {
   readonly launcher: Launcher
   readonly cwd: string
-  readonly #layout: Layout
+  readonly #layout: ViewLayout
   readonly #dir: string
   /** outermost first */
   readonly #mounts: readonly Mount[]
   readonly #inputs: StagingArea | undefined
 
   /** Throws, or its launcher fails, where no overlay can be mounted. */
-  constructor(layout: Layout, dir: string) {
+  constructor(layout: ViewLayout, dir: string) {
     if (!CAN_MOUNT) throw new Error('this system has no overlay file system')
     this.#layout = layout
     this.#dir = dir
@@ -99,6 +99,10 @@ export class OverlayView implements View {
       if (role === 'temporary') {
         mount.dirty = listNames(upper)
         for (const name of mount.dirty) listDiscarded(join(upper, name), join(target, name), changes.discarded)
+        // for a project that is itself in /tmp, a write to "../results" is hardly meant to be temporary
+        for (const path of mount.dirty.map(name => join(target, name)))
+          if (isWithin(this.cwd, [path]))
+            changes.notes.push(`writes to ${path} outside the current directory were discarded; add --write DIR`)
       } else if (role === 'recorded') {
         const isOpaque = async (relative: string): Promise<boolean> =>
           (await this.launcher.ask(['getxattr', `${id}/upper/${relative}`, 'user.overlay.opaque'])) === 'y'
@@ -137,7 +141,7 @@ export class OverlayView implements View {
 }
 
 /** A directory with a mount point below it cannot be a lower layer. If it is scratch space, the real one is shared. */
-function planMounts(layout: Layout): { readonly mounts: Mount[]; readonly shared: string[] } {
+function planMounts(layout: ViewLayout): { readonly mounts: Mount[]; readonly shared: string[] } {
   const points = mountPoints()
   const mounts: Mount[] = []
   const shared: string[] = []

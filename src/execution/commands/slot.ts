@@ -12,7 +12,7 @@ import { OverlayView } from './overlay-view.ts'
 import { OutputCapture, type ResultContent } from './result-content.ts'
 import { BACKGROUND_GRACE_MS, supervise, type Supervision } from './supervise.ts'
 import { removeEntry } from './tree.ts'
-import type { CommandInputs, Layout, View } from './view.ts'
+import type { CommandInputs, ViewLayout, View } from './view.ts'
 
 export type ViewKind = 'overlay' | 'copy' | 'unsandboxed-copy' | 'in-place'
 
@@ -25,14 +25,14 @@ const NETWORK_ERROR =
 export interface SlotContext {
   readonly spec: CommandJobSpec
   readonly env: Variables
-  readonly layout: Layout
+  readonly layout: ViewLayout
   readonly dir: string
   /** the best view that has not failed */
   viewKind: ViewKind
   readonly notify: (message: string) => void
 }
 
-export interface Attempt extends Pick<Supervision, 'signal' | 'gate' | 'memory' | 'pool'> {
+export interface CommandAttempt extends Pick<Supervision, 'signal' | 'gate' | 'memory' | 'pool'> {
   readonly argv: readonly string[]
   readonly env: Variables
   readonly inputs: CommandInputs
@@ -41,7 +41,7 @@ export interface Attempt extends Pick<Supervision, 'signal' | 'gate' | 'memory' 
   readonly onOutput: (stream: LogStream, offset: number, bytes: Buffer) => void
 }
 
-export type Outcome = Omit<CommandResult, 'seq' | 'machine' | 'slot' | 'attempts'>
+export type AttemptOutcome = Omit<CommandResult, 'seq' | 'machine' | 'slot' | 'attempts'>
 
 interface OpenView {
   readonly view: View
@@ -63,7 +63,7 @@ export class Slot {
    * Resolves with `rerun` if the view was at fault and the next attempt gets another. Rejects if the attempt is
    * aborted or the machine fails.
    */
-  async run(attempt: Attempt): Promise<Outcome | 'rerun'> {
+  async run(attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
     try {
       const outcome = await this.#run(await this.#viewFor(attempt.inputs), attempt)
       if (outcome === 'rerun' || outcome.failure !== undefined) await this.close()
@@ -82,7 +82,7 @@ export class Slot {
     removeEntry(open.dir)
   }
 
-  async #run({ view, kind, dir }: OpenView, attempt: Attempt): Promise<Outcome | 'rerun'> {
+  async #run({ view, kind, dir }: OpenView, attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
     const { spec } = this.#context
     const { argv, content, signal, gate, memory, pool } = attempt
     if (attempt.stdin !== undefined) await writeFile(join(dir, 'stdin'), attempt.stdin())
@@ -160,7 +160,7 @@ export class Slot {
   }
 }
 
-function createView(kind: ViewKind, layout: Layout, dir: string): View {
+function createView(kind: ViewKind, layout: ViewLayout, dir: string): View {
   if (kind === 'in-place') {
     const nothing = async (): Promise<void> => undefined
     return { launcher: new Launcher([], dir, layout.niceness), cwd: layout.cwd, reset: nothing, collect: nothing }

@@ -1,22 +1,22 @@
 import { chmodSync, constants, copyFileSync, lstatSync, mkdirSync, type Stats, symlinkSync, utimesSync } from 'node:fs'
 import { copyFile } from 'node:fs/promises'
 import { COMMAND_LIMITS } from '../../model/command.ts'
-import type { TreeEntry } from '../../protocol/commands.ts'
+import type { SnapshotEntry } from '../../protocol/commands.ts'
 import { osPath } from '../../util/os-string.ts'
 import { lineage, removeEntry } from './tree.ts'
 import { yieldIfBusy } from './yield.ts'
 
 /** `source` holds a file's content; default: its own path. */
-export type SourcedEntry = TreeEntry & { readonly source?: string }
+export type SourcedEntry = SnapshotEntry & { readonly source?: string }
 
-export function isSameEntry(a: TreeEntry, b: TreeEntry | undefined): boolean {
+export function isSameEntry(a: SnapshotEntry, b: SnapshotEntry | undefined): boolean {
   if (a.kind === 'file') return b?.kind === 'file' && a.key === b.key
   if (a.kind === 'symlink') return b?.kind === 'symlink' && a.target === b.target
   return b?.kind === 'directory'
 }
 
 /** Entries that make these directories exist. */
-export function directoryEntries(paths: readonly string[]): TreeEntry[] {
+export function directoryEntries(paths: readonly string[]): SnapshotEntry[] {
   return paths.flatMap(lineage).map(path => ({ kind: 'directory', path, mode: 0o755, mtimeMs: Date.now() }))
 }
 

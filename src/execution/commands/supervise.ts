@@ -73,9 +73,7 @@ export async function supervise(
     if (!isRunning) return
     if (elapsedMs() >= killAtMs) {
       if (failure === undefined)
-        notes.push(
-          `background processes were ended ${backgroundMs / 1000} s after the command; end it with "wait", or use --in-place`
-        )
+        notes.push(`background processes were killed ${backgroundMs / 1000} s after their command; add "wait" to it`)
       killAtMs = Infinity
       kill()
     } else if (failure === undefined && elapsedMs() >= timeoutMs) {

@@ -11,7 +11,7 @@ import {
 } from 'node:fs'
 import { dirname, isAbsolute, join, resolve } from 'node:path'
 import type { StdinPart } from '../../model/command.ts'
-import type { TreeEntry } from '../../protocol/commands.ts'
+import type { SnapshotEntry } from '../../protocol/commands.ts'
 import { decodeOsString, osPath } from '../../util/os-string.ts'
 import { isWithin } from '../host/machine-programs.ts'
 
@@ -76,7 +76,7 @@ export function isVirtualEnv(directory: string): boolean {
 }
 
 /** Undefined for a missing path, a device, a socket or a FIFO. */
-export function entryAt(path: string, stats = lstatIfExists(path)): TreeEntry | undefined {
+export function entryAt(path: string, stats = lstatIfExists(path)): SnapshotEntry | undefined {
   if (stats === undefined) return undefined
   if (stats.isSymbolicLink()) return { kind: 'symlink', path, target: readTarget(path) }
   const { mtimeMs, ctimeMs, ino, size } = stats
@@ -97,12 +97,12 @@ export function entryAt(path: string, stats = lstatIfExists(path)): TreeEntry | 
 export function listEntries(
   paths: readonly string[],
   options: { readonly cwd: string; readonly hidden: readonly string[]; readonly isRecursive: boolean }
-): TreeEntry[] {
+): SnapshotEntry[] {
   const { cwd, hidden, isRecursive } = options
   const excluded = [...SYSTEM_DIRECTORIES, ...hidden].filter(directory => !isWithin(cwd, [directory]))
-  const entries = new Map<string, TreeEntry>()
+  const entries = new Map<string, SnapshotEntry>()
   const expanded = new Set<string>()
-  const add = (path: string): TreeEntry | undefined => {
+  const add = (path: string): SnapshotEntry | undefined => {
     if (entries.has(path)) return entries.get(path)
     const entry = excluded.includes(path) ? undefined : entryAt(path)
     if (entry === undefined) return undefined

@@ -3,7 +3,7 @@ import type { Launcher } from './launcher.ts'
 import type { SourcedEntry, StagingArea } from './staging-area.ts'
 
 /** The directories of a job on one machine, as real paths. Everything else is read-only. */
-export interface Layout {
+export interface ViewLayout {
   readonly cwd: string
   /** changes here are recorded; none contains another */
   readonly recorded: readonly string[]

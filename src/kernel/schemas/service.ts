@@ -116,6 +116,7 @@ export const SERVICE_SCHEMAS = {
     succeeded: number,
     failed: number,
     attempts: number,
+    succeededOn: optional(dictionary(number)),
     warnings: list(text),
     error: optional(object({ code: text, message: text, remedy: optional(text) }))
   })

@@ -1,9 +1,9 @@
 import { createReadStream } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
-import { failedResult, inputFailure } from '../../coordinator/commands/results.ts'
+import { resultOfFailure, transferFailure } from '../../coordinator/commands/results.ts'
 import type { MemoryPool } from '../../execution/commands/memory.ts'
 import { ResultContent } from '../../execution/commands/result-content.ts'
-import { type Attempt, Slot, type SlotContext } from '../../execution/commands/slot.ts'
+import { type CommandAttempt, Slot, type SlotContext } from '../../execution/commands/slot.ts'
 import type { SourcedEntry } from '../../execution/commands/staging-area.ts'
 import { machineFailure } from '../../execution/commands/supervise.ts'
 import { readStdin } from '../../execution/commands/tree.ts'
@@ -14,7 +14,7 @@ import {
   type SchedulingMessage,
   sendBlob,
   type Sender,
-  type TreeEntry,
+  type SnapshotEntry,
   type WorkerJobMessage
 } from '../../protocol/commands.ts'
 import type { Logger } from '../../util/logger.ts'
@@ -66,12 +66,12 @@ interface Lane {
   isRevoked: boolean
 }
 
-export function fileKeys(entries: readonly TreeEntry[]): string[] {
+export function fileKeys(entries: readonly SnapshotEntry[]): string[] {
   return entries.flatMap(entry => (entry.kind === 'file' ? entry.key : []))
 }
 
 /** Leaves out files that did not arrive. */
-export function withSources(entries: readonly TreeEntry[], paths: ReadonlyMap<string, string>): SourcedEntry[] {
+export function withSources(entries: readonly SnapshotEntry[], paths: ReadonlyMap<string, string>): SourcedEntry[] {
   return entries.flatMap((entry): SourcedEntry[] => {
     if (entry.kind !== 'file') return [entry]
     const source = paths.get(entry.key)
@@ -191,7 +191,8 @@ export class CommandQueue {
     const { seq } = task.assignment.command
     const machine = host.state.config.name ?? ''
     const fetched = await task.lease?.files
-    if (fetched?.errors[0] !== undefined) return failedResult(seq, machine, inputFailure(fetched.errors[0]), Date.now())
+    if (fetched?.errors[0] !== undefined)
+      return resultOfFailure(seq, machine, transferFailure(fetched.errors[0]), Date.now())
     const invocation = this.#invocation(lane, task, fetched?.paths)
     const isLimit = spec.memoryMiB !== undefined
     for (let wantedMiB = spec.memoryMiB; ; task.attempt++) {
@@ -220,7 +221,7 @@ export class CommandQueue {
       } catch (error) {
         content.discard()
         const canRunAgain = spec.inPlace !== true || task.startedAt === undefined
-        if (!signal.aborted || !canRunAgain) return failedResult(seq, machine, machineFailure(error), Date.now())
+        if (!signal.aborted || !canRunAgain) return resultOfFailure(seq, machine, machineFailure(error), Date.now())
         if (!lane.abort.signal.aborted) await delay(EVICTION_PAUSE_MS)
         return undefined
       } finally {
@@ -233,7 +234,7 @@ export class CommandQueue {
     lane: Lane,
     task: Task,
     paths?: ReadonlyMap<string, string>
-  ): Pick<Attempt, 'argv' | 'env' | 'inputs' | 'stdin' | 'onOutput'> {
+  ): Pick<CommandAttempt, 'argv' | 'env' | 'inputs' | 'stdin' | 'onOutput'> {
     const { slotToken, liveOutput, cwd } = this.#parts.context.spec
     const { command, entries = [], stdinKey = '' } = task.assignment
     const { seq, argv, stdin } = command

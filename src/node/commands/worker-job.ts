@@ -6,7 +6,13 @@ import type { ViewKind } from '../../execution/commands/slot.ts'
 import { StagingArea } from '../../execution/commands/staging-area.ts'
 import type { CommandJobSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
-import type { CoordinatorJobMessage, JobOrigin, Sender, TreeEntry, WorkerJobMessage } from '../../protocol/commands.ts'
+import type {
+  CoordinatorJobMessage,
+  JobOrigin,
+  Sender,
+  SnapshotEntry,
+  WorkerJobMessage
+} from '../../protocol/commands.ts'
 import { removeFolder } from '../../util/files/remove-tree.ts'
 import { commandScratch } from '../../util/paths.ts'
 import { CommandQueue, type CommandHost, fileKeys, withSources } from './command-queue.ts'
@@ -62,14 +68,14 @@ export class WorkerJob {
     return existsSync(blobDir) && existsSync(cwd) && String(statSync(cwd, { bigint: true }).ino) === cwdInode
   }
 
-  #prepare(isLocal: boolean, entries?: readonly TreeEntry[]): void {
+  #prepare(isLocal: boolean, entries?: readonly SnapshotEntry[]): void {
     this.#preparing = this.#openQueue(isLocal, entries).then(
       () => this.#to.send({ type: 'ready', isLocal }),
       (error: unknown) => this.#to.send({ type: 'refused', reason: errorMessage(error) })
     )
   }
 
-  async #openQueue(isLocal: boolean, entries: readonly TreeEntry[] | undefined): Promise<void> {
+  async #openQueue(isLocal: boolean, entries: readonly SnapshotEntry[] | undefined): Promise<void> {
     const [host, spec, to] = [this.#host, this.#spec, this.#to]
     mkdirSync(commandScratch(host.dataDir), { recursive: true, mode: 0o700 })
     const dir = (this.#dir = mkdtempSync(join(commandScratch(host.dataDir), 'job-')))
@@ -105,7 +111,7 @@ export class WorkerJob {
     return this.#host.forcedView.includes('copy') ? 'copy' : 'overlay'
   }
 
-  async #stageSnapshot(entries: readonly TreeEntry[], dir: string): Promise<StagingArea> {
+  async #stageSnapshot(entries: readonly SnapshotEntry[], dir: string): Promise<StagingArea> {
     this.#snapshotFiles = this.#downloads.lease(fileKeys(entries))
     const { paths, errors } = await this.#snapshotFiles.files
     // a command on the caller's machine could not read such a file either

@@ -1,9 +1,9 @@
 import { randomUUID } from 'node:crypto'
 import { appendFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import type { Machine } from '../../coordinator/commands/placement.ts'
-import { failedResult, inputFailure, withRemoteHint } from '../../coordinator/commands/results.ts'
-import { CommandScheduler, type Effect } from '../../coordinator/commands/scheduler.ts'
+import type { JobMachine } from '../../coordinator/commands/placement.ts'
+import { resultOfFailure, transferFailure, withRemoteHint } from '../../coordinator/commands/results.ts'
+import { CommandScheduler, type SchedulerEffect } from '../../coordinator/commands/scheduler.ts'
 import { hiddenDirectories } from '../../execution/commands/environment.ts'
 import { machineFailure } from '../../execution/commands/supervise.ts'
 import { removeEntry } from '../../execution/commands/tree.ts'
@@ -17,7 +17,7 @@ import {
   type JobOrigin,
   sendBlob,
   type Sender,
-  type TreeEntry,
+  type SnapshotEntry,
   type WorkerJobMessage
 } from '../../protocol/commands.ts'
 import { blobsOf, EventQueue } from './event-queue.ts'
@@ -31,7 +31,7 @@ const MAX_PROBE_MS = 1000
 type EndEvent = Extract<CommandEvent, { type: 'end' }>
 
 interface Member {
-  readonly machine: Machine
+  readonly machine: JobMachine
   readonly to: Sender<CoordinatorJobMessage>
   wantsSnapshot?: boolean
   nonce?: string
@@ -40,7 +40,7 @@ interface Member {
 }
 
 /** One running command job: connects its scheduler to workers, the caller's files and the client. */
-export class CommandJob {
+export class RunningCommandJob {
   readonly spec: CommandJobSpec
   readonly origin: JobOrigin
   readonly events = new EventQueue()
@@ -54,7 +54,7 @@ export class CommandJob {
   /** why a blob is incomplete */
   readonly #brokenBlobs = new Map<string, string>()
   /** or why there is none */
-  #snapshot: readonly TreeEntry[] | string | undefined
+  #snapshot: readonly SnapshotEntry[] | string | undefined
   #phase: 'open' | 'closed' | 'draining' | 'ended' = 'open'
   #planning: NodeJS.Immediate | undefined
   #delay: NodeJS.Timeout | undefined
@@ -265,12 +265,12 @@ export class CommandJob {
     for (const name of names) removeEntry(this.blobPath(name))
   }
 
-  #takeResult(machine: Machine, sent: CommandResult, busyMs: number): void {
+  #takeResult(machine: JobMachine, sent: CommandResult, busyMs: number): void {
     const [broken] =
       this.#brokenBlobs.size === 0 ? [] : blobsOf(sent).flatMap(name => this.#brokenBlobs.get(name) ?? [])
     if (broken !== undefined) this.#removeBlobs(blobsOf(sent))
     const result =
-      broken === undefined ? sent : failedResult(sent.seq, sent.machine, machineFailure(broken), Date.now())
+      broken === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(broken), Date.now())
     this.#recorder.attempt(machine.peer, result)
     this.#scheduler.result(
       machine,
@@ -321,7 +321,7 @@ export class CommandJob {
     )
   }
 
-  #apply(effect: Effect): void {
+  #apply(effect: SchedulerEffect): void {
     if (effect.kind !== 'send') {
       if (effect.kind === 'discard') return this.#removeBlobs(blobsOf(effect.result))
       this.#files.finished(effect.result.seq)
@@ -334,10 +334,10 @@ export class CommandJob {
     try {
       to?.send({ type: 'run', assignment: this.#files.attach(message.assignment, this.spec.inPlace !== true) })
     } catch (error) {
-      const failure = inputFailure(errorMessage(error))
+      const failure = transferFailure(errorMessage(error))
       this.#takeResult(
         machine,
-        failedResult(message.assignment.command.seq, machine.offer.name, failure, Date.now()),
+        resultOfFailure(message.assignment.command.seq, machine.offer.name, failure, Date.now()),
         machine.meanMs ?? 1000
       )
       this.#planSoon()

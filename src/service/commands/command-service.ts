@@ -7,7 +7,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { newJobId } from '../../model/task.ts'
 import { shortPeer } from '../../model/words.ts'
 import { commandScratch } from '../../util/paths.ts'
-import { CommandJob } from './command-job.ts'
+import { RunningCommandJob } from './command-job.ts'
 import { CommandHistory } from './history.ts'
 import { resolveDirectories } from './project-files.ts'
 import { type ConnectedWorker, type WorkerDirectory, WorkerLinks } from './worker-links.ts'
@@ -21,7 +21,7 @@ const FIRST_READER_TIMEOUT_MS = 30_000
 const RETENTION_MS = 600_000
 
 interface LiveJob {
-  readonly job: CommandJob
+  readonly job: RunningCommandJob
   cancelAt: number
   usedAt: number
 }
@@ -89,7 +89,7 @@ export class CommandService {
       dataDir: this.#dataDir,
       blobDir
     }
-    const job = new CommandJob(spec, origin, this.#links, this.history.begin(id, spec.name, spec.priority ?? 0))
+    const job = new RunningCommandJob(spec, origin, this.#links, this.history.begin(id, spec.name, spec.priority ?? 0))
     this.#jobs.set(id, { job, cancelAt: Date.now() + FIRST_READER_TIMEOUT_MS, usedAt: Date.now() })
     this.#ticker ??= setInterval(() => this.#tick(), TICK_MS)
     job.syncWorkers()
@@ -97,7 +97,7 @@ export class CommandService {
   }
 
   /** @throws NS_E_JOB_STATE once its results are gone, NS_E_JOB_UNKNOWN */
-  job(id: string): CommandJob {
+  job(id: string): RunningCommandJob {
     const live = this.#jobs.get(id)
     if (live === undefined)
       throw new NightshiftError('NS_E_JOB_STATE', `job ${this.history.get(id).id} has ended`, {

@@ -1,6 +1,7 @@
 import { appendFile, mkdir, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
+import type { CommandWork } from '../../coordinator/access/coordinator-access.ts'
 import { linesOfJob, viewsOfJob } from '../../coordinator/access/job-feeds.ts'
 import type { JobAccess, RunningTask } from '../../coordinator/access/jobs.ts'
 import type { CoordinatorIo } from '../../coordinator/io/coordinator-io.ts'
@@ -70,9 +71,14 @@ export class CommandHistory {
     return this.#find(id).running
   }
 
-  /** How many commands a worker is running. */
-  runningOn(peer: string): number {
-    return [...this.#jobs.values()].flatMap(({ running }) => running).filter(({ worker }) => worker === peer).length
+  /** How many commands a worker is running, and has completed in the jobs that are still listed. */
+  workOf(peer: string): CommandWork {
+    const work = { running: 0, accepted: 0 }
+    for (const { running, record } of this.#jobs.values()) {
+      work.running += running.filter(({ worker }) => worker === peer).length
+      work.accepted += record.succeededOn?.[peer] ?? 0
+    }
+    return work
   }
 
   changes(id: string, signal: AbortSignal): AsyncIterable<JobView> {

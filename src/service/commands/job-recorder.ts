@@ -1,6 +1,6 @@
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { RunningTask } from '../../coordinator/access/jobs.ts'
-import type { Machine } from '../../coordinator/commands/placement.ts'
+import type { JobMachine } from '../../coordinator/commands/placement.ts'
 import { describeFailure, inlineText } from '../../coordinator/commands/results.ts'
 import type { JobLogs } from '../../coordinator/io/job-logs.ts'
 import { commandAppName, type CommandEvent, type CommandResult } from '../../model/command.ts'
@@ -21,6 +21,8 @@ export interface CommandJobRecord {
   succeeded: number
   failed: number
   attempts: number
+  /** successful attempts, by peer id */
+  succeededOn?: Record<string, number>
   warnings: readonly string[]
   error?: JobError
 }
@@ -54,6 +56,8 @@ export class JobRecorder {
             reason: reason('CHUNK_FAILED', `on ${result.machine}: ${describeFailure(result)}`)
           } as const)
     this.record.attempts++
+    const succeededOn = (this.record.succeededOn ??= {})
+    if (result.exitCode === 0) succeededOn[worker] = (succeededOn[worker] ?? 0) + 1
     this.attempts.push({ ...id, worker, price: '0', usage, ...outcome })
     for (const stream of ['stdout', 'stderr'] as const) {
       const { size } = result[stream]
@@ -73,7 +77,7 @@ export class JobRecorder {
       this.#firstFailure = `command ${result.seq} on ${result.machine}: ${describeFailure(result)}`
   }
 
-  progress(machines: readonly Machine[], waiting: string | undefined): void {
+  progress(machines: readonly JobMachine[], waiting: string | undefined): void {
     this.#waiting = waiting
     this.running = machines.flatMap(({ peer, assigned, slots, revoked }) =>
       [...assigned]
@@ -108,7 +112,7 @@ export class JobRecorder {
 
   /** A command appears as a chunk. */
   view(): JobView {
-    const { total, succeeded, failed, attempts, ...shared } = this.record
+    const { total, succeeded, failed, attempts, succeededOn: _, ...shared } = this.record
     const rate =
       shared.state === 'RUNNING' ? ((succeeded + failed) * 1000) / Math.max(1, Date.now() - shared.createdAt) : 0
     const checks = { batches: 0, audits: 0, revoked: 0, comparisons: 0, disagreements: 0 }

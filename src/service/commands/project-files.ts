@@ -6,7 +6,7 @@ import { listEntries, readStdin } from '../../execution/commands/tree.ts'
 import { isWithin } from '../../execution/host/machine-programs.ts'
 import { type Command, COMMAND_LIMITS, type CommandJobSpec } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { Assignment, TreeEntry } from '../../protocol/commands.ts'
+import type { Assignment, SnapshotEntry } from '../../protocol/commands.ts'
 import { osPath } from '../../util/os-string.ts'
 
 const READ_BYTES = 256 * 1024
@@ -71,7 +71,7 @@ export class ProjectFiles {
     this.#scope = { cwd, hidden }
   }
 
-  offer(paths: readonly string[], isRecursive: boolean): readonly TreeEntry[] {
+  offer(paths: readonly string[], isRecursive: boolean): readonly SnapshotEntry[] {
     const entries = listEntries(paths, { ...this.#scope, isRecursive })
     for (const entry of entries) if (entry.kind === 'file') this.#paths.set(entry.key, entry.path)
     return entries
