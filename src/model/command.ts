@@ -91,10 +91,10 @@ export const CommandSchema = Type.Object(
   },
   closed
 )
-export type Command = Static<typeof CommandSchema>
+export type CommandSpec = Static<typeof CommandSchema>
 
 /** Base64 `data`, or a byte range of a blob. The small files of one result share a blob; a large one has its own. */
-export type Content =
+export type ContentRef =
   | { readonly size: number; readonly data: string }
   | { readonly size: number; readonly blob: string; readonly offset: number }
 
@@ -108,10 +108,10 @@ interface Attributes {
  * One step of a change set. `path` is relative inside the job's directory and absolute outside it. Steps apply in
  * order: a directory is created before its entries and removed after them.
  */
-export type Change = { readonly path: string } & (
-  | ({ readonly kind: 'file'; readonly content: Content } & Attributes)
+export type PathChange = { readonly path: string } & (
+  | ({ readonly kind: 'file'; readonly content: ContentRef } & Attributes)
   /** the file's first `baseSize` bytes are unchanged, and `content` follows them */
-  | ({ readonly kind: 'append'; readonly baseSize: number; readonly content: Content } & Attributes)
+  | ({ readonly kind: 'append'; readonly baseSize: number; readonly content: ContentRef } & Attributes)
   /** a file with the same content as before */
   | ({ readonly kind: 'attributes' } & Attributes)
   /** a new directory, or one with a new mode */
@@ -142,10 +142,10 @@ export interface CommandResult {
   readonly startedAt: number
   /** without pauses */
   readonly wallMs: number
-  readonly stdout: Content
-  readonly stderr: Content
+  readonly stdout: ContentRef
+  readonly stderr: ContentRef
   /** empty in place, and with a `failure` */
-  readonly changes: readonly Change[]
+  readonly changes: readonly PathChange[]
   /** what differed from a run in the shell, for the user */
   readonly notes?: readonly string[]
   /** the first paths that it left in its private temporary directory */

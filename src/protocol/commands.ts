@@ -1,4 +1,4 @@
-import type { Command, CommandEvent, CommandJobSpec, CommandResult } from '../model/command.ts'
+import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult } from '../model/command.ts'
 import { errorMessage } from '../model/errors.ts'
 
 // Messages of command jobs. Only nodes of one owner exchange them, and they trust each other. A receiver ignores types
@@ -24,7 +24,7 @@ export interface JobOrigin {
 }
 
 export interface Assignment {
-  readonly command: Command
+  readonly command: CommandSpec
   readonly attempt: number
   /** for another machine: the command's files */
   readonly entries?: readonly SnapshotEntry[]

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
-import type { Command, CommandEvent, CommandJobSpec, CommandResult, Content } from '../../src/model/command.ts'
+import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, ContentRef } from '../../src/model/command.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { removeTree } from '../../src/util/files/remove-tree.ts'
 import { Api, launch, type StartedNode } from '../support/nodes.ts'
@@ -13,9 +13,9 @@ export const ROUTES = '/v1/computing/commands'
 const UNPRIVILEGED = ['unshare', '--map-user=1000', '--map-group=1000']
 const LOOPBACK = ['--listen', '/ip4/127.0.0.1/tcp/0', '--profile', 'local']
 
-export const shell = (...lines: readonly string[]): Command[] =>
+export const shell = (...lines: readonly string[]): CommandSpec[] =>
   lines.map((line, i) => ({ seq: i + 1, argv: ['bash', '-c', line] }))
-export const text = (content: Content | undefined): string =>
+export const text = (content: ContentRef | undefined): string =>
   content !== undefined && 'data' in content ? Buffer.from(content.data, 'base64').toString() : ''
 
 export type Cluster = Awaited<ReturnType<typeof startCluster>>
@@ -62,7 +62,7 @@ export async function startCluster() {
 
   async function start(
     given: Partial<CommandJobSpec>,
-    commands: readonly Command[],
+    commands: readonly CommandSpec[],
     { close = true, snapshot = [] as string[] } = {}
   ) {
     const env = { PATH: '/usr/bin:/bin', HOSTNAME: 'laptop', ...given.env }
@@ -86,7 +86,7 @@ export async function startCluster() {
       }
       throw new Error('the events broke off')
     }
-    const add = async (more: readonly Command[]): Promise<void> => {
+    const add = async (more: readonly CommandSpec[]): Promise<void> => {
       await api.call('POST', `${ROUTES}/${id}/tasks`, { commands: more, close: true })
     }
     return { id, events, add, done: read() }

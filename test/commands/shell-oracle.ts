@@ -1,7 +1,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import * as fs from 'node:fs'
 import { join, resolve } from 'node:path'
-import type { CommandResult, Content } from '../../src/model/command.ts'
+import type { CommandResult, ContentRef } from '../../src/model/command.ts'
 import { osPath } from '../../src/util/os-string.ts'
 
 const FIXTURE = `umask 022; mkdir -p work/{d/e,out} ref && echo outside > ref/r && cd work && seq 3 > a && seq 30000 > big &&
@@ -63,7 +63,7 @@ export function applyResult(
   dir: string
 ) {
   const cwd = createFixture(dir)
-  const bytes = (content: Content): Buffer =>
+  const bytes = (content: ContentRef): Buffer =>
     'data' in content
       ? Buffer.from(content.data, 'base64')
       : fs.readFileSync(join(blobDir, content.blob)).subarray(content.offset, content.offset + content.size)

@@ -1,4 +1,4 @@
-import type { Command, CommandJobSpec, CommandResult } from '../../model/command.ts'
+import type { CommandSpec, CommandJobSpec, CommandResult } from '../../model/command.ts'
 import type { WorkerOffer } from '../../protocol/commands.ts'
 
 /** A slot's queue holds about this much work, so that it does not wait for the coordinator. */
@@ -8,7 +8,7 @@ const MAX_PREFETCH_PER_SLOT = 128
 const PREPARATION_MS = 5000
 
 export interface CommandTask {
-  readonly command: Command
+  readonly command: CommandSpec
   attempts: number
   /** failures that count against its tries */
   failures: number

@@ -1,10 +1,10 @@
-import type { CommandFailure, CommandResult, Content } from '../../model/command.ts'
+import type { CommandFailure, CommandResult, ContentRef } from '../../model/command.ts'
 
 const MISSING = /No such file or directory|: (command )?not found|ModuleNotFoundError|Cannot find module|ENOENT/
 const MAX_ERROR_CHARS = 300
 
 /** Empty for a blob. */
-export function inlineText(content: Content): string {
+export function inlineText(content: ContentRef): string {
   return 'data' in content ? Buffer.from(content.data, 'base64').toString() : ''
 }
 
@@ -27,7 +27,7 @@ export function describeFailure({ failure, exitCode, stderr }: CommandResult): s
   return failure?.message ?? `exit code ${exitCode}${lastLine === '' ? '' : `: ${lastLine}`}`
 }
 
-export function contentsOf({ stdout, stderr, changes }: CommandResult): Content[] {
+export function contentsOf({ stdout, stderr, changes }: CommandResult): ContentRef[] {
   return [stdout, stderr, ...changes.flatMap(change => ('content' in change ? change.content : []))]
 }
 

@@ -1,4 +1,4 @@
-import type { Command, CommandFailure, CommandJobSpec, CommandResult } from '../../model/command.ts'
+import type { CommandSpec, CommandFailure, CommandJobSpec, CommandResult } from '../../model/command.ts'
 import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
 import { type CommandTask, JobMachine, isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
 import { describeFailure, resultOfFailure, missedSomething } from './results.ts'
@@ -61,7 +61,7 @@ export class CommandScheduler {
     return this.machines.filter(({ slots }) => slots.size > 0)
   }
 
-  submit(commands: readonly Command[]): void {
+  submit(commands: readonly CommandSpec[]): void {
     for (const command of commands) {
       if (this.#known.has(command.seq) || this.#isDraining) continue
       this.#known.add(command.seq)

@@ -1,6 +1,6 @@
 import { closeSync, openSync, readSync, type Stats } from 'node:fs'
 import { basename } from 'node:path'
-import type { Change } from '../../model/command.ts'
+import type { PathChange } from '../../model/command.ts'
 import { osPath } from '../../util/os-string.ts'
 import type { ResultContent } from './result-content.ts'
 import { makeAccessible, permissions, readTarget } from './tree.ts'
@@ -18,7 +18,7 @@ export interface Version {
 
 /** Builds the change set of one attempt from the paths that a view found touched. */
 export class ChangeSet {
-  readonly changes: Change[] = []
+  readonly changes: PathChange[] = []
   readonly notes: string[] = []
   readonly discarded: string[] = []
   readonly #prefix: string
@@ -70,7 +70,7 @@ export class ChangeSet {
     }
   }
 
-  #add(change: Change): void {
+  #add(change: PathChange): void {
     if (this.changes.push(change) > MAX_CHANGES) throw new Error(`the command changed more than ${MAX_CHANGES} paths`)
   }
 

@@ -3,12 +3,12 @@ import { appendFileSync, createReadStream, createWriteStream, readFileSync, type
 import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { COMMAND_LIMITS, type Content } from '../../model/command.ts'
+import { COMMAND_LIMITS, type ContentRef } from '../../model/command.ts'
 import { osPath } from '../../util/os-string.ts'
 import { removeEntry } from './tree.ts'
 
 const MAX_INLINE_BYTES_PER_RESULT = 256 * 1024
-export const NO_CONTENT: Content = { size: 0, data: '' }
+export const NO_CONTENT: ContentRef = { size: 0, data: '' }
 
 /** Holds the output and files of one attempt: small content inline, the rest as blobs in a directory. */
 export class ResultContent {
@@ -32,7 +32,7 @@ export class ResultContent {
   }
 
   /** The file's bytes from `start` on. It may be moved away. */
-  async takeFile(path: string, stats: Stats, start = 0): Promise<Content> {
+  async takeFile(path: string, stats: Stats, start = 0): Promise<ContentRef> {
     const from = osPath(path)
     if (stats.size <= COMMAND_LIMITS.inlineBytes) return this.#takeBytes(readFileSync(from).subarray(start))
     const blob = this.newBlob()
@@ -46,7 +46,7 @@ export class ResultContent {
     for (const blob of this.blobs.splice(0)) removeEntry(this.pathOf(blob))
   }
 
-  #takeBytes(bytes: Buffer): Content {
+  #takeBytes(bytes: Buffer): ContentRef {
     const size = bytes.length
     if (this.#inlineBytes + size <= MAX_INLINE_BYTES_PER_RESULT) {
       this.#inlineBytes += size
@@ -89,7 +89,7 @@ export class OutputCapture {
     return Buffer.concat(this.#pieces).toString()
   }
 
-  get content(): Content {
+  get content(): ContentRef {
     const { size } = this
     if (this.#blob !== undefined) return { blob: this.#blob, offset: 0, size }
     return size === 0 ? NO_CONTENT : { size, data: Buffer.concat(this.#pieces).toString('base64') }

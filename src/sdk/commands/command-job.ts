@@ -168,7 +168,7 @@ export class CommandJob<C extends Command> {
     })
   }
 
-  #change(change: Wire.Change): Change {
+  #change(change: Wire.PathChange): Change {
     if (!('mtimeMs' in change)) return change
     const modifiedMs = change.mtimeMs
     return 'content' in change
@@ -176,7 +176,7 @@ export class CommandJob<C extends Command> {
       : { ...change, modifiedMs }
   }
 
-  #content(content: Wire.Content): Content {
+  #content(content: Wire.ContentRef): Content {
     const { size } = content
     if ('data' in content) return { size, read: () => [Buffer.from(content.data, 'base64')] }
     const file = join(this.#job.blobDir, content.blob)
@@ -227,9 +227,9 @@ export class CommandJob<C extends Command> {
     }
   }
 
-  #nextPage(): { readonly commands: readonly Wire.Command[]; readonly close: boolean } {
+  #nextPage(): { readonly commands: readonly Wire.CommandSpec[]; readonly close: boolean } {
     const { list, isSequential } = this.#session.workspace
-    const commands: Wire.Command[] = []
+    const commands: Wire.CommandSpec[] = []
     const maxBytes = this.#outstandingBytes + PAGE.bytes
     while (commands.length < PAGE.commands && this.#outstandingBytes < maxBytes) {
       const task = this.#unsent.pop()

@@ -7,7 +7,7 @@ import { CommandScheduler, type SchedulerEffect } from '../../coordinator/comman
 import { hiddenDirectories } from '../../execution/commands/environment.ts'
 import { machineFailure } from '../../execution/commands/supervise.ts'
 import { removeEntry } from '../../execution/commands/tree.ts'
-import type { Command, CommandEvent, CommandJobSpec, CommandResult, MachineSummary } from '../../model/command.ts'
+import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, MachineSummary } from '../../model/command.ts'
 import { errorMessage, errorView, NightshiftError } from '../../model/errors.ts'
 import {
   type BlobPart,
@@ -78,7 +78,7 @@ export class RunningCommandJob {
     return !this.hasEnded && !isThrottled && this.#scheduler.queued > 0 && this.#scheduler.active.length > 0
   }
 
-  submit(commands: readonly Command[], close: boolean): void {
+  submit(commands: readonly CommandSpec[], close: boolean): void {
     if (this.#phase !== 'open' && commands.some(({ seq }) => !this.#scheduler.has(seq)))
       throw new NightshiftError('NS_E_JOB_STATE', `job ${this.#recorder.record.id} takes no more commands`, {
         remedy: 'create a new job'

@@ -115,7 +115,7 @@ export class JobRecorder {
     const { total, succeeded, failed, attempts, succeededOn: _, ...shared } = this.record
     const rate =
       shared.state === 'RUNNING' ? ((succeeded + failed) * 1000) / Math.max(1, Date.now() - shared.createdAt) : 0
-    const checks = { batches: 0, audits: 0, revoked: 0, comparisons: 0, disagreements: 0 }
+    const checks = { batches: 0, audits: 0, revoked: 0, backtracked: 0, comparisons: 0, disagreements: 0 }
     return {
       ...shared,
       ...(this.#waiting === undefined ? {} : { state: 'STALLED', reason: reason('NO_WORKERS', this.#waiting) }),

@@ -4,7 +4,7 @@ import { access, constants, opendir, realpath, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { listEntries, readStdin } from '../../execution/commands/tree.ts'
 import { isWithin } from '../../execution/host/machine-programs.ts'
-import { type Command, COMMAND_LIMITS, type CommandJobSpec } from '../../model/command.ts'
+import { type CommandSpec, COMMAND_LIMITS, type CommandJobSpec } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Assignment, SnapshotEntry } from '../../protocol/commands.ts'
 import { osPath } from '../../util/os-string.ts'
@@ -64,7 +64,7 @@ async function realDirectory(path: string): Promise<string | undefined> {
 export class ProjectFiles {
   readonly #scope: { readonly cwd: string; readonly hidden: readonly string[] }
   readonly #paths = new Map<string, string>()
-  readonly #stdins = new Map<string, NonNullable<Command['stdin']>>()
+  readonly #stdins = new Map<string, NonNullable<CommandSpec['stdin']>>()
   readonly #id = randomUUID()
 
   constructor(cwd: string, hidden: readonly string[]) {
