@@ -155,8 +155,8 @@ describe('control stream', () => {
     // hello { version: 1, minVersion: 1, role: "worker" }
     stream.send(framed(Buffer.from('0a0e0a0c080110011a06776f726b6572', 'hex')))
     // hello { version: 2, minVersion: 2 }, and a signature
-    expect(Buffer.from((await new StreamReader(stream).readMessage(1000)) ?? []).toString('hex')).toBe(
-      '0a060a0408021002'
+    expect(Buffer.from((await new StreamReader(stream).readMessage(1000)) ?? []).toString('hex')).toMatch(
+      /^0a060a04080210021240.{128}$/
     )
     await until(() => a.log.some(({ about }) => about.reason === 'VERSION_MISMATCH' && about.banned === false))
   })
