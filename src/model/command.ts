@@ -1,20 +1,10 @@
 import { type Static, Type } from '@sinclair/typebox'
+import { COMMAND_LIMITS } from './command-limits.ts'
 import { Choice, closed, Count } from './files.ts'
 
 // Paths and arguments may hold bytes that are not UTF-8: see util/os-string.ts.
 
-export const COMMAND_LIMITS = {
-  /** commands in one request */
-  batch: 5000,
-  /** bytes of one request */
-  requestBytes: 32 * 1024 * 1024,
-  /** commands of one job that run at a time */
-  parallel: 512,
-  writableDirectories: 64,
-  snapshotPaths: 100_000,
-  /** larger content travels as a blob */
-  inlineBytes: 64 * 1024
-} as const
+export { COMMAND_LIMITS }
 
 const Text = Type.String({ pattern: '^[^\\u0000]*$' })
 /** absolute, or relative to the job's directory */

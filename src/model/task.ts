@@ -3,6 +3,7 @@ import { type Static, Type } from '@sinclair/typebox'
 import { toString } from 'uint8arrays/to-string'
 import { type BlockKind, type Network, NetworkSchema, type Platform, PLATFORMS, WantedGpus } from './block.ts'
 import { bundleKey, Choice, closed, type FileRef, FileRefSchema, Sha256 } from './files.ts'
+import { chunkTaskId, JOB_ID_PATTERN } from './ids.ts'
 import { LIMITS } from './limits.ts'
 import { type Image, type ImagePart, ImageSchema } from './machine.ts'
 import type { MachineTools, ToolNeeds } from './machine-tools.ts'
@@ -214,7 +215,7 @@ export interface Executor {
   close: () => Promise<void>
 }
 
-export const JOB_ID_PATTERN = /^j-[a-z2-7]{16}$/
+export { chunkTaskId, JOB_ID_PATTERN }
 
 /** A new job id: `j-` and 80 random bits in base 32. */
 export function newJobId(random: Pick<Random, 'bytes'>): string {
@@ -241,11 +242,6 @@ export function parseAttempt(key: string): AttemptId {
 /** The name of an attempt for people, unique on its node. */
 export function taskId(id: AttemptId): string {
   return `${chunkTaskId(id)}-${id.epoch}`
-}
-
-/** TASK_ID of apps. All attempts of a chunk have the same, so that an app may write it into its result. */
-export function chunkTaskId(id: Pick<AttemptId, 'jobId' | 'chunk'>): string {
-  return `t-${id.jobId.slice(2)}-${id.chunk}`
 }
 
 /**

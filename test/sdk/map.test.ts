@@ -117,7 +117,9 @@ describe('resuming', () => {
 
   it('reruns for the script and for sources that it does not name, and reports other changes', async () => {
     const files = { 'run.sh': '. lib/v.sh; printf $v >$1.json', 'lib/v.sh': 'v=1', 'notes.txt': '' }
-    const { map, rerun, write, tree } = await project(files, { command: ['sh', 'run.sh'], values: ['a'] })
+    const { map, rerun, write, tree } = await project(files, { command: 'sh run.sh {} {}.json', values: ['a'] })
+    await map()
+    write('lib/v.sh', 'v=100')
     await map()
     write('notes.txt', 'later')
     expect(await map({ resume: 'ended' })).toMatchObject({

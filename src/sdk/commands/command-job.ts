@@ -7,7 +7,7 @@ import type { Nightshift } from '../../api/client/nightshift.ts'
 import { stampAt, tryStat } from '../../fs/entries.ts'
 import { readRange } from '../../fs/operations.ts'
 import type * as Wire from '../../model/command.ts'
-import { COMMAND_LIMITS } from '../../model/command.ts'
+import { COMMAND_LIMITS } from '../../model/command-limits.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Effect, Ending } from './journal.ts'
@@ -158,13 +158,14 @@ export class CommandJob<C extends Command> {
 
   /** In place there is no change set: a change to what the command names counts as its own. */
   #observedEffects(task: Task<C>): readonly Effect[] {
-    const { list } = this.#session.workspace
+    const { list, creators } = this.#session.workspace
     return task.named.flatMap((named): readonly Effect[] => {
       const { path, type, stamp, isAppendedTo, isTruncated } = named
       if (type === 'directory')
         return list.reads({ ...task, named: [named] }).map(([inside]) => ({ path: inside, kind: 'replaced' }))
       if (stampAt(path) === stamp) return []
-      return [{ path, kind: isAppendedTo ? 'appended' : type === 'missing' || isTruncated ? 'created' : 'replaced' }]
+      const isOutput = type === 'missing' || isTruncated || creators.get(path) === task.key
+      return [{ path, kind: isAppendedTo ? 'appended' : isOutput ? 'created' : 'replaced' }]
     })
   }
 

@@ -33,7 +33,9 @@ export function projectStamps(list: TaskList, seesProject: boolean): Stamps {
   const ownOutput = [1, 2].map(fd => fstatSync(fd).ino)
   for (const { hostPath } of take(tree, MAX_PROJECT_ENTRIES)) {
     const info = LOG.test(hostPath) ? undefined : tryStat(hostPath)
-    if (info?.isFile() === true && !ownOutput.includes(info.ino)) stamps.push([hostPath, stampOf(info)])
+    if (info?.isFile() !== true || ownOutput.includes(info.ino)) continue
+    // Empty JSON is no configuration: `| tee results.json` has just opened it.
+    if (info.size > 0 || !hostPath.endsWith('.json')) stamps.push([hostPath, stampOf(info)])
   }
   return stamps
 }

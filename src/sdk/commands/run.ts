@@ -127,10 +127,13 @@ export class CommandPlan<C extends Command = Command> {
     const done = new Set(this.#legacyKeys.filter((_, i) => this.#verdicts[i] === 'done'))
     for (const { paths, by } of journal.legacyOutputs)
       if (by.every(key => done.has(key))) for (const path of paths) writers.set(list.root.locate(path), 0)
+    const creators = new Map<string, string>()
+    for (const [key, { effects }] of journal.entries)
+      for (const { path, kind } of effects) if (kind === 'created') creators.set(path, key)
     const { cwd, overwrite = false, jobs } = this.#request
     const placed = await PlacedFiles.open(cwd)
     const isSequential = jobs === 1 && this.#mode !== 'isolated'
-    return new Committer({ list, journal, placed, notices: new Notices(), overwrite, isSequential, writers })
+    return new Committer({ list, journal, placed, notices: new Notices(), overwrite, isSequential, writers, creators })
   }
 
   /** Clears away what earlier runs left, and records what the commands are about to read. */

@@ -45,6 +45,8 @@ export interface Workspace {
   readonly isSequential: boolean
   /** some commands see earlier results only where they name them */
   usesSnapshot?: true
+  /** the key of the command that created each path in an earlier run: writing it again is no edit */
+  readonly creators: ReadonlyMap<string, string>
   /** the command that wrote each path */
   readonly writers: Map<string, number>
   /** applies transactions that are prepared but not committed, if one of them concerns this path */
@@ -204,7 +206,9 @@ export class Transaction {
       backup = await this.#backup(path)
     } else if (current !== undefined && this.#root.display(path).startsWith(`${FROM_OTHERS}/`))
       this.#notice('replacedUndeclared', path)
-    const isOutput = current === undefined || (backup === undefined && list.paths.get(path)?.isTruncated === true)
+    const isOutput =
+      current === undefined ||
+      (backup === undefined && (list.paths.get(path)?.isTruncated === true || this.#wasOutput(path)))
     const isUntrusted = origin === 'untrusted' || undefined
     this.operations.push({ op: 'install', path, from: staged, expected: stampOf(current), backup, isUntrusted })
     this.effects.push({ path, kind: isOutput ? 'created' : 'replaced', backup })
@@ -220,7 +224,7 @@ export class Transaction {
     const current = this.#current(path)
     if (current !== undefined && this.#isResult(path, current)) this.results.push(path)
     this.operations.push({ op: 'attributes', path, mode, modifiedMs })
-    this.effects.push({ path, kind: 'touched' })
+    this.effects.push({ path, kind: this.#wasOutput(path) ? 'created' : 'touched' })
     this.claimed.add(path)
     if (writers.has(path)) return
     writers.set(path, this.author.seq)
@@ -277,6 +281,10 @@ export class Transaction {
 
   #current(path: string): fs.Stats | undefined {
     return this.#removedAbove(path) === undefined ? tryLstat(path) : undefined
+  }
+
+  #wasOutput(path: string): boolean {
+    return this.#workspace.creators.get(path) === this.author.key
   }
 
   #isResult(path: string, { mtimeMs }: fs.Stats): boolean {
