@@ -40,6 +40,6 @@ export function stampAt(path: string): Stamp {
 }
 
 /** Whether `path` is `directory` or below it. Both are absolute and normalized. */
-export function isWithin(directory: string, path: string): boolean {
+export function containsPath(directory: string, path: string): boolean {
   return path.startsWith(directory) && (directory === '/' || (path[directory.length] ?? '/') === '/')
 }

@@ -1,7 +1,7 @@
 import { type Dirent, lstatSync, readdirSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import { isWithin, tryLstat, tryRealpath, tryStat } from './entries.ts'
+import { containsPath, tryLstat, tryRealpath, tryStat } from './entries.ts'
 import { decodeOsString, osPath } from '../util/os-string.ts'
 
 export interface TreeEntry {
@@ -52,7 +52,7 @@ export class RootedDir {
   }
 
   contains(realPath: string): boolean {
-    return isWithin(this.path, realPath)
+    return containsPath(this.path, realPath)
   }
 
   /** A located path as the user would write it: relative if it is inside. */

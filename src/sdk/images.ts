@@ -82,7 +82,10 @@ export function imageTools(frontend: Frontend) {
     dir: string | undefined,
     signal: AbortSignal
   ): Promise<void> {
-    if (dir === undefined) return void (await pullImage(client, name, signal))
+    if (dir === undefined) {
+      await pullImage(client, name, signal)
+      return
+    }
     const recipe = await readRecipe(dir)
     if (recipe === undefined)
       throw new NightshiftError('NS_E_IMAGE', `${dir} has neither an image.json nor a requirements.txt`, {

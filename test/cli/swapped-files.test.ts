@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { promises as system } from 'node:fs'
-import { readFile, rm, stat, symlink } from 'node:fs/promises'
+import { readFile, rm, symlink } from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
 import { basename, join } from 'node:path'
 import { Readable } from 'node:stream'

@@ -11,6 +11,8 @@ import { askNode, barriers, enter, hasBrowser, openBrowser, openPage, signIn, ta
 import { FULL, SLOW } from '../support/full.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { pushPython } from '../support/push.ts'
+import { folder } from '../support/folder.ts'
+import { treeOf } from '../support/tree.ts'
 
 /** One of them is an error in every ten. */
 const LINES = Array.from({ length: 4000 }, (_, i) => `${i} ${i % 10 === 0 ? 'error' : 'fine'}\n`).join('')
@@ -169,6 +171,19 @@ describe.skipIf(!hasBrowser)('the page', () => {
       `/v1/computing/jobs/${page.url().split('/').pop() ?? ''}`
     )
     expect(job.run.executions).toBe(job.run.chunks.total + 1)
+  })
+
+  it.runIf(SLOW)('runs a command for each file of a directory', async () => {
+    vi.stubEnv('NIGHTSHIFT_DATA', await folder())
+    const cwd = await folder({ 'a.txt': 'a' })
+    const page = await open(coordinator)
+    await page.goto(new URL('/map', page.url()).href)
+    for (const [name, text] of Object.entries({ Directory: cwd, Files: '*.txt', Command: 'tr a A <{} >{.}.up' }))
+      await page.getByRole('textbox', { name }).fill(text)
+    await page.getByRole('button', { name: 'Start' }).click()
+    await page.getByText('1 of 1 done').waitFor()
+    vi.unstubAllEnvs()
+    expect(treeOf(cwd)).toEqual({ 'a.txt': 'a', 'a.up': 'A' })
   })
 
   it.runIf(SLOW)('keeps its secret from the script of a picture that is opened in a tab of its own', async () => {

@@ -9,7 +9,7 @@ import { PROGRAM_FOLDER } from '../../util/program-files.ts'
 /** Where the build puts the page. */
 const BUILT = join(PROGRAM_FOLDER, 'dist/dashboard')
 /** The first part of each address of the page. The page itself finds out what to show. */
-const PAGES = ['jobs', 'new', 'apps', 'machines', 'people', 'wallet', 'settings']
+const PAGES = ['jobs', 'new', 'map', 'apps', 'machines', 'people', 'wallet', 'settings']
 
 /**
  * Serves the page of a node. It loads nothing from elsewhere, and runs no script but its own: names, logs and results

@@ -13,7 +13,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
 import { compacted } from '../../util/json-memory.ts'
 import { buildJob } from '../../sdk/jobs/build-job.ts'
-import { defaultParams, jobConfig, type Params, templateEngine } from '../../sdk/jobs/template-defaults.ts'
+import { defaultParams, jobConfig, type BlockParams, templateEngine } from '../../sdk/jobs/template-defaults.ts'
 import { TERMINAL } from '../terminal.ts'
 import { approveSharing } from '../connection.ts'
 import { jsonOrText } from '../options.ts'
@@ -28,7 +28,7 @@ export interface PreparedJob {
   readonly app: string | BlockFolder
   readonly partitioner: string | BlockFolder
   readonly assembler: string | BlockFolder
-  readonly params: Params
+  readonly params: BlockParams
   readonly options: JobOptions
   /** which settings come from a template, in one line; undefined when none does */
   readonly fromTemplate: string | undefined
@@ -115,10 +115,10 @@ function settingsOf(template: Template | undefined, options: JobOptions): Record
 }
 
 /** "cut by lines, 1000 a chunk: from hello/template.json" */
-function templateLine(template: Template, params: Params, options: JobOptions, file: string): string | undefined {
-  const isTyped = (owner: keyof Params, name: string): boolean =>
+function templateLine(template: Template, params: BlockParams, options: JobOptions, file: string): string | undefined {
+  const isTyped = (owner: keyof BlockParams, name: string): boolean =>
     options.param?.some(text => text.startsWith(`${owner}.${name}=`) || text.startsWith(`${owner}.${name}.`)) === true
-  const settings = (owner: keyof Params): string[] =>
+  const settings = (owner: keyof BlockParams): string[] =>
     Object.entries(params[owner])
       .filter(([name]) => !isTyped(owner, name))
       .map(([name, value]) => {
@@ -146,7 +146,7 @@ function templateLine(template: Template, params: Params, options: JobOptions, f
 }
 
 /** The `--param` values of `job retry`. Finished chunks depend on all parameters but the assembler's. */
-export function retryParams(given: readonly string[]): Pick<Params, 'assembler'> {
+export function retryParams(given: readonly string[]): Pick<BlockParams, 'assembler'> {
   const other = given.find(text => !text.startsWith('assembler.'))
   if (other !== undefined)
     throw new NightshiftError('NS_E_USAGE', `a retry can only change assembler parameters, not "${other}"`, {
@@ -156,7 +156,7 @@ export function retryParams(given: readonly string[]): Pick<Params, 'assembler'>
 }
 
 /** Adds the parameters of the command line: `app.key=value`, with dots for nested keys. */
-function mergeParams(defaults: Params, given: readonly string[]): Params {
+function mergeParams(defaults: BlockParams, given: readonly string[]): BlockParams {
   // a copy: by `structuredClone` a stranger's template could take gigabytes
   const params = compacted(defaults)
   for (const text of given) {
@@ -167,7 +167,7 @@ function mergeParams(defaults: Params, given: readonly string[]): Params {
       })
     }
     const [, owner = 'app', path = '', value = ''] = match
-    assign(params[owner as keyof Params], path.split('.'), jsonOrText(value))
+    assign(params[owner as keyof BlockParams], path.split('.'), jsonOrText(value))
   }
   return params
 }

@@ -11,10 +11,10 @@ import { COMMAND_LIMITS } from '../../model/command-limits.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Effect, Ending } from './journal.ts'
-import type { Session } from './session.ts'
-import type { Task } from './tasks.ts'
+import type { CommandSession } from './session.ts'
+import type { PlannedTask } from './tasks.ts'
 import type { Change, Content } from './transaction.ts'
-import { type Command, type CommandRequest, SHELL } from './types.ts'
+import { type FilledCommand, type CommandRequest, SHELL } from './types.ts'
 import { commandFiles, listSnapshot, writableDirectories } from './view.ts'
 
 const ROUTE = '/v1/computing/commands'
@@ -29,23 +29,28 @@ const TIMED_OUT = 124
 type EventOf<T> = Extract<Wire.CommandEvent, { type: T }>
 
 /** Runs commands on the user's own machines. Nodes store nothing of them: after a restart the rest is resubmitted. */
-export class CommandJob<C extends Command> {
+export class CommandJob<C extends FilledCommand> {
   readonly #request: CommandRequest<C>
-  readonly #session: Session<C>
-  readonly #tasks: ReadonlyMap<number, Task<C>>
+  readonly #session: CommandSession<C>
+  readonly #tasks: ReadonlyMap<number, PlannedTask<C>>
   readonly #following: Following<Nightshift>
   readonly #shell: string
   readonly #baseFiles: readonly string[]
   readonly #decoders = new Map<number, Map<string, StringDecoder>>()
   #client: Nightshift
   #job: Wire.CreatedCommandJob = { id: '', blobDir: '' }
-  #unsent: Task<C>[] = []
+  #unsent: PlannedTask<C>[] = []
   /** bytes of each submitted command that has no result yet, by seq */
   readonly #outstanding = new Map<number, number>()
   #outstandingBytes = 0
   #isDraining = false
 
-  constructor(client: Nightshift, request: CommandRequest<C>, session: Session<C>, tasks: readonly Task<C>[]) {
+  constructor(
+    client: Nightshift,
+    request: CommandRequest<C>,
+    session: CommandSession<C>,
+    tasks: readonly PlannedTask<C>[]
+  ) {
     this.#client = client
     this.#request = request
     this.#session = session
@@ -54,7 +59,7 @@ export class CommandJob<C extends Command> {
     this.#following = { connect, signal: session.signal, onAway: session.events.onAway }
     const searched = ((request.env ?? process.env)['PATH'] ?? '').split(delimiter)
     this.#shell = searched.some(bin => tryStat(join(bin, 'bash')) !== undefined) ? 'bash' : '/bin/sh'
-    this.#baseFiles = (request.base ?? []).map(({ hostPath }) => session.workspace.list.root.display(hostPath))
+    this.#baseFiles = (request.base ?? []).map(({ hostPath }) => session.context.list.root.display(hostPath))
   }
 
   async run(): Promise<void> {
@@ -79,24 +84,24 @@ export class CommandJob<C extends Command> {
     }
   }
 
-  async #runOnce(spec: Wire.CommandJobSpec, tasks: readonly Task<C>[]): Promise<void> {
+  async #runOnce(spec: Wire.CommandJobSpec, tasks: readonly PlannedTask<C>[]): Promise<void> {
     this.#unsent = tasks.toReversed()
     this.#outstanding.clear()
     this.#outstandingBytes = 0
     this.#job = await this.#post<Wire.CreatedCommandJob>(ROUTE, { spec, ...this.#nextPage() })
-    const { events, workspace } = this.#session
+    const { events, context } = this.#session
     const onDrain = (): void => void this.#drain().catch(() => undefined)
     events.drain?.addEventListener('abort', onDrain)
     const end = await this.#follow().finally(() => events.drain?.removeEventListener('abort', onDrain))
     for (const { name, dropped } of end.machines)
-      if (dropped !== undefined) workspace.notices.line(`${name} was dropped from this job: ${dropped}`)
+      if (dropped !== undefined) context.notices.line(`${name} was dropped from this job: ${dropped}`)
     if (end.error !== undefined)
       throw new NightshiftError(end.error.code as ErrorCode, end.error.message, { remedy: end.error.remedy })
-    if (end.state === 'CANCELLED' && !this.#isDraining) workspace.notices.line(`job ${this.#job.id} was aborted`)
+    if (end.state === 'CANCELLED' && !this.#isDraining) context.notices.line(`job ${this.#job.id} was aborted`)
   }
 
   async #follow(): Promise<EventOf<'end'>> {
-    const { events, workspace, signal } = this.#session
+    const { events, context, signal } = this.#session
     for (;;) {
       const stream = followItems<Wire.CommandEvent>(`${ROUTE}/${this.#job.id}/events`, this.#following)
       for await (const group of readyGroups(stream)) {
@@ -109,7 +114,7 @@ export class CommandJob<C extends Command> {
           else if (event.type === 'notice') events.onNotice?.(event.message)
           else if (event.type === 'status') events.onStatus?.({ jobId: this.#job.id, ...event })
         }
-        if (workspace.isSequential) await this.#session.committer.settle()
+        if (context.isSequential) await this.#session.committer.settle()
         else await this.#session.committer.flush()
         signal.throwIfAborted()
         const end = group.find(event => event.type === 'end')
@@ -129,7 +134,7 @@ export class CommandJob<C extends Command> {
     this.#outstandingBytes -= this.#outstanding.get(seq) ?? 0
     this.#outstanding.delete(seq)
     this.#decoders.delete(seq)
-    const { journal, notices } = this.#session.workspace
+    const { journal, notices } = this.#session.context
     for (const note of result.notes ?? []) notices.line(note)
     for (const path of result.discarded ?? [])
       if (task.command.words.some(word => word.includes(path))) notices.file('discarded', path)
@@ -157,8 +162,8 @@ export class CommandJob<C extends Command> {
   }
 
   /** In place there is no change set: a change to what the command names counts as its own. */
-  #observedEffects(task: Task<C>): readonly Effect[] {
-    const { list, creators } = this.#session.workspace
+  #observedEffects(task: PlannedTask<C>): readonly Effect[] {
+    const { list, creators } = this.#session.context
     return task.named.flatMap((named): readonly Effect[] => {
       const { path, type, stamp, isAppendedTo, isTruncated } = named
       if (type === 'directory')
@@ -199,8 +204,8 @@ export class CommandJob<C extends Command> {
 
   #spec(): Wire.CommandJobSpec {
     const { name, env = process.env, envNames, write = [], network, jobs, ...request } = this.#request
-    const { workspace, events } = this.#session
-    const cwd = workspace.list.root.path
+    const { context, events } = this.#session
+    const cwd = context.list.root.path
     const scaled = (value: number | undefined, factor: number) => (value === undefined ? undefined : value * factor)
     return {
       name: name.slice(0, 150) || 'map',
@@ -211,12 +216,12 @@ export class CommandJob<C extends Command> {
       ),
       forwardEnv: envNames?.slice(),
       umask: process.umask(),
-      writable: request.inPlace === true ? [] : [...writableDirectories(workspace.list, write)],
+      writable: request.inPlace === true ? [] : [...writableDirectories(context.list, write)],
       network: network === true || network === 'implied',
       inPlace: request.inPlace,
       placement: request.placement,
       parallel: jobs === undefined ? undefined : Math.min(jobs, COMMAND_LIMITS.parallel),
-      lockstep: (workspace.isSequential && request.inPlace !== true) || request.mayHalt === true,
+      lockstep: (context.isSequential && request.inPlace !== true) || request.mayHalt === true,
       tries: request.tries,
       timeoutMs: scaled(request.timeoutS, 1000),
       delayMs: scaled(request.delayS, 1000),
@@ -229,7 +234,7 @@ export class CommandJob<C extends Command> {
   }
 
   #nextPage(): { readonly commands: readonly Wire.CommandSpec[]; readonly close: boolean } {
-    const { list, isSequential } = this.#session.workspace
+    const { list, isSequential } = this.#session.context
     const commands: Wire.CommandSpec[] = []
     const maxBytes = this.#outstandingBytes + PAGE.bytes
     while (commands.length < PAGE.commands && this.#outstandingBytes < maxBytes) {
@@ -265,8 +270,8 @@ export class CommandJob<C extends Command> {
   }
 
   async #sendSnapshot(): Promise<void> {
-    const { list, writers } = this.#session.workspace
-    this.#session.workspace.usesSnapshot = true
+    const { list, writers } = this.#session.context
+    this.#session.context.usesSnapshot = true
     const snapshot = listSnapshot(list, path => writers.has(path))
     await askLasting(this.#following, async client => await client.put(`${ROUTE}/${this.#job.id}/snapshot`, snapshot))
   }

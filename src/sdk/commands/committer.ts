@@ -6,19 +6,19 @@ import { osPath } from '../../util/os-string.ts'
 import { type Operation, readRange, removal } from '../../fs/operations.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { Commit, DeferredWrite } from './journal.ts'
-import { type Author, type Change, Transaction, type Workspace } from './transaction.ts'
+import { type Author, type Change, FileTransaction, type CommitContext } from './transaction.ts'
 
 const CONCURRENT_FSYNCS = 16
 
 interface Prepared {
-  readonly transaction: Transaction
+  readonly transaction: FileTransaction
   readonly commit: Commit
   readonly onCommitted: (problem: string | undefined) => void
 }
 
 /** Commits change sets in groups, which share one write to the journal. One call at a time. */
 export class Committer {
-  readonly workspace: Workspace
+  readonly context: CommitContext
   filesWritten = 0
   #prepared: Prepared[] = []
   /** the paths of prepared transactions, and the directories above them */
@@ -28,12 +28,12 @@ export class Committer {
   /** the files of untrusted results, by the key of the command */
   readonly #revocable = new Map<string, readonly string[]>()
 
-  constructor(workspace: Omit<Workspace, 'sync'>) {
+  constructor(context: Omit<CommitContext, 'sync'>) {
     const sync = async (path: string): Promise<void> => {
       if (this.#claimed.has(path)) await this.flush()
     }
-    this.workspace = { ...workspace, sync }
-    const { journal } = workspace
+    this.context = { ...context, sync }
+    const { journal } = context
     if (journal.isShared) return
     this.#deferred = [...journal.deferred.values()]
     journal.deferred.clear()
@@ -46,7 +46,7 @@ export class Committer {
     extra: Partial<Commit>,
     onCommitted: Prepared['onCommitted']
   ): Promise<void> {
-    const transaction = new Transaction(this.workspace, author)
+    const transaction = new FileTransaction(this.context, author)
     await transaction.prepare(changes)
     const commit = {
       ...extra,
@@ -66,7 +66,7 @@ export class Committer {
     if (group.length === 0) return
     this.#prepared = []
     this.#claimed.clear()
-    const { journal, placed } = this.workspace
+    const { journal, placed } = this.context
     // A new file that a power loss takes is made again on resume. An edit cannot be, so it reaches the disk first.
     const edits = group.filter(({ transaction }) =>
       transaction.effects.some(({ kind }) => kind === 'replaced' || kind === 'removed')
@@ -105,7 +105,7 @@ export class Committer {
   async settle(): Promise<void> {
     await this.flush()
     if (this.#deferred.length === 0) return
-    const { journal } = this.workspace
+    const { journal } = this.context
     const problems: (string | undefined)[] = []
     const appends = new Map<string, DeferredWrite[]>()
     for (const write of this.#deferred.splice(0).sort((a, b) => a.seq - b.seq)) {
@@ -140,7 +140,7 @@ export class Committer {
   }
 
   #join(path: string, writes: readonly DeferredWrite[]): Commit {
-    const { list, notices, writers } = this.workspace
+    const { list, notices, writers } = this.context
     if (writes.length > 1 && list.paths.get(path)?.isAppendedTo !== true)
       notices.file('joined', list.root.display(path))
     if (!this.#appended.has(path) && !writers.has(path)) this.filesWritten++
@@ -158,7 +158,7 @@ export class Committer {
 
   /** Removes the files of an untrusted result that proved wrong. Those that were changed since stay. */
   revoke(key: string): void {
-    const { journal, placed, writers } = this.workspace
+    const { journal, placed, writers } = this.context
     const operations = (this.#revocable.get(key) ?? []).flatMap((path): Operation[] => {
       writers.delete(path)
       const info = tryLstat(path)

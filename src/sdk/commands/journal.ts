@@ -1,12 +1,12 @@
 import { randomBytes } from 'node:crypto'
-import { closeSync, existsSync, fdatasyncSync, openSync, readdirSync, readFileSync, writeSync } from 'node:fs'
+import { closeSync, fdatasyncSync, openSync, readdirSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
+import { isAlive, processMark } from '../../execution/processes.ts'
 import { type Stamp, stampAt, tryStat } from '../../fs/entries.ts'
 import { osPath } from '../../util/os-string.ts'
 import { applyOperation, type FileRange, type Operation } from '../../fs/operations.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { removeFile } from '../../util/files/remove-tree.ts'
-import { HOST_TAG } from '../../util/files/work-folder.ts'
 import { Notes } from './notes.ts'
 import type { CommandOutcome, CommandOutput } from './types.ts'
 
@@ -90,7 +90,7 @@ export interface EarlierRun {
 }
 
 /** The last time a command was started. */
-export interface Entry {
+export interface CommandRecord {
   readonly run: EarlierRun
   readonly reads: Stamps
   effects: readonly Effect[]
@@ -102,7 +102,7 @@ export const NO_RESULT = 255
 
 /** The redo log and resume record of one command template in one directory. Its maps describe earlier runs. */
 export class Journal {
-  readonly entries = new Map<string, Entry>()
+  readonly entries = new Map<string, CommandRecord>()
   /** how commits left each path */
   readonly written = new Map<string, Stamp>()
   readonly deferred = new Map<string, DeferredWrite>()
@@ -139,7 +139,7 @@ export class Journal {
   #loadRunNote(id: string, note: RunNote): void {
     if (note.type === 'opened') {
       const { pid, inPlace } = note
-      const isActive = processIdentity(pid) === note.process
+      const isActive = isAlive(note.process)
       this.#runs.set(id, { isActive, pid, inPlace, project: [], unapplied: [], staging: [] })
     }
     const run = this.#runs.get(id)
@@ -195,7 +195,7 @@ export class Journal {
   }
 
   begin(inPlace: boolean): void {
-    this.add([{ type: 'opened', pid: process.pid, process: processIdentity(process.pid) ?? '', inPlace }])
+    this.add([{ type: 'opened', pid: process.pid, process: processMark() ?? String(process.pid), inPlace }])
   }
 
   /** Forgets earlier runs. */
@@ -293,17 +293,4 @@ function apply(commits: readonly Commit[]): readonly RunNote[] {
     }
   const stamps = commits.flatMap(({ effects }) => effects.map(({ path }) => [path, stampAt(path)] as const))
   return [...failures, { type: 'applied', stamps }]
-}
-
-/** Undefined once the process has ended. On Linux it differs for a later process with the same pid. */
-function processIdentity(pid: number): string | undefined {
-  try {
-    process.kill(pid, 0)
-    if (!existsSync('/proc/self/stat')) return HOST_TAG
-    const status = readFileSync(`/proc/${pid}/stat`, 'latin1')
-    const { 0: state, 19: startTime = '' } = status.slice(status.lastIndexOf(')') + 2).split(' ')
-    return state === 'Z' ? undefined : `${HOST_TAG}:${startTime}`
-  } catch {
-    return undefined
-  }
 }

@@ -1,6 +1,6 @@
 import { Notes } from './notes.ts'
 
-export interface PlacedFile {
+export interface ResultNote {
   readonly file: string
   readonly modifiedMs: number
   /** an untrusted worker or image made it */
@@ -9,15 +9,15 @@ export interface PlacedFile {
 
 /** The results of earlier runs in a directory. Until the user changes one, it is replaced without a backup. */
 export class PlacedFiles {
-  readonly #notes: Notes<PlacedFile>
-  readonly #placed = new Map<string, PlacedFile>()
+  readonly #notes: Notes<ResultNote>
+  readonly #placed = new Map<string, ResultNote>()
 
-  private constructor(notes: Notes<PlacedFile>) {
+  private constructor(notes: Notes<ResultNote>) {
     this.#notes = notes
   }
 
   static async open(cwd: string): Promise<PlacedFiles> {
-    const placed = new PlacedFiles(await Notes.open<PlacedFile>('files', cwd))
+    const placed = new PlacedFiles(await Notes.open<ResultNote>('files', cwd))
     let count = 0
     for await (const note of placed.#notes.read()) {
       placed.#placed.set(note.file, note)
@@ -33,7 +33,7 @@ export class PlacedFiles {
     return note?.modifiedMs === modifiedMs && (!byUntrusted || note.byOthers === true)
   }
 
-  add(notes: readonly PlacedFile[]): void {
+  add(notes: readonly ResultNote[]): void {
     for (const note of notes) this.#placed.set(note.file, note)
     this.#notes.add(notes)
   }

@@ -6,10 +6,10 @@ import { projectFilter } from '../../fs/project.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
-import type { EarlierRun, Entry, Journal, Stamps } from './journal.ts'
+import type { EarlierRun, CommandRecord, Journal, Stamps } from './journal.ts'
 import { listed } from './notices.ts'
-import { take, type Task, type TaskList } from './tasks.ts'
-import type { Command, CommandOptions } from './types.ts'
+import { take, type PlannedTask, type TaskList } from './tasks.ts'
+import type { FilledCommand, CommandRunOptions } from './types.ts'
 
 /** Code and configuration. A change to any other file of the project is reported, but reruns nothing. */
 const SOURCE = new RegExp(
@@ -46,12 +46,12 @@ export function projectStamps(list: TaskList, seesProject: boolean): Stamps {
  * - `replay`: it is committed, but its output was never delivered.
  * - `uncertain`: it was interrupted in place, and may have done its work.
  */
-export type Verdict = 'run' | 'continue' | 'replay' | 'uncertain' | 'done'
+export type ResumeVerdict = 'run' | 'continue' | 'replay' | 'uncertain' | 'done'
 
 type Reason = readonly [what: 'changed' | 'appeared' | 'disappeared', path: string]
 
 /** Compares the journal with the files as they are now. */
-export class Resumption<C extends Command> {
+export class Resumption<C extends FilledCommand> {
   readonly #journal: Journal
   readonly #list: TaskList<C>
   readonly #retriesFailed: boolean
@@ -67,7 +67,7 @@ export class Resumption<C extends Command> {
   readonly #ignoredChanges = new Set<string>()
   readonly #ignoredInputs: string[] = []
 
-  constructor(journal: Journal, list: TaskList<C>, resume: CommandOptions['resume']) {
+  constructor(journal: Journal, list: TaskList<C>, resume: CommandRunOptions['resume']) {
     this.#journal = journal
     this.#list = list
     this.#retriesFailed = resume === 'succeeded'
@@ -84,7 +84,7 @@ export class Resumption<C extends Command> {
   }
 
   /** @throws NS_E_DATA_LOCKED while another process runs the command */
-  verdict(task: Task<C>, legacyKey = ''): Verdict {
+  verdict(task: PlannedTask<C>, legacyKey = ''): ResumeVerdict {
     const entry = this.#journal.entries.get(task.key)
     if (entry === undefined) return this.#isOnOwnOutput(task) ? 'done' : this.#legacyVerdict(legacyKey)
     const { ending, run } = entry
@@ -119,7 +119,7 @@ export class Resumption<C extends Command> {
    * Takes back what a command did, so that it runs on the original files again. Its outputs become backups, and
    * files that anyone has changed since stay.
    */
-  undo({ key }: Task<C>): readonly Operation[] {
+  undo({ key }: PlannedTask<C>): readonly Operation[] {
     const entry = this.#journal.entries.get(key)
     if (entry === undefined) return []
     const isRestorable = (backup?: string): backup is string => backup !== undefined && tryLstat(backup) !== undefined
@@ -147,14 +147,14 @@ export class Resumption<C extends Command> {
     })
   }
 
-  #rerun([what, path]: Reason): Verdict {
+  #rerun([what, path]: Reason): ResumeVerdict {
     const paths = this.#reruns.get(what) ?? []
     paths.push(path)
     this.#reruns.set(what, paths)
     return 'run'
   }
 
-  #legacyVerdict(key: string): Verdict {
+  #legacyVerdict(key: string): ResumeVerdict {
     const exitCode = this.#journal.legacyExitCodes.get(key)
     if (exitCode === undefined) return 'continue'
     if (exitCode !== 0 && this.#retriesFailed) return 'run'
@@ -163,14 +163,14 @@ export class Resumption<C extends Command> {
   }
 
   /** A pattern such as `*` matches the outputs and backups of the interrupted run too. */
-  #isOnOwnOutput({ command: { files } }: Task<C>): boolean {
+  #isOnOwnOutput({ command: { files } }: PlannedTask<C>): boolean {
     const paths = this.#made.size === 0 ? [] : files.map(({ hostPath }) => this.#list.root.locate(hostPath))
     if (paths.length === 0 || !paths.every(path => this.#made.has(path))) return false
     this.#ignoredInputs.push(paths[0] ?? '')
     return true
   }
 
-  #whyStale(task: Task<C>, entry: Entry): Reason | undefined {
+  #whyStale(task: PlannedTask<C>, entry: CommandRecord): Reason | undefined {
     const lost = entry.effects.find(({ path, kind }) => kind !== 'removed' && this.#isLost(path))
     if (lost !== undefined) return ['disappeared', lost.path]
     const isConsumed = entry.effects.some(
@@ -192,14 +192,14 @@ export class Resumption<C extends Command> {
     return written !== ABSENT && (now === ABSENT || (now.startsWith('0:') && !written.startsWith('0:')))
   }
 
-  #hasChangedInput({ named }: Task<C>, { reads }: Entry): boolean {
+  #hasChangedInput({ named }: PlannedTask<C>, { reads }: CommandRecord): boolean {
     const before = new Map(reads)
     return named.some(
       ({ path, stamp, users, isTruncated }) => users === 1 && !isTruncated && (before.get(path) ?? stamp) !== stamp
     )
   }
 
-  #changedRead(task: Task<C>, { reads, effects }: Entry): Reason | undefined {
+  #changedRead(task: PlannedTask<C>, { reads, effects }: CommandRecord): Reason | undefined {
     const before = new Map(reads)
     const edited = new Set(effects.map(({ path }) => path))
     for (const [path, stamp] of this.#list.reads(task)) {
@@ -213,7 +213,7 @@ export class Resumption<C extends Command> {
     return undefined
   }
 
-  #changedSource(entry: Entry): Reason | undefined {
+  #changedSource(entry: CommandRecord): Reason | undefined {
     const changed = this.#changesSince(entry.run)
     if (changed[0] === undefined) return undefined
     if (this.#shared.has(changed[0])) return ['changed', changed[0]]

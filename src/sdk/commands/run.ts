@@ -7,11 +7,18 @@ import { Committer } from './committer.ts'
 import { Journal } from './journal.ts'
 import { Notices } from './notices.ts'
 import { PlacedFiles } from './placed-files.ts'
-import { projectStamps, Resumption, type Verdict } from './resume.ts'
+import { projectStamps, Resumption, type ResumeVerdict } from './resume.ts'
 import { checkSentFiles, mayGoToOthers } from './sent-files.ts'
-import { replayed, Session } from './session.ts'
-import { type Task, TaskList } from './tasks.ts'
-import type { Command, CommandEvents, CommandMode, CommandOptions, CommandRequest, CommandSummary } from './types.ts'
+import { replayed, CommandSession } from './session.ts'
+import { type PlannedTask, TaskList } from './tasks.ts'
+import type {
+  FilledCommand,
+  CommandEvents,
+  CommandMode,
+  CommandRunOptions,
+  CommandRequest,
+  CommandSummary
+} from './types.ts'
 
 /**
  * How commands with these options run on a coordinator.
@@ -20,7 +27,7 @@ import type { Command, CommandEvents, CommandMode, CommandOptions, CommandReques
  */
 export async function commandMode(
   client: Nightshift | undefined,
-  { image, trust = 'private', inPlace }: Pick<CommandOptions, 'image' | 'trust' | 'inPlace'>
+  { image, trust = 'private', inPlace }: Pick<CommandRunOptions, 'image' | 'trust' | 'inPlace'>
 ): Promise<CommandMode> {
   if (image === undefined && trust === 'private' && (client === undefined || (await takesCommandJobs(client))))
     return inPlace === true ? 'in-place' : 'transaction'
@@ -43,7 +50,7 @@ async function takesCommandJobs(client: Nightshift): Promise<boolean> {
 }
 
 /** Decides which commands have to run. It needs no coordinator. */
-export async function planCommands<C extends Command>(
+export async function planCommands<C extends FilledCommand>(
   request: CommandRequest<C>,
   mode: CommandMode
 ): Promise<CommandPlan<C>> {
@@ -57,7 +64,7 @@ export async function planCommands<C extends Command>(
 
 const NOTES_PER_WRITE = 1000
 
-export class CommandPlan<C extends Command = Command> {
+export class CommandPlan<C extends FilledCommand = FilledCommand> {
   /** the commands that `run` will report, in input order */
   readonly pending: readonly C[]
   /** commands that an earlier run has done */
@@ -70,7 +77,7 @@ export class CommandPlan<C extends Command = Command> {
   readonly #list: TaskList<C>
   readonly #resumption: Resumption<C> | undefined
   readonly #legacyKeys: readonly string[]
-  readonly #verdicts: readonly Verdict[]
+  readonly #verdicts: readonly ResumeVerdict[]
 
   constructor(request: CommandRequest<C>, mode: CommandMode, journal: Journal) {
     this.#request = request
@@ -89,7 +96,7 @@ export class CommandPlan<C extends Command = Command> {
   async run(client: Nightshift, events: CommandEvents<C> = {}): Promise<CommandSummary<C>> {
     if (client.isElsewhere && !mayGoToOthers(this.#request)) await checkSentFiles(this.#request, true)
     const committer = await this.#newCommitter()
-    const session = new Session(this.#tasks('run', 'continue', 'replay', 'uncertain'), committer, events)
+    const session = new CommandSession(this.#tasks('run', 'continue', 'replay', 'uncertain'), committer, events)
     let summary: CommandSummary<C> | undefined
     try {
       try {
@@ -110,10 +117,10 @@ export class CommandPlan<C extends Command = Command> {
     const committer = await this.#newCommitter()
     this.#journal.begin(false)
     await committer.settle().finally(async () => await this.#journal.close(false))
-    this.notices = [...this.notices, ...committer.workspace.notices.all()]
+    this.notices = [...this.notices, ...committer.context.notices.all()]
   }
 
-  #tasks(...verdicts: readonly Verdict[]): readonly Task<C>[] {
+  #tasks(...verdicts: readonly ResumeVerdict[]): readonly PlannedTask<C>[] {
     return this.#list.tasks.filter((_, i) => verdicts.includes(this.#verdicts[i] ?? 'run'))
   }
 
@@ -137,14 +144,14 @@ export class CommandPlan<C extends Command = Command> {
   }
 
   /** Clears away what earlier runs left, and records what the commands are about to read. */
-  async #start(session: Session<C>): Promise<void> {
+  async #start(session: CommandSession<C>): Promise<void> {
     const [journal, list] = [this.#journal, this.#list]
     const inPlace = this.#mode === 'in-place'
     journal.begin(inPlace)
     if (this.#resumption === undefined && !journal.isShared) {
       await session.committer.settle()
       if (session.committer.filesWritten > 0) for (const task of list.tasks) list.refresh(task)
-      session.workspace.writers.clear()
+      session.context.writers.clear()
       await journal.clear()
       journal.begin(inPlace)
     }
@@ -164,7 +171,7 @@ export class CommandPlan<C extends Command = Command> {
     }
   }
 
-  #undo(session: Session<C>): void {
+  #undo(session: CommandSession<C>): void {
     const resumption = this.#resumption
     if (resumption === undefined) return
     const tasks = this.#tasks('run')
@@ -178,7 +185,7 @@ export class CommandPlan<C extends Command = Command> {
     for (const task of tasks) this.#list.refresh(task)
   }
 
-  async #execute(client: Nightshift, session: Session<C>): Promise<void> {
+  async #execute(client: Nightshift, session: CommandSession<C>): Promise<void> {
     const tasks = this.#tasks('run', 'continue')
     if (tasks.length === 0) return
     const isIsolated = this.#mode === 'isolated'
@@ -186,7 +193,7 @@ export class CommandPlan<C extends Command = Command> {
     if (isIsolated || earlier.length > 0) {
       const { ChunkJobs } = await import('./isolated/chunk-jobs.ts')
       const jobs = await ChunkJobs.open(client, this.#request, session)
-      const byKey = new Map<string, Task<C>>()
+      const byKey = new Map<string, PlannedTask<C>>()
       for (const [i, task] of this.#list.tasks.entries())
         if (this.#verdicts[i] === 'continue') byKey.set(task.key, task).set(this.#legacyKeys[i] ?? task.key, task)
       await jobs.run(isIsolated ? tasks : [], earlier, byKey)

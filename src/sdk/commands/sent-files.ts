@@ -1,16 +1,16 @@
 import { readdir, realpath } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
-import { isWithin } from '../../fs/entries.ts'
+import { containsPath } from '../../fs/entries.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
 import { hidesByLink, isEnteredByHidingLink, leavesByLink, placeBehindLink } from '../../util/files/folder-files.ts'
 import { checkHardLinks } from '../../util/files/hard-links.ts'
-import type { CommandOptions, CommandRequest, LocalFile } from './types.ts'
+import type { CommandRunOptions, CommandRequest, LocalFile } from './types.ts'
 
 type NamedFile = Pick<LocalFile, 'path' | 'hostPath' | 'root'>
 
 /** Whether untrusted workers may run the commands; their results are verified then. */
-export function mayGoToOthers({ trust }: Pick<CommandOptions, 'trust'>): boolean {
+export function mayGoToOthers({ trust }: Pick<CommandRunOptions, 'trust'>): boolean {
   return trust === 'open' || trust === 'verified'
 }
 
@@ -39,11 +39,11 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
   const leaving = new Map<string, boolean>()
   const hiddenLinks = await hiddenLinksIn(here)
   for (const { hostPath, path, root } of new Map(files.map(file => [file.hostPath, file])).values()) {
-    const named = isWithin(cwd, hostPath) ? here : (root ?? dirname(hostPath))
+    const named = containsPath(cwd, hostPath) ? here : (root ?? dirname(hostPath))
     const folder = named === here ? here : await realpath(named)
     if (!leaving.has(named)) leaving.set(named, await leavesByLink(named))
     const place = await realpath(hostPath)
-    const shown = hiddenLinks.find(({ target }) => isWithin(target, place))
+    const shown = hiddenLinks.find(({ target }) => containsPath(target, place))
     if (shown !== undefined)
       throw new NightshiftError(
         'NS_E_USAGE',
@@ -51,8 +51,8 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
         { remedy: 'take what is secret out of it, and put a file or folder in the place of the link' }
       )
     const isSecret = isHidden(path) || isHidden(relative(folder, place)) || (await hidesByLink(hostPath, place))
-    const isLedOut = root !== undefined && ![cwd, root].some(inside => isWithin(inside, hostPath))
-    const stays = isWithin(folder, place) && leaving.get(named) === false
+    const isLedOut = root !== undefined && ![cwd, root].some(inside => containsPath(inside, hostPath))
+    const stays = containsPath(folder, place) && leaving.get(named) === false
     // nor may it leave its own folder: an archive is unpacked beside files of the user, as among downloads
     if (!isSecret && !isLedOut && stays && (place === hostPath || !(await leavesByLink(hostPath)))) continue
     const away = isLedOut ? `outside of the folder ${root}` : 'a link that leaves its folder'
@@ -76,7 +76,7 @@ async function hiddenLinksIn(folder: string): Promise<readonly { readonly name: 
   for (const { name } of entries.filter(entry => entry.isSymbolicLink() && isHidden(entry.name))) {
     const target = await realpath(join(folder, name)).catch(() => undefined)
     // one to a folder above, such as the top of a project, would hide every input here
-    if (target !== undefined && !isWithin(target, dirname(folder))) found.push({ name, target })
+    if (target !== undefined && !containsPath(target, dirname(folder))) found.push({ name, target })
   }
   return found
 }

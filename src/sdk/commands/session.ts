@@ -3,12 +3,12 @@ import { type FileRange, type Operation, readRange } from '../../fs/operations.t
 import { expectManyListeners } from '../../util/deadline.ts'
 import type { Committer } from './committer.ts'
 import { type Effect, type Ending, NO_RESULT } from './journal.ts'
-import type { Task } from './tasks.ts'
-import type { Author, Change, Workspace } from './transaction.ts'
-import type { Command, CommandEvents, CommandOutcome, CommandOutput, CommandSummary } from './types.ts'
+import type { PlannedTask } from './tasks.ts'
+import type { Author, Change, CommitContext } from './transaction.ts'
+import type { FilledCommand, CommandEvents, CommandOutcome, CommandOutput, CommandSummary } from './types.ts'
 
 /** What a backend hands over for one command. */
-export interface TaskResult {
+export interface BackendResult {
   readonly ending: Ending
   readonly origin: Author['origin']
   readonly changes: readonly Change[]
@@ -19,23 +19,23 @@ export interface TaskResult {
 const NO_OUTPUT: CommandOutput = { size: 0, read: () => [] }
 
 /** One run: takes results from a backend, commits them, and delivers the outcomes in order. */
-export class Session<C extends Command = Command> {
+export class CommandSession<C extends FilledCommand = FilledCommand> {
   readonly events: CommandEvents<C>
   readonly committer: Committer
   /** removals of the outputs of a command's earlier run, by key; applied if this run succeeds */
   readonly cleanups = new Map<string, readonly Operation[]>()
   readonly #stop = new AbortController()
   readonly #onAbort = (): void => this.#stop.abort(this.events.signal?.reason)
-  readonly #taken = new Set<Task<C>>()
-  readonly #undelivered = new Map<Task<C>, CommandOutcome<C>>()
-  readonly #failed = new Map<Task<C>, CommandOutcome<C>>()
-  readonly #order: Task<C>[]
+  readonly #taken = new Set<PlannedTask<C>>()
+  readonly #undelivered = new Map<PlannedTask<C>, CommandOutcome<C>>()
+  readonly #failed = new Map<PlannedTask<C>, CommandOutcome<C>>()
+  readonly #order: PlannedTask<C>[]
   #error: unknown
   #next = 0
   #ended = 0
   #delivering = Promise.resolve()
 
-  constructor(tasks: readonly Task<C>[], committer: Committer, events: CommandEvents<C>) {
+  constructor(tasks: readonly PlannedTask<C>[], committer: Committer, events: CommandEvents<C>) {
     this.events = events
     this.committer = committer
     this.#order = events.order === 'completion' ? [] : [...tasks]
@@ -44,8 +44,8 @@ export class Session<C extends Command = Command> {
     events.signal?.addEventListener('abort', this.#onAbort)
   }
 
-  get workspace(): Workspace {
-    return this.committer.workspace
+  get context(): CommitContext {
+    return this.committer.context
   }
 
   /** Aborts when the caller does, or when an outcome cannot be delivered. */
@@ -59,12 +59,12 @@ export class Session<C extends Command = Command> {
     this.#stop.abort(error)
   }
 
-  hasResult(task: Task<C>): boolean {
+  hasResult(task: PlannedTask<C>): boolean {
     return this.#taken.has(task)
   }
 
   /** Stages a result; the command ends with the committer's next flush. One call at a time. */
-  async take(task: Task<C>, { ending, origin, changes, effects }: TaskResult): Promise<void> {
+  async take(task: PlannedTask<C>, { ending, origin, changes, effects }: BackendResult): Promise<void> {
     const hasFailed = ending.exitCode !== 0
     const author = { key: task.key, seq: task.command.seq, origin, hasFailed }
     const operations = hasFailed ? undefined : this.cleanups.get(task.key)
@@ -75,12 +75,12 @@ export class Session<C extends Command = Command> {
   }
 
   /** Fails a command without recording it, so that any resume runs it again. */
-  lose(task: Task<C>, problem: string, known: Partial<Ending> = {}): void {
+  lose(task: PlannedTask<C>, problem: string, known: Partial<Ending> = {}): void {
     this.end(task, { ...withoutResult(problem), ...known, exitCode: NO_RESULT, problem })
   }
 
   /** Reports how a command ended. */
-  end(task: Task<C>, ending: Ending): void {
+  end(task: PlannedTask<C>, ending: Ending): void {
     const outcome = outcomeOf(task, ending)
     this.#taken.add(task)
     this.#ended++
@@ -92,13 +92,13 @@ export class Session<C extends Command = Command> {
   }
 
   /** Fails a command whose result proved wrong after it was taken. */
-  revoke(task: Task<C>, problem: string): void {
+  revoke(task: PlannedTask<C>, problem: string): void {
     if (!this.#taken.has(task)) return
     const outcome = outcomeOf(task, withoutResult(problem))
     this.#failed.set(task, outcome)
     if (this.#undelivered.has(task)) this.#undelivered.set(task, outcome)
     const { key } = task
-    this.workspace.journal.add([
+    this.context.journal.add([
       { type: 'failed', keys: [key], problem },
       { type: 'delivered', key }
     ])
@@ -119,7 +119,7 @@ export class Session<C extends Command = Command> {
       succeeded: this.#ended - this.#failed.size,
       failed: [...this.#failed.values()].sort((a, b) => a.command.seq - b.command.seq),
       filesWritten: this.committer.filesWritten,
-      notices: this.workspace.notices.all()
+      notices: this.context.notices.all()
     }
   }
 
@@ -138,7 +138,7 @@ export class Session<C extends Command = Command> {
       }
       this.#undelivered.delete(task)
       await this.events.onOutcome?.(outcome)
-      const { journal } = this.workspace
+      const { journal } = this.context
       if (outcome.stdout.size + outcome.stderr.size > 0 || outcome.exitCode !== 0)
         journal.add([{ type: 'delivered', key: task.key }])
       journal.entries.delete(task.key)
@@ -150,7 +150,7 @@ function withoutResult(problem: string): Ending {
   return { exitCode: NO_RESULT, problem, tries: 0, startedAt: Date.now(), runMs: 0, isUntrusted: false }
 }
 
-function outcomeOf<C extends Command>({ command }: Task<C>, ending: Ending): CommandOutcome<C> {
+function outcomeOf<C extends FilledCommand>({ command }: PlannedTask<C>, ending: Ending): CommandOutcome<C> {
   return { ...ending, command, stdout: outputOf(ending.stdout), stderr: outputOf(ending.stderr) }
 }
 

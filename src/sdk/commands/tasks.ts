@@ -1,12 +1,12 @@
 import { createHash } from 'node:crypto'
 import { basename, delimiter, dirname, join, resolve } from 'node:path'
 import picomatch from 'picomatch'
-import { ABSENT, isWithin, type Stamp, stampAt, stampOf, tryStat } from '../../fs/entries.ts'
+import { ABSENT, containsPath, type Stamp, stampAt, stampOf, tryStat } from '../../fs/entries.ts'
 import { realLocation, RootedDir } from '../../fs/rooted-dir.ts'
 import type { Stamps } from './journal.ts'
 import { shortHash } from './notes.ts'
 import { pathWords } from './path-words.ts'
-import type { Command, CommandRequest, CommandStdin } from './types.ts'
+import type { FilledCommand, CommandRequest, CommandStdin } from './types.ts'
 
 /** A path that commands name, as it was before the run. Commands that name the same path share the object. */
 export interface NamedPath {
@@ -23,7 +23,7 @@ export interface NamedPath {
 }
 
 /** A command with its identity and the paths it names. */
-export interface Task<C extends Command = Command> {
+export interface PlannedTask<C extends FilledCommand = FilledCommand> {
   /** the same in a later run, wherever the command then stands in the input */
   readonly key: string
   readonly command: C
@@ -39,9 +39,9 @@ const MAX_TRACKED_ENTRIES = 10_000
 const MAX_PATTERN_MATCHES = 500_000
 
 /** The commands of a request, and what they name. */
-export class TaskList<C extends Command = Command> {
+export class TaskList<C extends FilledCommand = FilledCommand> {
   readonly root: RootedDir
-  readonly tasks: readonly Task<C>[]
+  readonly tasks: readonly PlannedTask<C>[]
   /** by located path */
   readonly paths = new Map<string, NamedPath>()
   /** paths that the template names, whatever the input is */
@@ -82,11 +82,11 @@ export class TaskList<C extends Command = Command> {
 
   /** Whether a directory is one command's input, and not a place that all of them use. */
   isInputDirectory({ type, path, users }: NamedPath): boolean {
-    return type === 'directory' && users === 1 && !this.constants.has(path) && !isWithin(path, this.root.path)
+    return type === 'directory' && users === 1 && !this.constants.has(path) && !containsPath(path, this.root.path)
   }
 
   /** The files that a command names, and those in its input directories. */
-  reads({ named }: Task<C>): Stamps {
+  reads({ named }: PlannedTask<C>): Stamps {
     return named.flatMap((entry): Stamps => {
       if (entry.type === 'file') return [[entry.path, entry.stamp]]
       if (!this.isInputDirectory(entry)) return []
@@ -97,11 +97,11 @@ export class TaskList<C extends Command = Command> {
   }
 
   /** Looks at the paths of a command again. */
-  refresh({ named }: Task<C>): void {
+  refresh({ named }: PlannedTask<C>): void {
     for (const entry of named) Object.assign(entry, inspect(entry.path))
   }
 
-  #namedBy({ words, files }: Command): readonly NamedPath[] {
+  #namedBy({ words, files }: FilledCommand): readonly NamedPath[] {
     const named = new Set(files.map(({ hostPath }) => this.#entry(hostPath)))
     for (const { text, redirect, isPattern } of pathWords(words, this.#env)) {
       const typed = resolve(this.root.path, text)

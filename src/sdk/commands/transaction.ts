@@ -35,7 +35,7 @@ export type Change = { readonly path: string } & Attributes &
 type Write = Extract<Change, { kind: 'file' | 'append' }>
 
 /** What the transactions of a run share. */
-export interface Workspace {
+export interface CommitContext {
   readonly list: TaskList
   readonly journal: Journal
   readonly placed: PlacedFiles
@@ -64,7 +64,7 @@ export interface Author {
 }
 
 /** Turns one command's change set into operations. It stages content under temporary names and changes nothing else. */
-export class Transaction {
+export class FileTransaction {
   readonly operations: Operation[] = []
   readonly effects: Effect[] = []
   readonly deferred: DeferredWrite[] = []
@@ -75,16 +75,16 @@ export class Transaction {
   readonly claimed = new Set<string>()
   files = 0
   readonly author: Author
-  readonly #workspace: Workspace
+  readonly #context: CommitContext
   readonly #root: RootedDir
   readonly #removed = new Set<string>()
   /** after the rest: removals, so that a failed write loses nothing, and the modes of directories */
   readonly #last = new Map<string, Operation>()
   #paths: ReadonlySet<string> = new Set()
 
-  constructor(workspace: Workspace, author: Author) {
-    this.#workspace = workspace
-    this.#root = workspace.list.root
+  constructor(context: CommitContext, author: Author) {
+    this.#context = context
+    this.#root = context.list.root
     this.author = author
   }
 
@@ -108,7 +108,7 @@ export class Transaction {
   async #add(change: Change): Promise<void> {
     const typed = resolve(this.#root.path, change.path)
     const path = this.#removedAbove(typed) === undefined ? this.#root.locate(typed) : typed
-    await this.#workspace.sync(path)
+    await this.#context.sync(path)
     this.#removeFirst(path)
     const { mode, modifiedMs } = change
     switch (change.kind) {
@@ -134,7 +134,7 @@ export class Transaction {
   }
 
   async #write(path: string, given: Write): Promise<void> {
-    const { list, journal, isSequential } = this.#workspace
+    const { list, journal, isSequential } = this.#context
     const { key, seq, origin, isSettling } = this.author
     const change = origin === 'own' && isSettling !== true ? this.#asIntended(path, given) : given
     const { kind, mode, modifiedMs } = change
@@ -154,7 +154,7 @@ export class Transaction {
 
   /** A worker tells appends by content alone. The command line knows better, where it redirects to the file. */
   #asIntended(path: string, change: Write): Write {
-    const { list, writers, isSequential } = this.#workspace
+    const { list, writers, isSequential } = this.#context
     const named = list.paths.get(path)
     const isLog = named?.isAppendedTo === true && !named.isTruncated
     if (change.kind === 'file') {
@@ -176,7 +176,7 @@ export class Transaction {
   }
 
   async #install(path: string, staged: string): Promise<void> {
-    const { writers, overwrite, isSequential, sync, list } = this.#workspace
+    const { writers, overwrite, isSequential, sync, list } = this.#context
     const { seq, origin } = this.author
     await sync(path)
     const current = this.#current(path)
@@ -194,7 +194,7 @@ export class Transaction {
     }
     let backup: string | undefined
     if (rival !== undefined) {
-      const mayReplace = isSequential && overwrite && (this.#workspace.usesSnapshot !== true || list.paths.has(path))
+      const mayReplace = isSequential && overwrite && (this.#context.usesSnapshot !== true || list.paths.has(path))
       if (!mayReplace) this.#notice('conflict', path)
       if (!isSequential) return await this.#install(withNumber(path, seq), staged)
       backup = mayReplace ? undefined : withNumber(path, rival)
@@ -220,7 +220,7 @@ export class Transaction {
 
   /** The content stays, and with it whose file it is. */
   #touch(path: string, { mode, modifiedMs }: Attributes): void {
-    const { writers } = this.#workspace
+    const { writers } = this.#context
     const current = this.#current(path)
     if (current !== undefined && this.#isResult(path, current)) this.results.push(path)
     this.operations.push({ op: 'attributes', path, mode, modifiedMs })
@@ -233,7 +233,7 @@ export class Transaction {
 
   /** @param paths each directory after its entries */
   async #removeAll(paths: readonly string[]): Promise<void> {
-    const { writers, isSequential, sync } = this.#workspace
+    const { writers, isSequential, sync } = this.#context
     const removable = new Set(paths.filter(path => isSequential || !writers.has(path)))
     const moved = new Set<string>()
     for (const path of paths.toReversed()) {
@@ -284,15 +284,15 @@ export class Transaction {
   }
 
   #wasOutput(path: string): boolean {
-    return this.#workspace.creators.get(path) === this.author.key
+    return this.#context.creators.get(path) === this.author.key
   }
 
   #isResult(path: string, { mtimeMs }: fs.Stats): boolean {
-    return this.#workspace.placed.isReplaceable(path, mtimeMs, this.author.origin === 'untrusted')
+    return this.#context.placed.isReplaceable(path, mtimeMs, this.author.origin === 'untrusted')
   }
 
   #needsBackup(path: string, current: fs.Stats): boolean {
-    const { list, overwrite } = this.#workspace
+    const { list, overwrite } = this.#context
     // A failed command is likely to run again, and needs its input for that.
     if (this.author.hasFailed && this.author.origin === 'own' && list.paths.get(path)?.isTruncated === false)
       return true
@@ -301,22 +301,22 @@ export class Transaction {
 
   async #backup(path: string): Promise<string> {
     const name = (): string => backupName(path, taken => this.claimed.has(taken) || this.#paths.has(taken))
-    await this.#workspace.sync(name())
+    await this.#context.sync(name())
     const backup = name()
     this.claimed.add(backup)
-    this.#notice(this.#workspace.overwrite ? 'keptForRetry' : 'backedUp', path)
+    this.#notice(this.#context.overwrite ? 'keptForRetry' : 'backedUp', path)
     return backup
   }
 
   /** Beside the target: on its file system, and with the group that its directory hands down. */
   #stagingPath(path: string): string {
-    const staged = this.#workspace.journal.stagingPath(enclosingDirectory(this.#removedAbove(path) ?? path))
+    const staged = this.#context.journal.stagingPath(enclosingDirectory(this.#removedAbove(path) ?? path))
     this.staged.push(staged)
     return staged
   }
 
   #notice(kind: Parameters<Notices['file']>[0], path: string): void {
-    this.#workspace.notices.file(kind, this.#root.display(path))
+    this.#context.notices.file(kind, this.#root.display(path))
   }
 }
 

@@ -37,7 +37,7 @@ export type CommandStdin =
     }
 
 /** One command, with its replacement strings filled in. */
-export interface Command {
+export interface FilledCommand {
   /** position in the input, from 1; exported as `PARALLEL_SEQ` */
   readonly seq: number
   readonly words: readonly string[]
@@ -47,7 +47,7 @@ export interface Command {
   readonly stdin?: readonly CommandStdin[] | undefined
 }
 
-export interface CommandOptions {
+export interface CommandRunOptions {
   /** an image name, or a directory (`./tools`) with an image recipe */
   readonly image?: string | undefined
   /** `open`, `verified`, `private` (the default) or `local` */
@@ -86,7 +86,7 @@ export interface CommandOptions {
 }
 
 /** A list of commands to run in a directory. */
-export interface CommandRequest<C extends Command = Command> extends CommandOptions {
+export interface CommandRequest<C extends FilledCommand = FilledCommand> extends CommandRunOptions {
   /** absolute */
   readonly cwd: string
   /** in input order */
@@ -111,7 +111,7 @@ export interface CommandOutput {
 }
 
 /** How a command ended. */
-export interface CommandOutcome<C extends Command = Command> {
+export interface CommandOutcome<C extends FilledCommand = FilledCommand> {
   readonly command: C
   /** as a shell reports it: 128 + n for signal n, 124 for a timeout; 255 when there is no usable result */
   readonly exitCode: number
@@ -130,7 +130,7 @@ export interface CommandOutcome<C extends Command = Command> {
 }
 
 /** Output of a command that still runs. Its outcome repeats all of it. */
-export interface LiveOutput<C extends Command = Command> {
+export interface LiveOutput<C extends FilledCommand = FilledCommand> {
   readonly command: C
   /** changes when the command starts again */
   readonly epoch: number
@@ -141,7 +141,7 @@ export interface LiveOutput<C extends Command = Command> {
   readonly isUntrusted: boolean
 }
 
-export interface CommandEvents<C extends Command = Command> {
+export interface CommandEvents<C extends FilledCommand = FilledCommand> {
   /** Aborts the job. Commands that have ended still reach `onOutcome`, and the run resolves with its summary. */
   readonly signal?: AbortSignal | undefined
   /** Starts no more commands, and lets running ones end. In isolated mode it aborts. */
@@ -167,7 +167,7 @@ export interface CommandEvents<C extends Command = Command> {
   readonly provideImage?: ((name: string, recipeDir: string | undefined) => Promise<void>) | undefined
 }
 
-export interface CommandSummary<C extends Command = Command> {
+export interface CommandSummary<C extends FilledCommand = FilledCommand> {
   readonly succeeded: number
   /** in input order; includes results that were revoked after they were delivered */
   readonly failed: readonly CommandOutcome<C>[]

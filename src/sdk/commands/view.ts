@@ -1,13 +1,13 @@
 import { accessSync, constants, mkdirSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
-import { isWithin, tryLstat, tryStat } from '../../fs/entries.ts'
+import { containsPath, tryLstat, tryStat } from '../../fs/entries.ts'
 import { osPath } from '../../util/os-string.ts'
 import { isEnvironment, projectFilter } from '../../fs/project.ts'
 import { enclosingDirectory, realLocation, RootedDir } from '../../fs/rooted-dir.ts'
 import { COMMAND_LIMITS } from '../../model/command-limits.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
-import { type NamedPath, SYSTEM_PATH, type Task, type TaskList } from './tasks.ts'
+import { type NamedPath, SYSTEM_PATH, type PlannedTask, type TaskList } from './tasks.ts'
 
 // What commands see of the caller's files: where they may write, and what goes to other machines.
 
@@ -68,14 +68,14 @@ function ensureDirectory(path: string): string {
 function travelsWithCommand({ root, constants: fixed }: TaskList, { type, path, typed }: NamedPath): boolean {
   if (type === 'file') return true
   if (type === 'missing') return dirname(typed) !== root.path
-  return !isWithin(path, root.path) && !(fixed.has(path) && root.contains(realLocation(path)))
+  return !containsPath(path, root.path) && !(fixed.has(path) && root.contains(realLocation(path)))
 }
 
 /**
  * The paths that another machine needs for one command.
  * @param isSequential an earlier command may create what is missing now
  */
-export function commandFiles(list: TaskList, { named }: Task, isSequential: boolean): string[] {
+export function commandFiles(list: TaskList, { named }: PlannedTask, isSequential: boolean): string[] {
   return named
     .filter(entry => travelsWithCommand(list, entry) || (isSequential && entry.type === 'missing' && entry.users > 1))
     .map(({ typed }) => list.root.display(typed))

@@ -2,7 +2,7 @@ import { dirname, join } from 'node:path'
 import { builtinEngines } from '../../engines/engines.ts'
 import type { BlockKind, Template } from '../../model/block.ts'
 
-export type Params = Record<BlockKind, Record<string, unknown>>
+export type BlockParams = Record<BlockKind, Record<string, unknown>>
 
 /** The engines that the user chose. */
 type Engines = { readonly [Kind in 'partitioner' | 'assembler']?: string | undefined }
@@ -16,7 +16,11 @@ export function templateEngine(name = 'passthrough', templateFile: string | unde
  * The template's parameters that still apply. Another engine does not get them, and of alternatives such as `count`
  * and `size` only the one that the user gave counts.
  */
-export function defaultParams(template: Template | undefined, engines: Engines, given: Partial<Params>): Params {
+export function defaultParams(
+  template: Template | undefined,
+  engines: Engines,
+  given: Partial<BlockParams>
+): BlockParams {
   const params = { partitioner: {}, app: {}, assembler: {}, ...template?.params }
   const left = (kind: keyof Engines): Record<string, unknown> => {
     if (engines[kind] !== undefined && engines[kind] !== template?.[kind]) return {}

@@ -1,6 +1,6 @@
 import { normalize } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
-import type { Command, CommandRequest, CommandStdin, LocalFile } from '../commands/types.ts'
+import type { FilledCommand, CommandRequest, CommandStdin, LocalFile } from '../commands/types.ts'
 import { FileFinder, FROM_OUTSIDE, literally } from './file-finder.ts'
 import { type InputOptions, type InputSource, readInputs, type Row } from './inputs.ts'
 import { MAX_ARGUMENT_BYTES, MAX_PACKED_BYTES, tooLong } from './limits.ts'
@@ -41,7 +41,7 @@ export interface ExpandRequest extends InputOptions, Syntax {
   readonly env?: CommandRequest['env']
 }
 
-export interface MappedCommand extends Command {
+export interface MappedCommand extends FilledCommand {
   readonly args: Arguments
 }
 

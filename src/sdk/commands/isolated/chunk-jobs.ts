@@ -18,11 +18,11 @@ import { UNATTENDED } from '../../frontend.ts'
 import { imageTools } from '../../images.ts'
 import type { RecordedJob } from '../journal.ts'
 import { mayGoToOthers } from '../sent-files.ts'
-import type { Session } from '../session.ts'
-import type { Task } from '../tasks.ts'
-import type { Command, CommandRequest } from '../types.ts'
+import type { CommandSession } from '../session.ts'
+import type { PlannedTask } from '../tasks.ts'
+import type { FilledCommand, CommandRequest } from '../types.ts'
 import { type CommandChunk, cutCommands, type IsolatedCommand, mapApp, readParts } from './chunks.ts'
-import { Collector, shortened } from './collector.ts'
+import { Collector, boundedReason } from './collector.ts'
 import { followChunks, hasHash, type OnChunk } from './follow-chunks.ts'
 import { imageOf, mapManifest } from './manifest.ts'
 
@@ -44,15 +44,15 @@ interface Cluster {
 }
 
 /** Runs isolated commands as ordinary jobs: usually one, after a short one that measures the commands. */
-export class ChunkJobs<C extends Command> {
+export class ChunkJobs<C extends FilledCommand> {
   readonly #request: CommandRequest<C>
-  readonly #session: Session<C>
+  readonly #session: CommandSession<C>
   readonly #cluster: Cluster
   readonly #following: Following<Nightshift>
   readonly #collector: Collector<C>
   readonly #running = new Set<string>()
 
-  private constructor(client: Nightshift, request: CommandRequest<C>, session: Session<C>, cluster: Cluster) {
+  private constructor(client: Nightshift, request: CommandRequest<C>, session: CommandSession<C>, cluster: Cluster) {
     this.#request = request
     this.#session = session
     this.#cluster = cluster
@@ -60,7 +60,11 @@ export class ChunkJobs<C extends Command> {
     this.#collector = new Collector(request, session)
   }
 
-  static async open<C extends Command>(client: Nightshift, request: CommandRequest<C>, session: Session<C>) {
+  static async open<C extends FilledCommand>(
+    client: Nightshift,
+    request: CommandRequest<C>,
+    session: CommandSession<C>
+  ) {
     const { machines } = await client.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
     const own = machines.filter(({ connected, trusted }) => connected && trusted)
     const slots = Math.min(request.jobs ?? Infinity, own.reduce((sum, machine) => sum + machine.slots, 0) || 1)
@@ -78,9 +82,9 @@ export class ChunkJobs<C extends Command> {
    * @param unchanged the commands for which those results still hold, by key
    */
   async run(
-    tasks: readonly Task<C>[],
+    tasks: readonly PlannedTask<C>[],
     earlier: readonly RecordedJob[],
-    unchanged: ReadonlyMap<string, Task<C>>
+    unchanged: ReadonlyMap<string, PlannedTask<C>>
   ): Promise<void> {
     const session = this.#session
     const stop = (): void => session.stop()
@@ -108,7 +112,7 @@ export class ChunkJobs<C extends Command> {
         .then(async client => await client.jobs.abort(id))
         .catch((error: unknown) => {
           if (['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)) return
-          this.#session.workspace.notices.line(`job ${id} may still run: "nightshift job abort ${id}" ends it`)
+          this.#session.context.notices.line(`job ${id} may still run: "nightshift job abort ${id}" ends it`)
         })
   }
 
@@ -124,7 +128,7 @@ export class ChunkJobs<C extends Command> {
       imageTools(UNATTENDED).provideImage(client, name, recipeDir, signal))
   }
 
-  async #runAll(tasks: readonly Task<C>[]): Promise<void> {
+  async #runAll(tasks: readonly PlannedTask<C>[]): Promise<void> {
     const { name, delayS = 0 } = this.#request
     if (delayS > 0)
       throw new NightshiftError('NS_E_USAGE', '--delay does not work with --image, untrusted workers or after login', {
@@ -158,7 +162,12 @@ export class ChunkJobs<C extends Command> {
     return left => Math.min(within(MAX_CHUNK_MS), Math.max(within(MIN_CHUNK_MS), Math.ceil(left / (2 * slots))))
   }
 
-  async #runJob(tasks: readonly Task<C>[], countFor: CountFor, name: string, onBegin?: () => void): Promise<void> {
+  async #runJob(
+    tasks: readonly PlannedTask<C>[],
+    countFor: CountFor,
+    name: string,
+    onBegin?: () => void
+  ): Promise<void> {
     const chunks = cutCommands(
       tasks.map(task => this.#isolated(task)),
       countFor
@@ -172,7 +181,7 @@ export class ChunkJobs<C extends Command> {
       chunks: groups.map(group => group.map(({ key }) => key))
     }
     this.#running.add(job.job)
-    this.#session.workspace.journal.noteJob(job)
+    this.#session.context.journal.noteJob(job)
     await this.#submit(job, name, chunks)
     const end = await this.#follow(job, groups, onBegin)
     for (const [chunk, group] of groups.entries()) {
@@ -182,8 +191,8 @@ export class ChunkJobs<C extends Command> {
     }
   }
 
-  #isolated({ command, named }: Task<C>): IsolatedCommand {
-    const { root } = this.#session.workspace.list
+  #isolated({ command, named }: PlannedTask<C>): IsolatedCommand {
+    const { root } = this.#session.context.list
     const directories = named
       .map(({ type, typed }) => (type === 'directory' ? typed : dirname(typed)))
       .filter(path => path !== root.path && root.contains(path) && tryStat(path)?.isDirectory() === true)
@@ -235,7 +244,7 @@ export class ChunkJobs<C extends Command> {
   }
 
   async #follow(job: RecordedJob, groups: Groups<C>, onBegin?: () => void): Promise<JobView> {
-    const { events, workspace } = this.#session
+    const { events, context } = this.#session
     const logs = events.onLiveOutput === undefined ? undefined : this.#followLogs(job, groups)
     // Its error is thrown below.
     logs?.catch(() => undefined)
@@ -258,7 +267,7 @@ export class ChunkJobs<C extends Command> {
     })
     await logs
     this.#running.delete(job.job)
-    workspace.journal.noteJob({ over: job.job })
+    context.journal.noteJob({ over: job.job })
     return end
   }
 
@@ -280,8 +289,8 @@ export class ChunkJobs<C extends Command> {
     }
   }
 
-  async #adopt(job: RecordedJob, unchanged: ReadonlyMap<string, Task<C>>): Promise<void> {
-    const { events, workspace } = this.#session
+  async #adopt(job: RecordedJob, unchanged: ReadonlyMap<string, PlannedTask<C>>): Promise<void> {
+    const { events, context } = this.#session
     // Whole chunks only: older runners put the files of all commands in one directory.
     const groups = job.chunks.map(keys =>
       (keys.every(key => unchanged.has(key)) ? keys : []).flatMap(key => unchanged.get(key) ?? [])
@@ -300,14 +309,14 @@ export class ChunkJobs<C extends Command> {
     } catch (error) {
       if (!['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)) throw error
     }
-    workspace.journal.noteJob({ over: job.job })
+    context.journal.noteJob({ over: job.job })
   }
 
   async #whyLost({ id, error }: JobView, chunk: number): Promise<string> {
     const view = await askLasting(this.#following, async client => await client.jobs.chunk(id, chunk))
-    return shortened(view.error?.message ?? error?.message ?? 'its job ended before it')
+    return boundedReason(view.error?.message ?? error?.message ?? 'its job ended before it')
   }
 }
 
 /** The commands of each chunk. */
-type Groups<C extends Command> = readonly (readonly Task<C>[])[]
+type Groups<C extends FilledCommand> = readonly (readonly PlannedTask<C>[])[]

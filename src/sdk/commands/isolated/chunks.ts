@@ -7,10 +7,10 @@ import { comparePaths } from '../../../model/paths.ts'
 import { sha256Of } from '../../../util/files/file-hash.ts'
 import { encodeOsString } from '../../../util/os-string.ts'
 import { quoted } from '../../template/shell-line.ts'
-import { type Command, type CommandStdin, type LocalFile, SHELL } from '../types.ts'
+import { type FilledCommand, type CommandStdin, type LocalFile, SHELL } from '../types.ts'
 import { RUNNER } from './runner-script.ts'
 
-export interface IsolatedCommand extends Command {
+export interface IsolatedCommand extends FilledCommand {
   /** exist, empty, when it starts */
   readonly directories?: readonly string[]
 }
@@ -21,7 +21,7 @@ export interface CommandChunk {
   /** the chunk's data is their concatenation */
   readonly parts: CommandStdin[]
   /** where each file, by host path, and each command's stdin begin in it */
-  readonly offsets: Map<string | Command, number>
+  readonly offsets: Map<string | FilledCommand, number>
   bytes: number
 }
 
@@ -47,7 +47,9 @@ export function cutCommands(
   let count = 0
   for (const [i, command] of commands.entries()) {
     const { files, stdin = [] } = command
-    const data = new Map<string | Command, readonly CommandStdin[]>(files.map(file => [file.hostPath, [rangeOf(file)]]))
+    const data = new Map<string | FilledCommand, readonly CommandStdin[]>(
+      files.map(file => [file.hostPath, [rangeOf(file)]])
+    )
     data.set(command, stdin)
     let chunk = chunks.at(-1)
     const added = sizeOf([...data].flatMap(([key, parts]) => (chunk?.offsets.has(key) === true ? [] : parts)))
@@ -135,7 +137,7 @@ function settingsText({ token, tries, timeoutS, clock, env }: RunSettings, base:
 
 /** The commands of one chunk, as calls of the runner's functions. */
 function chunkText({ commands, offsets, bytes }: CommandChunk, index: number, base: readonly LocalFile[]): string {
-  const range = (key: string | Command, size: number): string =>
+  const range = (key: string | FilledCommand, size: number): string =>
     size === bytes ? '' : ` ${(offsets.get(key) ?? 0) + 1} ${size}`
   const lines = commands.flatMap(command => {
     const { seq, words, files, stdin = [], directories = [] } = command

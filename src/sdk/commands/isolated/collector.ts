@@ -12,10 +12,10 @@ import { gather } from '../../../util/byte-queue.ts'
 import { autoLoadedIn } from '../../auto-loaded.ts'
 import { NO_RESULT, type RecordedJob } from '../journal.ts'
 import { FROM_OTHERS } from '../notices.ts'
-import type { Session } from '../session.ts'
-import type { Task } from '../tasks.ts'
+import type { CommandSession } from '../session.ts'
+import type { PlannedTask } from '../tasks.ts'
 import type { Change } from '../transaction.ts'
-import type { Command, CommandRequest } from '../types.ts'
+import type { FilledCommand, CommandRequest } from '../types.ts'
 import { ownFiles } from './follow-chunks.ts'
 import { imageOf } from './manifest.ts'
 import { PrintedReader, readEndings } from './result-log.ts'
@@ -37,23 +37,28 @@ interface OutputFile extends FileRef {
 }
 
 /** Turns the results of chunks into change sets, under the rules for untrusted output where they apply. */
-export class Collector<C extends Command> {
+export class Collector<C extends FilledCommand> {
   /** how long commands ran */
   readonly runMs: number[] = []
   /** why the last result of a command could not be used; another may still come */
-  readonly problems = new Map<Task<C>, string>()
+  readonly problems = new Map<PlannedTask<C>, string>()
   readonly #request: CommandRequest<C>
-  readonly #session: Session<C>
+  readonly #session: CommandSession<C>
   readonly #exclusive = pLimit(1)
   #isAutoLoaded: ((path: string) => Promise<boolean>) | undefined
 
-  constructor(request: CommandRequest<C>, session: Session<C>) {
+  constructor(request: CommandRequest<C>, session: CommandSession<C>) {
     this.#request = request
     this.#session = session
   }
 
   /** @param tasks of the chunk */
-  async take(client: ApiClient, job: RecordedJob, result: ChunkResult, tasks: readonly Task<C>[]): Promise<void> {
+  async take(
+    client: ApiClient,
+    job: RecordedJob,
+    result: ChunkResult,
+    tasks: readonly PlannedTask<C>[]
+  ): Promise<void> {
     const session = this.#session
     if (tasks.every(task => session.hasResult(task))) return
     const unpacked = await this.#unpack(client, result).catch(error => this.#noteProblem(tasks, error))
@@ -87,7 +92,7 @@ export class Collector<C extends Command> {
   }
 
   /** Another result replaced one that was taken. What was printed stays printed, so its commands fail. */
-  async revoke(tasks: readonly Task<C>[]): Promise<void> {
+  async revoke(tasks: readonly PlannedTask<C>[]): Promise<void> {
     const problem = 'its worker was later caught with wrong results, and this was one: do not use what it printed'
     await this.#exclusive(() => {
       for (const task of tasks) this.#session.revoke(task, problem)
@@ -99,9 +104,9 @@ export class Collector<C extends Command> {
     await this.#exclusive(() => undefined)
   }
 
-  #noteProblem(tasks: readonly Task<C>[], error: unknown): undefined {
+  #noteProblem(tasks: readonly PlannedTask<C>[], error: unknown): undefined {
     if (!UNUSABLE.has((error as NodeJS.ErrnoException).code)) throw error
-    const problem = shortened(errorMessage(error))
+    const problem = boundedReason(errorMessage(error))
     for (const task of tasks) this.problems.set(task, problem)
   }
 
@@ -130,7 +135,7 @@ export class Collector<C extends Command> {
     const excess = excessOfPaths(files, LIMITS.resultFiles)
     if (excess !== undefined) throw unusable(excess)
     if (metadata.has('partial'))
-      this.#session.workspace.notices.line(
+      this.#session.context.notices.line(
         'isolated commands return only regular files: symlinks and removals were left out'
       )
     const programs = new Set(metadata.has('programs') ? (await text('programs')).split('\n') : [])
@@ -146,17 +151,17 @@ export class Collector<C extends Command> {
 
   async #spoolLast(reader: PrintedReader, tries: number): Promise<FileRange | undefined> {
     for (let i = 1; i < tries; i++) for await (const _ of reader.next()) continue
-    return tries > 0 ? await this.#session.workspace.journal.spool({ read: () => reader.next() }) : undefined
+    return tries > 0 ? await this.#session.context.journal.spool({ read: () => reader.next() }) : undefined
   }
 
   async #changes(
     client: ApiClient,
-    task: Task<C>,
+    task: PlannedTask<C>,
     files: readonly OutputFile[],
     declared: ReadonlySet<string>,
     isUntrusted: boolean
   ): Promise<readonly Change[]> {
-    const { list } = this.#session.workspace
+    const { list } = this.#session.context
     const { env = process.env, base = [] } = this.#request
     // Each word of the command names a file, so with "." in PATH a result could run in place of "cat".
     const mayExecute = !isUntrusted || (env['PATH'] ?? '').split(delimiter).every(isAbsolute)
@@ -179,7 +184,7 @@ export class Collector<C extends Command> {
 
   /** Only the user chooses names among their files: Python would import a `json.py` beside their script. */
   async #untrustedName(given: string, isDeclared: boolean): Promise<string | undefined> {
-    const { list, notices, overwrite } = this.#session.workspace
+    const { list, notices, overwrite } = this.#session.context
     const path = keptName(given)
     list.root.confine(path, { trustsSymlinks: true })
     const placed = isDeclared || overwrite ? path : join(FROM_OTHERS, path)
@@ -212,6 +217,6 @@ function unusable(problem: string): NightshiftError {
 }
 
 /** Copies the text, because a slice would keep all of it in memory. */
-export function shortened(text: string): string {
+export function boundedReason(text: string): string {
   return Buffer.from(text.slice(0, LIMITS.reasonChars)).toString()
 }

@@ -4,9 +4,9 @@ import { ownImage } from '../../../images/recipes/recipe.ts'
 import type { Manifest } from '../../../model/block.ts'
 import { commandText } from '../../template/replacement.ts'
 import { mayGoToOthers } from '../sent-files.ts'
-import type { CommandOptions, CommandRequest } from '../types.ts'
+import type { CommandRunOptions, CommandRequest } from '../types.ts'
 
-type Request = CommandOptions & Pick<CommandRequest, 'cwd' | 'template' | 'commands'>
+type Request = CommandRunOptions & Pick<CommandRequest, 'cwd' | 'template' | 'commands'>
 
 const MAX_PROGRAMS = 32
 

@@ -1,5 +1,5 @@
 /** How a run of a command ended, as the runner wrote it down. */
-export interface Ending {
+export interface RunnerEnding {
   readonly seq: number
   readonly exitCode: number
   /** how often it ran */
@@ -11,8 +11,8 @@ export interface Ending {
 const MAX_TRIES = 100
 
 /** Reads what the runner wrote about the commands of a chunk: a line for each try, of which the last one counts. */
-export function readEndings(text: string): readonly Ending[] {
-  const last = new Map<number, Ending>()
+export function readEndings(text: string): readonly RunnerEnding[] {
+  const last = new Map<number, RunnerEnding>()
   for (const line of text.split('\n')) {
     const [seq, exitCode, tries, start, end] = line.split(' ').map(Number)
     if (seq === undefined || exitCode === undefined || tries === undefined || start === undefined || end === undefined)
