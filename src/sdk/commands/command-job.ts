@@ -10,6 +10,7 @@ import type * as Wire from '../../model/command.ts'
 import { COMMAND_LIMITS } from '../../model/command-limits.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
+import { directExec } from '../template/direct-exec.ts'
 import type { Effect, Ending } from './journal.ts'
 import type { CommandSession } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
@@ -35,6 +36,7 @@ export class CommandJob<C extends FilledCommand> {
   readonly #tasks: ReadonlyMap<number, PlannedTask<C>>
   readonly #following: Following<Nightshift>
   readonly #shell: string
+  readonly #directExec: ReturnType<typeof directExec>
   readonly #baseFiles: readonly string[]
   readonly #decoders = new Map<number, Map<string, StringDecoder>>()
   #client: Nightshift
@@ -58,6 +60,7 @@ export class CommandJob<C extends FilledCommand> {
     const connect = async (): Promise<Nightshift> => (this.#client = await client.reconnect())
     this.#following = { connect, signal: session.signal, onAway: session.events.onAway }
     const searched = ((request.env ?? process.env)['PATH'] ?? '').split(delimiter)
+    this.#directExec = directExec(request.env ?? process.env)
     this.#shell = searched.some(bin => tryStat(join(bin, 'bash')) !== undefined) ? 'bash' : '/bin/sh'
     this.#baseFiles = (request.base ?? []).map(({ hostPath }) => session.context.list.root.display(hostPath))
   }
@@ -243,7 +246,7 @@ export class CommandJob<C extends FilledCommand> {
       const { seq, words, stdin } = task.command
       const command = {
         seq,
-        argv: words.map(word => (word === SHELL ? this.#shell : word)),
+        argv: this.#directExec(words).map(word => (word === SHELL ? this.#shell : word)),
         files: [...new Set([...commandFiles(list, task, isSequential), ...this.#baseFiles])],
         stdin: stdin?.map(part =>
           part instanceof Uint8Array
