@@ -64,6 +64,9 @@ export async function benchMap(wanted: readonly string[]): Promise<void> {
   if (wanted.some(name => !all.includes(name))) throw new Error(`choose among: ${all.join(', ')}`)
   buildWhenChanged()
   const machines = await UserMachines.make()
+  // the nodes are daemons, which a signal to this process does not reach
+  for (const signal of ['SIGINT', 'SIGTERM'])
+    process.once(signal, () => void machines.close().then(() => process.exit(1)))
   try {
     await machines.up()
     await machines.output('nightshift map true ::: 1 2', { cwd: 'warm-up' })

@@ -71,7 +71,7 @@ export class Printer {
       for await (const fresh of unseen) {
         if (fresh.length === 0) continue
         this.#beforeWrite(process[stream].isTTY && fresh.at(-1) !== NEWLINE)
-        await write(stream, format(fresh))
+        await writeOutput(stream, format(fresh))
       }
     }
   }
@@ -98,11 +98,11 @@ export class Printer {
 
 export async function printCommands(commands: readonly MappedCommand[], stream: StreamName = 'stdout'): Promise<void> {
   const text = commands.map(({ words }) => `${commandText(words)}\n`).join('')
-  await write(stream, process[stream].isTTY ? escapeControls(text) : text)
+  await writeOutput(stream, process[stream].isTTY ? escapeControls(text) : text)
 }
 
 /** Rejects when the pipe is closed or the disk is full. */
-export async function write(stream: StreamName, data: Uint8Array | string): Promise<void> {
+export async function writeOutput(stream: StreamName, data: Uint8Array | string): Promise<void> {
   await new Promise<void>((resolve, reject) =>
     process[stream].write(data, error => (error ? reject(error) : resolve()))
   )

@@ -35,7 +35,8 @@ export class MapProgress implements Counts {
   setWaiting(reason = ''): void {
     const before = this.#reason
     this.#reason = reason
-    if (!process.stderr.isTTY && this.#reason !== '' && this.#reason !== before) say(this.#line())
+    if (!process.stderr.isTTY && this.elapsedMs > QUIET_MS && this.#reason !== '' && this.#reason !== before)
+      say(this.#line())
   }
 
   /** @param isMidLine the output that follows leaves a line open, which redrawing would erase */

@@ -30,7 +30,7 @@ interface Context {
 }
 
 /** Turns a command line into the commands to run, and prints warnings about it. */
-export async function requestOf(
+export async function commandRequestOf(
   words: MapWords,
   options: MapOptions,
   { env, mode, slots, spoolDirectory }: Context

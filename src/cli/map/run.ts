@@ -17,7 +17,7 @@ import { isHalted } from './option-values.ts'
 import type { MapOptions } from './options.ts'
 import { printCommands, Printer } from './printing.ts'
 import { MapProgress } from './progress.ts'
-import { type MapWords, requestOf } from './request.ts'
+import { type MapWords, commandRequestOf } from './request.ts'
 import { printSummary, type Report } from './summary.ts'
 
 const NOTHING_RAN: Report = {
@@ -50,7 +50,7 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
   try {
     const client = await runningCoordinator(options)
     const mode = await commandMode(client, options)
-    const request = await requestOf(words, options, {
+    const request = await commandRequestOf(words, options, {
       env,
       mode,
       slots: async () => (await slotsOf(client)) || availableParallelism(),

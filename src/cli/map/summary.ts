@@ -5,7 +5,7 @@ import { quoted } from '../../sdk/template/shell-line.ts'
 import { withoutControls } from '../../util/terminal-text.ts'
 import { type Format, formatDuration, say } from '../output.ts'
 import { signalOf } from './joblog.ts'
-import { write } from './printing.ts'
+import { writeOutput } from './printing.ts'
 
 const MAX_LISTED_FAILURES = 10
 const MAX_QUOTED_LENGTH = 1000
@@ -29,7 +29,7 @@ export async function printSummary(report: Report, format: Format, typed: readon
   }))
   if (format === 'json') {
     const json = JSON.stringify({ total, succeeded, failed, files: filesWritten, notices })
-    return await write('stdout', `${withoutControls(json)}\n`)
+    return await writeOutput('stdout', `${withoutControls(json)}\n`)
   }
   if (total === 0) return
   const files = filesWritten === 0 ? '' : `, ${counted(filesWritten, 'file')} written`

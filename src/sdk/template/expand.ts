@@ -1,5 +1,6 @@
 import { normalize } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
+import { counted } from '../../model/words.ts'
 import type { FilledCommand, CommandRequest, CommandStdin, LocalFile } from '../commands/types.ts'
 import { FileFinder, FROM_OUTSIDE, literally } from './file-finder.ts'
 import { type InputOptions, type InputSource, readInputs, type Row } from './inputs.ts'
@@ -225,7 +226,7 @@ function sourceName(source: InputSource): string {
     case 'axis':
       return source.name
     case 'values':
-      return `${source.values.length} values`
+      return counted(source.values.length, 'value')
     default:
       return source.file === '-' ? 'standard input' : source.file
   }

@@ -1,6 +1,6 @@
 import { createReadStream } from 'node:fs'
 import { resolve } from 'node:path'
-import { MAX_RECORD_BYTES, readLines as textLines } from '../../engines/input/records.ts'
+import { MAX_RECORD_BYTES, readLines } from '../../engines/input/records.ts'
 import { asBuffer, type Bytes, unreadable } from '../../engines/input/streams.ts'
 import { columnNames, openTextTable, tableRows } from '../../engines/input/table.ts'
 import { decodeUtf8 } from '../../engines/input/text.ts'
@@ -10,10 +10,10 @@ import { MAX_INPUTS, MAX_LIST_BYTES, tooLong, tooManyInputs } from './limits.ts'
 
 type Records = readonly (readonly string[])[]
 
-export async function readLines(file: string, options: InputOptions): Promise<readonly string[]> {
+export async function readList(file: string, options: InputOptions): Promise<readonly string[]> {
   const { delimiter = '\n' } = options
   return await collect(file, options, (data, name) =>
-    delimiter === '\n' ? textLines(data, name) : delimited(data, name, delimiter)
+    delimiter === '\n' ? readLines(data, name) : delimited(data, name, delimiter)
   )
 }
 

@@ -108,12 +108,12 @@ async function readSource(source: InputSource, options: InputOptions, findFiles:
   if (source.kind === 'axis') return toRows([[source.name], ...source.values.map(value => [value])], true)
   const hasHeader = options.header === true
   if (source.kind === 'values') return toRows(splitColumns(source.values, options), hasHeader)
-  const { readCsv, readLines, readTable } = await import('./input-files.ts')
+  const { readCsv, readList, readTable } = await import('./input-files.ts')
   if (source.kind === 'rows') return toRows(await readTable(source.file, options), true)
   const records =
     options.csv === true
       ? await readCsv(source.file, options)
-      : splitColumns(await readLines(source.file, options), options)
+      : splitColumns(await readList(source.file, options), options)
   return toRows(records.slice(options.skipFirstLine === true ? 1 : 0), hasHeader)
 }
 
