@@ -6,7 +6,7 @@ import { DURATION } from './quantities.ts'
 
 const FFMPEG = { name: 'media', programs: ['ffmpeg', 'ffprobe'] } as const
 
-const AS_IT_IS = 'Sound is not encoded again; of a video, its sound is taken. Needs ffmpeg.'
+const AS_IT_IS = 'Sound keeps its codec and bit depth; of a video, its sound is taken. Needs ffmpeg.'
 
 export const mediaEngines: readonly ProgramEngine[] = [
   {
@@ -83,11 +83,16 @@ ${AS_IT_IS}`,
       name: 'video-time',
       data: 'video',
       summary: 'Pieces of a video, each about so many seconds or frames long',
-      about: `Cuts videos without encoding them again. That is possible at key frames only, so a piece may
-be some seconds longer. Pieces have their sound. Needs ffmpeg.`,
+      about: `Cuts videos without encoding them again. That is possible only at key frames that start a closed
+GOP, so a piece may be longer. Pieces have their sound. Needs ffmpeg.`,
       params: {
         every: { ...DURATION, default: '10s', description: 'Length of a piece, such as 10s or 1m' },
-        frames: { type: 'integer', minimum: 1, maximum: 1e9, description: 'Length of a piece in frames instead' }
+        frames: { type: 'integer', minimum: 1, maximum: 1e9, description: 'Length of a piece in frames instead' },
+        reencode: {
+          type: 'boolean',
+          default: false,
+          description: 'Encode the video again where that is needed to cut at exactly this length'
+        }
       },
       example: '--partitioner video-time --param partitioner.every=30s --input film.mp4'
     }),
@@ -149,7 +154,7 @@ and a partitioner for audio cut them, each becomes one file again. Needs ffmpeg.
       params: FORMAT_SELECTION,
       example: '--partitioner audio-silence --assembler audio --input talk.wav --out result'
     }),
-    program: FFMPEG
+    program: { ...FFMPEG, readsSource: true }
   },
   {
     kind: 'assembler',
@@ -157,9 +162,9 @@ and a partitioner for audio cut them, each becomes one file again. Needs ffmpeg.
       name: 'video',
       data: 'video',
       summary: 'Pieces or scenes of a video in one again, in order',
-      about: `Joins the videos that the tasks wrote, in chunk order and without a gap. Sound that was cut
-and encoded in pieces would crackle, so it comes whole from the input. Where the input was
-several videos, each becomes one again. Needs ffmpeg.`,
+      about: `Joins the videos that the tasks wrote, each at the time it was cut from. Sound that was cut
+and encoded in pieces would crackle, so it comes whole from the input, as do subtitles, chapters
+and tags. Where the input was several videos, each becomes one again. Needs ffmpeg.`,
       params: {
         ...FORMAT_SELECTION,
         sound: {

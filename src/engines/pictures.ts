@@ -64,7 +64,9 @@ export const tilesPartitioner: ProgramEngine = {
     data: 'images',
     summary: 'A grid of tiles of each picture, with overlap if you like',
     about: `Cuts pictures into square tiles, row by row; tiles at the right and lower edge may be smaller.
-A chunk is a PNG. Pictures may be larger than memory. ${WITH_SHARP}`,
+A chunk is a PNG of 8 or 16 bits, or a TIFF for what PNG cannot hold (float, CMYK, more bands).
+Every page is cut. Pictures may be larger than memory.
+${WITH_SHARP}`,
     params: {
       size: { type: 'integer', minimum: 16, maximum: 8192, default: 512, description: 'Pixels of a side' },
       overlap: {
@@ -92,7 +94,7 @@ made each 2, 3, 4 … times as large: then the picture is too. ${WITH_SHARP}`,
     params: FORMAT_SELECTION,
     example: '--partitioner tiles --assembler mosaic --input photo.jpg --out result'
   }),
-  program: SHARP
+  program: { ...SHARP, readsSource: true }
 }
 
 const PICTURES = new Set(['.png', '.jpg', '.jpeg', '.webp', '.avif', '.gif', '.svg', '.bmp', '.ico', '.tif', '.tiff'])

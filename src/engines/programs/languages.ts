@@ -2,16 +2,13 @@ import { readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseSeconds } from '../quantities.ts'
-import { cutsAtSilence, pieces, silences, soundContainer } from './cutting.ts'
-import { explainFfmpegError, ffmpeg, local, probe, type Stream } from './ffmpeg.ts'
 import { HEARD_S, Listener, RATE } from './hearing.ts'
-import { call, cutSources, paramsOf, type ProgramFile, ReportedFailure, engineMain } from './program.ts'
+import { audioFormat, splitAudio } from './media/audio-cut.ts'
+import { ffmpeg, local, probe, probeAudio } from './media/ffmpeg.ts'
+import { cutsAtSilence, silences } from './media/silence.ts'
+import { cutSources, paramsOf, type ProgramFile, engineMain } from './program.ts'
 
 // Cuts recordings where another language begins.
-
-interface Track extends Stream {
-  readonly tags?: { readonly language?: string }
-}
 
 /** A language that is less likely is that of the piece before: music and noise have none. */
 const CERTAIN = 0.5
@@ -22,12 +19,13 @@ async function audioLanguage(): Promise<void> {
   let listener: Promise<Listener> | undefined
   await cutSources(async (file, chunks) => {
     const languages: string[] = []
-    for (const [number, track] of (await tracksOf(file)).entries()) {
+    for (const [number, track] of (await probeAudio(file)).audio.entries()) {
       // in Ogg, the language would not be a tag of the file
-      const container = soundContainer(track).replace('ogg', 'matroska')
+      const format = audioFormat(track)
+      const container = format.container.replace('ogg', 'matroska')
       const add = async (piece: ProgramFile, stream: number, language: string): Promise<void> => {
         const tags = ['-metadata', `comment=${language}`, '-metadata:s:a:0', `language=${language}`]
-        const streams = ['-map', `0:a:${stream}`, '-c', 'copy', ...tags]
+        const streams = ['-map', `0:a:${stream}`, '-c', format.codec, ...tags]
         await ffmpeg(piece, ['-i', local(piece.path), ...streams, '-f', container, chunks.next()])
         languages.push(language)
       }
@@ -39,23 +37,13 @@ async function audioLanguage(): Promise<void> {
       const parts = await spoken(file, number, every, await (listener ??= Listener.open(new URL('.', import.meta.url))))
       const dir = chunks.work('pieces')
       const cuts = parts.slice(1).map(({ start }) => start)
-      const cut = await pieces(file, dir, container, cuts, ['-map', `0:a:${number}`, '-c', 'copy'])
+      const cut = await splitAudio(file, track, dir, cuts)
       for (const [i, piece] of cut.entries())
         await add({ name: file.name, path: piece.path }, 0, parts[i]?.language ?? UNKNOWN)
       await rm(dir, { recursive: true })
     }
     return { languages }
   })
-}
-
-async function tracksOf(file: ProgramFile): Promise<readonly Track[]> {
-  const args = ['-v', 'error', '-select_streams', 'a', '-show_streams', '-of', 'json', local(file.path)]
-  const answer = await call('ffprobe', args).catch((error: unknown) => {
-    throw explainFfmpegError(error, file)
-  })
-  const { streams = [] } = JSON.parse(answer) as { streams?: Track[] }
-  if (streams.length === 0) throw new ReportedFailure(`${file.name} has no sound`, 'leave it out of the input')
-  return streams
 }
 
 /** "eng" and "en" are one language; what is no language is unknown. */

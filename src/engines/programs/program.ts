@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { dirname, extname, join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
@@ -149,35 +149,6 @@ export function listedResults(params: Readonly<Record<string, unknown>>, kind: R
   )
 }
 
-/** Result files that belong to the same input file, or all of them where that is not known. */
-export function resultsByFile(
-  results: readonly ChunkFiles[]
-): readonly { readonly cut: CutFile | undefined; readonly results: readonly ChunkFiles[] }[] {
-  const notes = cuts()
-  if (notes === undefined) return [{ cut: undefined, results }]
-  let first = 0
-  return notes.map(cut => {
-    const last = first + cut.chunks
-    const own = results.filter(({ chunk }) => chunk >= first && chunk < last)
-    first = last
-    return { cut, results: own }
-  })
-}
-
-/**
- * The one file of a chunk that can be joined.
- * @param what it is, for people
- */
-export function onlyFile({ chunk, files }: ChunkFiles, kind: RegExp, what: string): ProgramFile {
-  const [only, ...others] = files.filter(({ name }) => kind.test(name))
-  if (only !== undefined && others.length === 0) return { ...only, name: `${only.name} of chunk ${chunk}` }
-  const names = files.slice(0, 5).map(({ name }) => name)
-  throw new ReportedFailure(
-    `chunk ${chunk} needs one ${what} to be joined, but wrote ${names.join(', ') || 'no file'}`,
-    'name the file that every task writes with "file" or "extension"'
-  )
-}
-
 /**
  * Where an output goes. Its folder is made.
  * @throws NS_E_PATH_UNSAFE as the name may be from a stranger's template, and not every machine has a sandbox
@@ -186,20 +157,6 @@ export function outputPath(name: string): string {
   const path = join(variable('OUTPUT_DIR'), checkRelativePath(name))
   mkdirSync(dirname(path), { recursive: true })
   return path
-}
-
-/**
- * The name of what is joined for one input file: that of the file, with the extension of the results or of `output`.
- * @param isOnly whether there is no other, so that `output` names it
- */
-export function joinedName(
-  output: unknown,
-  { name = 'result' }: Partial<CutFile>,
-  like: string,
-  isOnly: boolean
-): string {
-  if (typeof output === 'string' && isOnly) return output
-  return name.slice(0, name.length - extname(name).length) + extname(typeof output === 'string' ? output : like)
 }
 
 /** The files that the parameters `file` and `extension` select. */

@@ -1,0 +1,115 @@
+import { createReadStream } from 'node:fs'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { withScratch } from '../joining.ts'
+import type { ProgramFile } from '../program.ts'
+import { batches, ffmpeg, inputs, local } from './ffmpeg.ts'
+
+// Reads timing from packets, without decoding. The durations in headers depend on the container and on ffmpeg's version.
+
+/** Times are in seconds. */
+export interface Packet {
+  /** NaN where the container has none */
+  readonly pts: number
+  readonly dts: number
+  readonly duration: number
+  readonly size: number
+  readonly checksum: string
+  readonly isKey: boolean
+  /** decoded but not shown: it lies outside the edit list */
+  readonly isHidden: boolean
+}
+
+/** One stream of a file. Times are in seconds and cover the packets that are shown. */
+export interface Scan {
+  /** `codec_id`, `tb`, `dimensions`, `sample_rate` and so on, as the framecrc muxer names them */
+  readonly header: Readonly<Record<string, string>>
+  /** the start time of the container, which the concat demuxer subtracts */
+  readonly fileStart: number
+  readonly first: number
+  readonly last: number
+  readonly end: number
+  readonly count: number
+  readonly hidden: number
+  readonly bytes: number
+}
+
+const [KEY, DISCARD] = [1, 4]
+
+/**
+ * @param stream a stream specifier, such as `a:0`
+ * @param onPacket receives all packets, file after file, in decoding order
+ */
+export async function scan<File extends ProgramFile>(
+  files: readonly File[],
+  stream: string,
+  onPacket?: (packet: Packet, file: File) => void,
+  options: readonly string[] = []
+): Promise<readonly (File & Scan)[]> {
+  return await withScratch(async dir => {
+    const scans: (File & Scan)[] = []
+    for (const batch of batches(files)) {
+      const listing = (i: number): string => join(dir, String(i))
+      const copy = ['-c', 'copy', ...options, '-f', 'framecrc']
+      const outputs = batch.flatMap((_, i) => ['-map', `${i}:${stream}`, ...copy, local(listing(i))])
+      const starts: number[] = []
+      try {
+        await ffmpeg({ name: batch[0]?.name ?? '' }, ['-copyts', ...inputs(batch), ...outputs], line => {
+          if (line.startsWith('  Duration: ')) starts.push(Number(/start: (-?[\d.]+)/.exec(line)?.[1] ?? 0))
+        })
+      } catch (error) {
+        // find the file to blame
+        if (batch.length > 1) for (const file of batch) await scan([file], stream, undefined, options)
+        throw error
+      }
+      for (const [i, file] of batch.entries())
+        scans.push({ ...file, fileStart: starts[i] ?? 0, ...(await read(listing(i), it => onPacket?.(it, file))) })
+    }
+    return scans
+  })
+}
+
+async function read(path: string, onPacket: (packet: Packet) => void): Promise<Omit<Scan, 'fileStart'>> {
+  const header: Record<string, string> = {}
+  const sum = { first: Infinity, last: -Infinity, end: -Infinity, count: 0, hidden: 0, bytes: 0 }
+  let tick: number | undefined
+  for await (const line of createInterface({ input: createReadStream(path) })) {
+    if (line.startsWith('#')) {
+      const [, name = '', value = ''] = /^#(\w+) 0: *(.*)/.exec(line) ?? []
+      header[name] = value
+      continue
+    }
+    tick ??= (header['tb'] ?? '')
+      .split('/')
+      .map(Number)
+      .reduce((a, b) => a / b)
+    const packet = parsePacket(line, tick)
+    onPacket(packet)
+    sum.bytes += packet.size
+    sum[packet.isHidden ? 'hidden' : 'count']++
+    if (packet.isHidden) continue
+    const time = Number.isNaN(packet.pts) ? packet.dts : packet.pts
+    sum.first = Math.min(sum.first, time)
+    if (time >= sum.last) [sum.last, sum.end] = [time, time + packet.duration]
+  }
+  return { header, ...sum }
+}
+
+function parsePacket(line: string, tick: number): Packet {
+  const [, dts, pts, duration, size, checksum = '', more = ''] = line.split(',')
+  const flags = more.startsWith(' F=') ? Number(more.slice(3)) : KEY
+  return {
+    pts: Number.isSafeInteger(Number(pts)) ? Number(pts) * tick : Number.NaN,
+    dts: Number(dts) * tick,
+    duration: Number(duration) * tick,
+    size: Number(size),
+    checksum,
+    isKey: (flags & KEY) !== 0,
+    isHidden: (flags & DISCARD) !== 0
+  }
+}
+
+/** The first piece whose header differs from that of the first in one of these fields. */
+export function differing<T extends Scan>(pieces: readonly T[], fields: readonly string[]): T | undefined {
+  return pieces.find(({ header }) => fields.some(field => header[field] !== pieces[0]?.header[field]))
+}
