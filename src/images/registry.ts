@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { IDLE_MS, isInnerAddress, isPublicNeighbour } from '../sources/network-guard.ts'
 import { turnToParse } from '../util/breaks.ts'
@@ -7,6 +8,8 @@ import { gather } from '../util/byte-queue.ts'
 import { boundedDispatcher } from '../util/http/http-client.ts'
 import { requireSpareFiles } from '../util/open-files.ts'
 import { addressesOfName } from '../util/http/name-lookup.ts'
+import { proxyFor, tunnelByEnvironment } from '../util/http/proxy.ts'
+import { retryAfterMs } from '../util/http/retry-after.ts'
 import { connectorInTurns } from '../util/http/tls-turns.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
@@ -27,6 +30,9 @@ const ACCEPT = [
 /** Longest wait for a registry's answer, milliseconds. */
 const ANSWER_MS = 20_000
 const MOST_REDIRECTS = 5
+/** A submission waits for its image, so a longer `Retry-After` fails at once. */
+const MAX_RETRY_AFTER_MS = 60_000
+const MAX_RETRIES = 3
 
 /**
  * Reads images from one registry by the OCI distribution protocol. It logs in where the registry asks for it. Only a
@@ -42,6 +48,7 @@ export class RegistryClient {
     keepAliveMaxTimeout: IDLE_MS,
     connect: connectorInTurns({
       autoSelectFamily: true,
+      tunnel: tunnelByEnvironment(),
       lookup: (host, _options, done) => {
         this.#addressesOf(host).then(
           found => done(null, found),
@@ -60,8 +67,14 @@ export class RegistryClient {
 
   /** Whether the registry is in this machine's own network. */
   async isInner(): Promise<boolean> {
+    if (this.#host !== 'docker.io' && (await this.#isKnownOnlyToProxy(new URL(this.#base)))) return true
     // an unknown name leads nowhere, which is said when it is asked
     return (await this.#ownAddresses().catch(() => [])).some(isInnerOne)
+  }
+
+  /** Such a name cannot be checked here, so it may be an inner one. */
+  async #isKnownOnlyToProxy(url: URL): Promise<boolean> {
+    return proxyFor(url) !== undefined && (await this.#addressesOf(url.hostname).catch(() => [])).length === 0
   }
 
   /** Fetches a manifest by tag or digest. A digest is checked. Throws NS_E_IMAGE, NS_E_UNREACHABLE. */
@@ -121,6 +134,11 @@ export class RegistryClient {
         { remedy: 'set "private_image": true, "username" and "token" in the block\'s platform_config' }
       )
     }
+    if (status === 429)
+      return new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} limits the rate of pulls (429)`, {
+        remedy:
+          'try again later; a login often raises the limit: "private_image", "username" and "token" in platform_config'
+      })
     if (status === 404)
       return new NightshiftError('NS_E_IMAGE', `the registry ${this.#host} has no ${path}`, {
         remedy: 'check the name and the tag'
@@ -163,6 +181,16 @@ export class RegistryClient {
   }
 
   async #fetch(url: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
+    for (let retries = 0; ; retries++) {
+      const response = await this.#fetchOnce(url, authorization, signal)
+      const waitMs = response.status === 429 || response.status === 503 ? retryAfterMs(response.headers) : 0
+      if (waitMs === 0 || waitMs > MAX_RETRY_AFTER_MS || retries === MAX_RETRIES) return response
+      await response.body?.cancel()
+      await sleep(waitMs, undefined, { signal })
+    }
+  }
+
+  async #fetchOnce(url: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
     const slow = new AbortController()
     const timer = setTimeout(() => slow.abort(), ANSWER_MS)
     try {
@@ -171,6 +199,7 @@ export class RegistryClient {
       signal.throwIfAborted()
       if (error instanceof NightshiftError) throw error
       const cause = (error as { cause?: unknown }).cause
+      if (cause instanceof NightshiftError) throw cause
       throw new NightshiftError(
         'NS_E_UNREACHABLE',
         `the registry ${this.#host} cannot be reached: ` +
@@ -223,6 +252,8 @@ export class RegistryClient {
    */
   async #checkAddress(url: URL): Promise<void> {
     if (isLoopback(this.#host) && isLoopback(url.host)) return
+    const isUnchecked = url.protocol === 'https:' && (await this.#isKnownOnlyToProxy(url))
+    if (isUnchecked && (await this.#isKnownOnlyToProxy(new URL(this.#base)))) return
     const inner = (await this.#addressesOf(url.hostname)).filter(isInnerOne)
     const own = inner.length === 0 ? [] : await this.#ownAddresses()
     const mayLead = own.every(isInnerOne) && (!own.some(isNeighbour) || inner.every(isNeighbour))

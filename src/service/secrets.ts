@@ -25,6 +25,8 @@ export interface Secret {
 export interface StoredSecret extends Secret {
   /** the secret key, encrypted */
   readonly sealed: string
+  /** the session token of temporary keys, encrypted */
+  readonly sealedToken?: string
 }
 
 const MAX_SECRETS = 100
@@ -43,7 +45,7 @@ export class Secrets {
     this.#clock = clock
   }
 
-  /** Stores a secret, in place of an earlier one with the same type and id. */
+  /** Stores a secret, in place of an earlier one with the same type and id. `params.sessionToken` is secret too. */
   async set(userId: string, secret: Omit<Secret, 'createdAt'>, secretKey: string): Promise<void> {
     if (memoryOf(secret) > MAX_BYTES)
       throw new NightshiftError('NS_E_TOO_LARGE', `a secret may have ${MAX_BYTES / 1024} KiB beside its secret key`, {
@@ -57,12 +59,14 @@ export class Secrets {
       })
     const place = [userId, secret.secretType, secret.id]
     const sealed = this.#key.seal(secretKey, place.join('/'))
-    await this.#store.batch([SECRETS.put(place, { ...secret, createdAt: this.#clock.now(), sealed })])
+    const { sessionToken, ...params } = secret.params
+    const token = sessionToken ? { sealedToken: this.#key.seal(sessionToken, `token:${place.join('/')}`) } : {}
+    await this.#store.batch([SECRETS.put(place, { ...secret, params, createdAt: this.#clock.now(), sealed, ...token })])
   }
 
   async list(userId: string, type?: string): Promise<readonly Secret[]> {
     const found: Secret[] = []
-    for await (const { sealed: _, ...secret } of SECRETS.values(this.#store, userId))
+    for await (const { sealed: _, sealedToken: __, ...secret } of SECRETS.values(this.#store, userId))
       if (type === undefined || type === '' || secret.secretType === type) found.push(secret)
     return found
   }
@@ -101,11 +105,17 @@ export class Secrets {
     let bytes = 0
     for (const id of new Set(ids)) {
       const secret = usualOf(named, id)
-      const { accessKey, secretKey } = this.#open(userId, secret)
-      bytes += Buffer.byteLength(accessKey + secretKey)
+      const { accessKey, secretKey, params } = this.#open(userId, secret)
+      const token = params['sessionToken'] ?? ''
+      bytes += Buffer.byteLength(accessKey + secretKey + token)
       for (const name of new Set([id, id.toUpperCase().replace(/[^A-Z0-9]/g, '_')]))
         if (secret.secretType === 'other') variables[name] = secretKey
-        else Object.assign(variables, { [`${name}_ACCESS_KEY`]: accessKey, [`${name}_SECRET_KEY`]: secretKey })
+        else
+          Object.assign(variables, {
+            [`${name}_ACCESS_KEY`]: accessKey,
+            [`${name}_SECRET_KEY`]: secretKey,
+            ...(token === '' ? {} : { [`${name}_SESSION_TOKEN`]: token })
+          })
     }
     if (bytes <= LIMITS.secretBytes) return variables
     throw new NightshiftError('NS_E_TOO_LARGE', `the secrets ${ids.join(', ')} have ${bytes} bytes together`, {
@@ -120,10 +130,13 @@ export class Secrets {
     return found
   }
 
-  #open(userId: string, { id, sealed, secretType, accessKey, params, expiresAt }: StoredSecret): Login {
+  #open(userId: string, { id, sealed, sealedToken, secretType, accessKey, params, expiresAt }: StoredSecret): Login {
     if ((expiresAt ?? Infinity) <= this.#clock.now())
       throw new NightshiftError('NS_E_SECRET', `the secret ${id} has ended`, { remedy: 'store it again' })
-    return { accessKey, secretKey: this.#key.open(sealed, [userId, secretType, id].join('/')), params }
+    const place = [userId, secretType, id].join('/')
+    const token =
+      sealedToken === undefined ? undefined : { sessionToken: this.#key.open(sealedToken, `token:${place}`) }
+    return { accessKey, secretKey: this.#key.open(sealed, place), params: { ...params, ...token } }
   }
 }
 

@@ -7,6 +7,7 @@ import type { Clock, Random, Store } from '../model/services.ts'
 import type { JobState } from '../model/states.ts'
 import type { Connections } from '../sources/network-guard.ts'
 import { deadline } from '../util/deadline.ts'
+import { retryAfterMs } from '../util/http/retry-after.ts'
 import type { Logger } from '../util/logger.ts'
 import { backoff } from '../util/backoff.ts'
 import type { ServiceKey } from './service-key.ts'
@@ -157,7 +158,7 @@ export class Webhooks {
   async test(userId: string, id: string): Promise<void> {
     const hook = this.#find(userId, id)
     const body = JSON.stringify({ type: 'test', timestamp: this.#timestamp(), data: {} })
-    const error = await this.#post(hook, this.#deliveryOf(hook, body))
+    const { error } = await this.#post(hook, this.#deliveryOf(hook, body))
     await this.#noteEnd(hook, error)
     if (error !== undefined)
       throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${hook.url} could not be told: ${error}`, {
@@ -251,7 +252,7 @@ export class Webhooks {
   async #deliver(delivery: Delivery): Promise<void> {
     const { store, clock } = this.#context
     const hook = this.#hooks.get(delivery.webhookId)
-    const error = hook === undefined ? undefined : await this.#post(hook, delivery)
+    const { error, waitMs = 0 } = hook === undefined ? {} : await this.#post(hook, delivery)
     // a node that ends keeps what is on disk as it is
     if (error !== undefined && this.#ended.signal.aborted) return
     const now = clock.now()
@@ -263,7 +264,8 @@ export class Webhooks {
       this.#waiting.delete(delivery.id)
     } else {
       const failures = delivery.failures + 1
-      const later = { ...delivery, failures, nextAt: now + backoff(RETRY, failures, Math.random()) }
+      const delay = Math.max(Math.min(waitMs, PATIENCE_MS), backoff(RETRY, failures, Math.random()))
+      const later = { ...delivery, failures, nextAt: now + delay }
       // first here: where the disk is full it waits all the same, behind those that were not tried yet
       this.#waiting.delete(later.id)
       this.#waiting.set(later.id, later)
@@ -272,8 +274,8 @@ export class Webhooks {
     if (hook !== undefined) await this.#noteEnd(hook, error)
   }
 
-  /** Returns why the message did not arrive. */
-  async #post(hook: StoredWebhook, { id, body }: Delivery): Promise<string | undefined> {
+  /** Returns why the message did not arrive, and how long its server asks to wait. */
+  async #post(hook: StoredWebhook, { id, body }: Delivery): Promise<{ error?: string; waitMs?: number }> {
     const { key, connections, clock } = this.#context
     try {
       const secret = Buffer.from(key.open(hook.sealed, hook.id).slice('whsec_'.length), 'base64')
@@ -293,9 +295,10 @@ export class Webhooks {
         }
       })
       await response.body?.cancel()
-      return response.ok ? undefined : `its server answered ${response.status}`
+      if (response.ok) return {}
+      return { error: `its server answered ${response.status}`, waitMs: retryAfterMs(response.headers) }
     } catch (error) {
-      return errorMessage((error as Error).cause ?? error)
+      return { error: errorMessage((error as Error).cause ?? error) }
     }
   }
 

@@ -1,6 +1,7 @@
 import { BlobServiceClient, type RestError, StorageSharedKeyCredential } from '@azure/storage-blob'
 import { NightshiftError } from '../model/errors.ts'
 import { turnToParse } from '../util/breaks.ts'
+import { azureLogin } from './azure-login.ts'
 import { bucketStore, type BucketRefusal } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, ownEndpoint } from './network-guard.ts'
@@ -18,7 +19,7 @@ const PAGE = { maxPageSize: 500 }
 
 /** Its answers are parsed in turn. A step that is given to the library in the usual way comes after its parser. */
 class TurnTakingClient extends BlobServiceClient {
-  constructor(url: string, credential: StorageSharedKeyCredential, options: object) {
+  constructor(url: string, credential: StorageSharedKeyCredential | undefined, options: object) {
     super(url, credential, options)
     this.storageClientContext.pipeline.addPolicy(
       {
@@ -41,41 +42,37 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
     throw new NightshiftError('NS_E_CONFIG', 'an az:// address needs a secret with the name and key of the account', {
       remedy: 'store one with "nightshift secret set ID --type azure", and name it'
     })
-  // it becomes a part of the address
-  if (!/^[a-z0-9]{3,24}$/.test(login.accessKey))
-    throw new NightshiftError('NS_E_CONFIG', 'the access key of an azure secret is no name of a storage account', {
-      remedy: 'store the secret again with the name of the account as its access key'
-    })
+  const { account, endpoint, sas, key: accountKey } = azureLogin(login)
   if (!/^[\w$][\w-]*$/.test(place.container))
     throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.container)} is no name of a container`, {
       remedy: 'give the container alone as bucketName, and the folder in it as name'
     })
-  const url = ownEndpoint(login.params['endpoint'], connections) ?? `https://${login.accessKey}.blob.core.windows.net`
+  const url = ownEndpoint(endpoint, connections) ?? `https://${account}.blob.core.windows.net`
   // the library hands it on, though its types do not say so
   const options: object = { agent: /^http:/i.test(url) ? connections.httpAgent : connections.httpsAgent }
   const container = new TurnTakingClient(
-    url,
-    new StorageSharedKeyCredential(login.accessKey, login.secretKey),
+    sas === undefined ? url : `${url}?${sas}`,
+    sas === undefined ? new StorageSharedKeyCredential(account, accountKey) : undefined,
     options
   ).getContainerClient(place.container)
 
   return bucketStore(place, {
     async find(key, abortSignal) {
       try {
-        const { contentLength = 0, etag } = await container.getBlobClient(key).getProperties({ abortSignal })
-        return { key, size: contentLength, version: etag }
+        const { contentLength = 0, etag, metadata } = await container.getBlobClient(key).getProperties({ abortSignal })
+        return isDirectory(metadata) ? undefined : { key, size: contentLength, version: etag }
       } catch (error) {
         if ((error as RestError).statusCode === 404) return undefined
         throw error
       }
     },
     async *list(prefix, abortSignal) {
-      for await (const { segment } of container.listBlobsFlat({ prefix, abortSignal }).byPage(PAGE))
-        yield segment.blobItems.map(({ name, properties }) => ({
-          key: name,
-          size: properties.contentLength ?? 0,
-          version: properties.etag
-        }))
+      for await (const { segment } of container
+        .listBlobsFlat({ prefix, abortSignal, includeMetadata: true })
+        .byPage(PAGE))
+        yield segment.blobItems
+          .filter(({ metadata }) => !isDirectory(metadata))
+          .map(({ name, properties }) => ({ key: name, size: properties.contentLength ?? 0, version: properties.etag }))
     },
     async read({ key, version }, start, abortSignal) {
       const conditions = version === undefined ? {} : { ifMatch: version }
@@ -104,8 +101,14 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
   })
 }
 
-const RIGHTS = 'check the names and the key of the storage account'
+/** With a hierarchical namespace a directory is an empty blob with this mark, and no slash at the end of its name. */
+function isDirectory(metadata: Readonly<Record<string, string>> = {}): boolean {
+  return Object.entries(metadata).some(([name, value]) => `${name}=${value}`.toLowerCase() === 'hdi_isfolder=true')
+}
+
+const RIGHTS = 'check the names and the key of the storage account, or the expiry and the permissions of the SAS'
 const REASONS: Readonly<Record<number, BucketRefusal>> = {
+  401: ['access is denied', RIGHTS],
   403: ['access is denied', RIGHTS],
   404: ['there is no such container or file', RIGHTS],
   412: ['the file was changed while it was read', 'run the job again when nothing writes there']

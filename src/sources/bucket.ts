@@ -8,7 +8,8 @@ import type { RemoteFile, RemoteStore } from './remote-stores.ts'
 
 export interface StoredObject {
   readonly key: string
-  readonly size: number
+  /** undefined where the service decompresses it on the way */
+  readonly size: number | undefined
   /** what its service calls this content of it */
   readonly version: string | undefined
 }
@@ -49,7 +50,7 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
     path: structuredClone(checkRelativePath(path)),
     size: object.size,
     open: async function* (start, signal) {
-      if (start >= object.size) return
+      if (start >= (object.size ?? Infinity)) return
       try {
         yield* await bucket.read(object, start, signal)
       } catch (error) {

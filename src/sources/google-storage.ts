@@ -8,21 +8,24 @@ import {
   type FileMetadata,
   type GetFilesResponse,
   IdempotencyStrategy,
+  RETRYABLE_ERR_FN_DEFAULT,
   Storage
 } from '@google-cloud/storage'
 import { fetch } from 'undici'
 import { NightshiftError } from '../model/errors.ts'
+import { retryAfterMs } from '../util/http/retry-after.ts'
 import { bucketStore, type BucketRefusal, type StoredObject } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, ownEndpoint } from './network-guard.ts'
 import type { RemoteStore } from './remote-stores.ts'
+import { skipBytes } from './skip-bytes.ts'
 
 type GooglePlace = Extract<Place, { readonly kind: 'gcs' }>
 
 /** Files up to this size are sent in one request, larger ones in pieces of it, bytes. */
 const PART_BYTES = 8 * 1024 * 1024
 /** What a page of a list has. With the notes that their owner can give to files it could have 50 MB. */
-const LISTED = 'items(name,size,generation),nextPageToken'
+const LISTED = 'items(name,size,generation,contentEncoding),nextPageToken'
 
 /** Google Cloud Storage with a service account, whose JSON file is the secret key. */
 export function openGoogleStorage(place: GooglePlace, connections: Connections): RemoteStore {
@@ -38,7 +41,11 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
     // would put in for each "{{projectId}}" of a name, however long that gets.
     projectId: 'none',
     // a second try writes the same
-    retryOptions: { idempotencyStrategy: IdempotencyStrategy.RetryAlways },
+    retryOptions: {
+      idempotencyStrategy: IdempotencyStrategy.RetryAlways,
+      // the library would not wait as long as `Retry-After` asks; its caller does
+      retryableErrorFn: error => retryAfterMs(error.response?.headers) === 0 && RETRYABLE_ERR_FN_DEFAULT(error)
+    },
     ...(apiEndpoint === undefined ? {} : { apiEndpoint })
   })
   const bucket = storage.bucket(place.bucket)
@@ -47,9 +54,9 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
     throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.bucket)} is no name of a bucket`, {
       remedy: 'give the bucket alone as bucketName, and the folder in it as name'
     })
-  const objectOf = ({ name = '', size, generation }: FileMetadata): StoredObject => ({
+  const objectOf = ({ name = '', size, generation, contentEncoding }: FileMetadata): StoredObject => ({
     key: name,
-    size: Number(size),
+    size: contentEncoding?.toLowerCase() === 'gzip' ? undefined : Number(size),
     version: String(generation)
   })
 
@@ -74,18 +81,22 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
       }
     },
     // not with the stream of the library: it ends the process when it is stopped early, or a refusal breaks off
-    async read({ key, version = '' }, start, signal) {
+    async read({ key, size, version = '' }, start, signal) {
       const path = `b/${encodeURIComponent(bucket.name)}/o/${encodeURIComponent(key)}`
       const uri = `${storage.baseUrl}/${path}?alt=media&generation=${encodeURIComponent(version)}`
-      const headers = { ...(await loginHeaders(storage, uri)), range: `bytes=${start}-` }
-      const { ok, status, body } = await fetch(uri, { headers, signal, dispatcher: connections.dispatcher }).catch(
+      // a gzip-encoded object has no ranges; the dispatcher decompresses it
+      const part: Record<string, string> =
+        size === undefined ? { 'accept-encoding': 'gzip' } : { range: `bytes=${start}-` }
+      const headers = { ...(await loginHeaders(storage, uri)), ...part }
+      const response = await fetch(uri, { headers, signal, dispatcher: connections.dispatcher }).catch(
         (error: unknown) => {
           throw (error as Error).cause ?? error
         }
       )
-      if (ok && body !== null) return body as AsyncIterable<Uint8Array>
+      const { ok, status, body } = response
+      if (ok && body !== null) return skipBytes(body as AsyncIterable<Uint8Array>, status === 206 ? 0 : start)
       await body?.cancel()
-      throw Object.assign(new Error(`its service answered ${status}`), { code: status })
+      throw Object.assign(new Error(`its service answered ${status}`), { code: status, response })
     },
     async write(key, data, size, signal) {
       const file = bucket.file(key)

@@ -4,6 +4,7 @@ import { checkRelativePath } from '../model/paths.ts'
 import { nameOfPlace, type Place } from './locations.ts'
 import type { Connections } from './network-guard.ts'
 import type { RemoteStore } from './remote-stores.ts'
+import { skipBytes } from './skip-bytes.ts'
 
 type HttpPlace = Extract<Place, { readonly kind: 'http' }>
 
@@ -35,7 +36,8 @@ export function openHttp(place: HttpPlace, { dispatcherUntil }: Connections): Re
     await response.body?.cancel()
     const { status } = response
     // servers say so when they are busy; a new try may help
-    if (status >= 500 || status === 429) throw new Error(`its server answered ${status}`)
+    if (status >= 500 || status === 429 || status === 408)
+      throw Object.assign(new Error(`its server answered ${status}`), { response })
     throw refused(REASONS[status] ?? `its server answered ${status}`)
   }
 
@@ -47,15 +49,12 @@ export function openHttp(place: HttpPlace, { dispatcherUntil }: Connections): Re
     const response = await get(start === 0 ? {} : range, signal)
     if (start === 0) version = versionOf(response)
     // a server without ranges sends all again, and so does one with other content
-    let skip = response.status === 206 ? 0 : start
+    const skip = response.status === 206 ? 0 : start
     if (skip > 0 && (version === undefined || version !== versionOf(response))) {
       await response.body?.cancel()
       throw refused('the line broke, and the file has changed, or its server cannot say whether it did')
     }
-    for await (const bytes of (response.body ?? []) as AsyncIterable<Uint8Array>) {
-      if (skip < bytes.length) yield bytes.subarray(skip)
-      skip = Math.max(0, skip - bytes.length)
-    }
+    yield* skipBytes((response.body ?? []) as AsyncIterable<Uint8Array>, skip)
   }
 
   return {

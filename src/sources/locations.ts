@@ -6,7 +6,7 @@ import { NightshiftError } from '../model/errors.ts'
 export interface Login {
   readonly accessKey: string
   readonly secretKey: string
-  /** `endpoint` and `region` of a service that speaks S3, where the location does not say them */
+  /** `endpoint` and `region` of a service that speaks S3, where the location does not say them; `sessionToken` */
   readonly params: Readonly<Record<string, string>>
 }
 

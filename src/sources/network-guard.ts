@@ -1,4 +1,4 @@
-import { type ClientRequest, Agent as HttpAgent } from 'node:http'
+import { type ClientRequest, type ClientRequestArgs, Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import { BlockList, isIP, isIPv6, type LookupFunction, Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
@@ -9,6 +9,7 @@ import { resetAtClose } from '../util/http/close-by-reset.ts'
 import { boundedDispatcher, refusePadding } from '../util/http/http-client.ts'
 import { addressesOfName } from '../util/http/name-lookup.ts'
 import { requireSpareFiles } from '../util/open-files.ts'
+import { forwardPlainHttp, type Target, type Tunnel, tunnelByEnvironment, withoutBrackets } from '../util/http/proxy.ts'
 import { connectInTurns, connectorInTurns } from '../util/http/tls-turns.ts'
 
 const INNER = new BlockList()
@@ -113,8 +114,23 @@ const guardedLookup =
 
 /** An address that is written as numbers is never looked up, so it is checked before the connection. */
 function checkNumbers(host: string, check: CheckAddress): void {
-  const ip = host.replace(/^\[|\]$/g, '')
+  const ip = withoutBrackets(host)
   if (isIP(ip) !== 0) check(ip, ip)
+}
+
+/**
+ * Checks a target before a proxy is asked for it. The proxy looks a name up again and may get another address. TLS
+ * would then fail on the certificate; without TLS, the proxy is given the checked address instead of the name.
+ */
+async function checkedHost({ protocol, hostname }: Target, check: CheckAddress): Promise<string> {
+  const found = await addressesOfName(withoutBrackets(hostname)).catch(() => {
+    throw new Error(
+      `the name ${hostname} could not be looked up; ` +
+        'if only the proxy resolves names, start the coordinator with --allow-inner-sources'
+    )
+  })
+  for (const { address } of found) check(hostname, address)
+  return protocol === 'https:' ? hostname : ((found.find(({ family }) => family === 4) ?? found[0])?.address ?? '')
 }
 
 /**
@@ -159,21 +175,24 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
   const lookup = guardedLookup(check)
   // users take turns elsewhere: in a line for sockets Node would keep requests that were stopped, with their data
   const options = { keepAlive: true, timeout: IDLE_MS, lookup }
-  const dispatcher = guardedDispatcher(check)
+  const tunnel = tunnelByEnvironment(allowInner ? undefined : async target => await checkedHost(target, check))
+  const dispatcherUntil = (signal?: AbortSignal): Dispatcher =>
+    guardedDispatcher(check, tunnel, signal).compose(allowInner ? [forwardPlainHttp] : [])
+  const dispatcher = dispatcherUntil()
   const httpAgent = new HttpAgent(options)
   const httpsAgent = new HttpsAgent(options)
   const dial = httpAgent.createConnection.bind(httpAgent)
-  httpAgent.createConnection = (...given) => resetAtClose(dial(...given) as Socket)
+  httpAgent.createConnection = (given: DialOptions, done) => given.proxied ?? resetAtClose(dial(given, done) as Socket)
   shakeHandsInTurns(httpsAgent, lookup)
   for (const agent of [httpAgent, httpsAgent]) {
     checkAnswers(agent)
     requireIdleSilence(agent)
-    checkConnections(agent, check)
+    checkConnections(agent, check, tunnel)
   }
   return {
     allowsEndpoints: allowInner,
     dispatcher,
-    dispatcherUntil: signal => guardedDispatcher(check, signal),
+    dispatcherUntil,
     httpAgent,
     httpsAgent,
     close: async () => {
@@ -184,8 +203,8 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
   }
 }
 
-function guardedDispatcher(check: CheckAddress, signal?: AbortSignal): Dispatcher {
-  const dial = connectorInTurns({ lookup: guardedLookup(check) }, signal)
+function guardedDispatcher(check: CheckAddress, tunnel: Tunnel, signal?: AbortSignal): Dispatcher {
+  const dial = connectorInTurns({ lookup: guardedLookup(check), tunnel }, signal)
   // a server that is asked to close may not say where its content ends, and a broken line would look like that end
   const idleMs = signal === undefined ? IDLE_MS : 1
   return boundedDispatcher({
@@ -196,36 +215,46 @@ function guardedDispatcher(check: CheckAddress, signal?: AbortSignal): Dispatche
     connect: (target, done) => {
       try {
         checkNumbers(target.hostname, check)
+        dial(target, done)
       } catch (refused) {
         done(refused as Error, null)
-        return
       }
-      dial(target, done)
     }
   })
 }
 
+type DialOptions = ClientRequestArgs & { readonly proxied?: Socket }
+
 function shakeHandsInTurns(agent: HttpsAgent, lookup: LookupFunction): void {
   const dial = agent.createConnection.bind(agent) as (options: object) => TLSSocket
-  agent.createConnection = options =>
-    connectInTurns({ host: options.host ?? '', port: Number(options.port), lookup }, socket =>
-      dial({ ...options, socket })
+  agent.createConnection = ({ proxied, ...options }: DialOptions) =>
+    connectInTurns(
+      { host: options.host ?? '', port: Number(options.port), lookup },
+      socket => dial({ ...options, socket }),
+      proxied
     )
 }
 
-function checkConnections(agent: HttpAgent, check: CheckAddress): void {
-  const dial = agent.createConnection.bind(agent)
+function checkConnections(agent: HttpAgent, check: CheckAddress, tunnel: Tunnel): void {
+  const dial = agent.createConnection.bind(agent) as (options: DialOptions, done?: unknown) => Socket
+  const protocol = agent instanceof HttpsAgent ? 'https:' : 'http:'
   agent.createConnection = (options, done) => {
+    const fail = (error: unknown): void => {
+      // Node has begun a list of connections to it, and would keep that for good
+      const name = agent.getName(options)
+      if (agent.sockets[name]?.length === 0) Reflect.deleteProperty(agent.sockets, name)
+      // the request fails with it, as with any error of a connection
+      done?.(error as Error, new Socket())
+    }
     try {
       checkNumbers(options.host ?? '', check)
+      const opening = tunnel({ protocol, hostname: options.host ?? '', port: String(options.port) })
+      if (opening === undefined) return dial(options, done)
+      opening.then(proxied => done?.(null, dial({ ...options, proxied }))).catch(fail)
     } catch (refused) {
-      // Node has begun a list of connections to it, and would keep that for good
-      Reflect.deleteProperty(agent.sockets, agent.getName(options))
-      // the request fails with it, as with any error of a connection
-      done?.(refused as Error, new Socket())
-      return undefined
+      fail(refused)
     }
-    return dial(options, done)
+    return undefined
   }
 }
 

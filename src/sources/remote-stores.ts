@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { type Backoff, backoff } from '../util/backoff.ts'
+import { retryAfterMs } from '../util/http/retry-after.ts'
 import type { Place } from './locations.ts'
 import type { Connections } from './network-guard.ts'
 
@@ -45,6 +46,10 @@ export async function openRemoteStore(place: Place, connections: Connections): P
 /** Tries without success before a place is given up. */
 const MAX_TRIES = 6
 const WAIT: Backoff = { firstMs: 250, mostMs: 10_000 }
+const MAX_RETRY_AFTER_MS = 15 * 60_000
+
+/** Errors carry the response that caused them: as `$response` in the AWS library, else as `response`. */
+type ResponseError = Partial<Record<'response' | '$response', { readonly headers?: object }>>
 
 /**
  * Reads a remote file to its end. When the line breaks, it goes on at the byte where it stopped.
@@ -103,5 +108,12 @@ async function beforeNextTry({ code, what, signal }: Patience, failures: number,
       remedy: 'check that its server is up and reached from here, then "nightshift job retry"',
       cause: error
     })
-  await sleep(backoff(WAIT, failures, Math.random()), undefined, { signal })
+  const { response, $response } = (error ?? {}) as ResponseError
+  const askedMs = retryAfterMs((response ?? $response)?.headers)
+  if (askedMs > MAX_RETRY_AFTER_MS)
+    throw new NightshiftError(code, `${what}: its server asks to wait ${Math.ceil(askedMs / 60_000)} minutes`, {
+      remedy: 'run "nightshift job retry" after that time',
+      cause: error
+    })
+  await sleep(Math.max(askedMs, backoff(WAIT, failures, Math.random())), undefined, { signal })
 }

@@ -65,7 +65,13 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
     ...(endpoint === undefined ? {} : { endpoint, forcePathStyle: true }),
     ...(login === undefined
       ? { credentials: { accessKeyId: '', secretAccessKey: '' }, signer: { sign: async request => request } }
-      : { credentials: { accessKeyId: login.accessKey, secretAccessKey: login.secretKey } }),
+      : {
+          credentials: {
+            accessKeyId: login.accessKey,
+            secretAccessKey: login.secretKey,
+            sessionToken: login.params['sessionToken']
+          }
+        }),
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',
     requestHandler: { httpAgent, httpsAgent, connectionTimeout: CONNECT_MS, socketTimeout: SILENCE_MS }
@@ -264,14 +270,24 @@ const OTHER_REGION: BucketRefusal = [
 ]
 /** The answer to HEAD does not say why. */
 const UNCLEAR: BucketRefusal = [
-  'its service refuses the region, or the name of the bucket',
-  'set cloudRegion, or the region in the secret, to that of the bucket, and check its name'
+  'its service refuses the region, the name of the bucket, or an expired session token',
+  'set cloudRegion, or the region in the secret, to that of the bucket, check its name, or store fresh keys'
+]
+const EXPIRED: BucketRefusal = [
+  'the session token has expired or is not valid',
+  'store fresh keys with "nightshift secret set ID --profile NAME", then "nightshift job retry"'
 ]
 const REASONS: Readonly<Record<string, BucketRefusal>> = {
   NoSuchBucket: ['there is no such bucket', 'check the name of the bucket and its region'],
   NoSuchKey: ['there is no such file any more', 'run the job again when nothing writes there'],
   AccessDenied: ['access is denied', RIGHTS],
-  InvalidAccessKeyId: ['its service does not know this access key', 'store the secret again with the right key'],
+  InvalidAccessKeyId: [
+    'its service does not know this access key',
+    'store the secret again with the right key; a temporary one needs its session token'
+  ],
+  ExpiredToken: EXPIRED,
+  InvalidToken: EXPIRED,
+  TokenRefreshRequired: EXPIRED,
   SignatureDoesNotMatch: ['the secret key is wrong', 'store the secret again with the right key'],
   PreconditionFailed: ['the file was changed while it was read', 'run the job again when nothing writes there'],
   PermanentRedirect: OTHER_REGION,

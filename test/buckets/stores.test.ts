@@ -2,7 +2,12 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CreateMultipartUploadCommand, ListMultipartUploadsCommand, S3Client } from '@aws-sdk/client-s3'
-import { BlobServiceClient, StorageSharedKeyCredential } from '@azure/storage-blob'
+import {
+  BlobServiceClient,
+  type ContainerClient,
+  ContainerSASPermissions,
+  StorageSharedKeyCredential
+} from '@azure/storage-blob'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import type { Login, Place } from '../../src/sources/locations.ts'
 import { openConnections } from '../../src/sources/network-guard.ts'
@@ -33,7 +38,7 @@ for (const kind of KINDS)
       beforeAll(async () => {
         dir = await mkdtemp(join(tmpdir(), 'nightshift-bucket-'))
         server = await startDataServer(kind, dir)
-        if (kind === 'azure') await makeContainer(server.login)
+        if (kind === 'azure') await containerOf(server.login).create()
         for (const path of SMALL) await put(path, Buffer.from(path))
       }, 90_000)
       afterAll(async () => {
@@ -98,6 +103,36 @@ for (const kind of KINDS)
         })
       })
 
+      it.runIf(kind === 'azure')('takes the directories of a hierarchical namespace for folders', async () => {
+        for (const name of ['lake', 'lake/sub'])
+          await containerOf(server.login).uploadBlockBlob(name, '', 0, { metadata: { hdi_isfolder: 'true' } })
+        await put('lake/sub/x', Buffer.alloc(0))
+        for (const path of ['lake', 'lake/']) expect(await paths(path)).toEqual(['sub/x'])
+      })
+
+      it.runIf(kind === 'azure')('takes a SAS token, a SAS URL and connection strings', async () => {
+        const sas = async (rights: string): Promise<string> =>
+          await containerOf(server.login).generateSasUrl({
+            permissions: ContainerSASPermissions.parse(rights),
+            expiresOn: new Date(Date.now() + 3_600_000)
+          })
+        const { href, search } = new URL(await sas('rwl'))
+        const { accessKey, secretKey: key, params } = server.login
+        const strings = [
+          `AccountName=${accessKey};AccountKey=${key}`,
+          `BlobEndpoint=${params['endpoint'] ?? ''};SharedAccessSignature=${search.slice(1)}`
+        ]
+        for (const [i, secretKey] of [href, search, search.slice(1), ...strings].entries()) {
+          const store = await open('sas', { secretKey })
+          await store.write('a', streamOf(String(i)), 1, signal)
+          expect(await textOf(readRemoteFile((await store.list(signal))[0]!, signal))).toBe(String(i))
+        }
+        const readOnly = await open('sas', { secretKey: await sas('rl') })
+        await expect(readOnly.write('a', streamOf('a'), 1, signal)).rejects.toMatchObject({
+          code: 'NS_E_OUTPUT_UNWRITABLE'
+        })
+      })
+
       it('says that there is no such bucket', async () => {
         const store = await open('x', {}, 'missing')
         const message = expect.stringMatching(/there is no such (bucket|container)/) as string
@@ -155,7 +190,7 @@ function placeIn(kind: (typeof KINDS)[number], bucket: string, path: string, log
   return { kind, bucket, path, login, region: 'us-east-1', endpoint: login.params['endpoint'] ?? '' }
 }
 
-async function makeContainer({ accessKey, secretKey, params }: Login): Promise<void> {
+function containerOf({ accessKey, secretKey, params }: Login): ContainerClient {
   const keys = new StorageSharedKeyCredential(accessKey, secretKey)
-  await new BlobServiceClient(params['endpoint'] ?? '', keys).getContainerClient('data').create()
+  return new BlobServiceClient(params['endpoint'] ?? '', keys).getContainerClient('data')
 }

@@ -43,6 +43,27 @@ it('messages go with their webhook, also while those of another one wait for a s
   await vi.waitFor(() => expect(unanswered).toHaveLength(2), 10_000)
 })
 
+it('schedules the next attempt after Retry-After', async () => {
+  const { connections, endpoint: url } = await startService((_, out) =>
+    out.writeHead(429, { 'retry-after': '7200' }).end()
+  )
+  const store = await openPlainStore(await folder())
+  const key = new ServiceKey(randomBytes(32))
+  const madeAt = clock.now()
+  await store.batch([
+    WEBHOOKS.put('a', { id: 'a', userId: 'eve', url, events: [], createdAt: 0, sealed: key.seal('whsec_a', 'a') }),
+    DELIVERIES.put(['a', 0], { id: 'm', seq: 0, webhookId: 'a', body: '', madeAt, failures: 0, nextAt: 0 })
+  ])
+  const jobs = { ids: () => [], changedJobs: () => [] } as unknown as JobAccess
+  const webhooks = await Webhooks.open({ store, key, clock, random, jobs, connections, log: createLogger('silent') })
+  onTestFinished(async () => {
+    await webhooks.close()
+    await store.close()
+  })
+  const nextAt = async () => (await DELIVERIES.get(store, ['a', 0]))?.nextAt
+  await expect.poll(nextAt, { timeout: 20_000 }).toBeGreaterThanOrEqual(madeAt + 7_200_000)
+})
+
 it('few long messages wait for a webhook: they outlast their jobs, and each start reads all of them', async () => {
   const { connections, endpoint: url } = await startService(() => undefined)
   const store = await openPlainStore(await folder())

@@ -2,17 +2,21 @@ import { createPrivateKey, generateKeyPairSync, type JsonWebKey } from 'node:cry
 import type { IncomingMessage, RequestListener } from 'node:http'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
+import { gzipSync } from 'node:zlib'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { deadline } from '../../src/util/deadline.ts'
 import { placeOf } from '../../src/sources/locations.ts'
-import { openRemoteStore, type RemoteFile } from '../../src/sources/remote-stores.ts'
+import { openRemoteStore, readRemoteFile, type RemoteFile } from '../../src/sources/remote-stores.ts'
 import { startService } from './service.ts'
 
 /** The one file of a service that answers so when it is asked for the content. */
-async function fileAt(answer: RequestListener): Promise<RemoteFile> {
+async function fileAt(answer: RequestListener, metadata = {}): Promise<RemoteFile> {
   const { connections, endpoint } = await startService((request, response) => {
     if (request.url?.includes('alt=media') === true) answer(request, response)
-    else response.setHeader('content-type', 'application/json').end('{"name":"in/a b","size":"5","generation":"7"}')
+    else
+      response
+        .setHeader('content-type', 'application/json')
+        .end(JSON.stringify({ name: 'in/a b', size: '5', generation: '7', ...metadata }))
   })
   const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: 'in/a b', login }, connections)
@@ -24,6 +28,17 @@ it('reads the version that was listed, from the byte that is named', async () =>
   expect(await text(file.open(2, deadline(10_000)))).toBe(
     '/storage/v1/b/data/o/in%2Fa%20b?alt=media&generation=7 bytes=2-'
   )
+})
+
+it.each([true, false])('reads and resumes a gzip-encoded object; served compressed: %s', async isCompressed => {
+  const content = 'id,name\n'.repeat(600)
+  const file = await fileAt(
+    (_, response) =>
+      isCompressed ? response.setHeader('content-encoding', 'gzip').end(gzipSync(content)) : response.end(content),
+    { contentEncoding: 'gzip' }
+  )
+  expect(await text(readRemoteFile(file, deadline(10_000)))).toBe(content)
+  expect(await text(file.open(1001, deadline(10_000)))).toBe(content.slice(1001))
 })
 
 it('a refusal that breaks off ends the read, and not the process', async () => {
@@ -51,7 +66,7 @@ it('lists only what it needs of files: with the notes of their owner a page can 
   const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '', login }, connections)
   expect((await store.list(deadline(10_000))).map(({ path, size }) => `${path} ${size}`)).toEqual(['a 5', 'b 5'])
-  expect(asked).toEqual(Array(2).fill('items(name,size,generation),nextPageToken'))
+  expect(asked).toEqual(Array(2).fill('items(name,size,generation,contentEncoding),nextPageToken'))
 })
 
 it.each(['.', '..'])('asks for no file %j: its address would be that of the bucket, or its whole list', async path => {
@@ -63,7 +78,7 @@ it.each(['.', '..'])('asks for no file %j: its address would be that of the buck
   const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path, login }, connections)
   expect(await store.list(deadline(10_000))).toEqual([])
-  expect(asked).toEqual(['items(name,size,generation),nextPageToken'])
+  expect(asked).toEqual(['items(name,size,generation,contentEncoding),nextPageToken'])
 })
 
 const { privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 })

@@ -200,7 +200,11 @@ const SecretInput = Type.Object({
     secretType: Type.String({ enum: [...SECRET_TYPES] }),
     accessKey: Type.Optional(Type.String({ maxLength: 4096 })),
     expiresAt: Type.Optional(Type.String({ format: 'date-time' })),
-    params: Type.Optional(Type.Record(Type.String({ maxLength: 64 }), Type.String({ maxLength: 4096 })))
+    params: Type.Optional(
+      Type.Record(Type.String({ maxLength: 64 }), Type.String({ maxLength: 8192 }), {
+        description: 'endpoint, region, and sessionToken, which is encrypted and never shown'
+      })
+    )
   }),
   secretKey: Type.String({ minLength: 1, maxLength: 65_536 })
 })

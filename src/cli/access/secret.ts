@@ -8,6 +8,9 @@ import { sayElsewhere } from '../connection.ts'
 import { addCommand, pairOf, repeatable, type Run, someTime, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
 import { readSecret } from '../user-input.ts'
+import type { ImportedCredentials } from './aws-credentials.ts'
+
+const TYPED_KEYS = ['accessKey', 'secretKeyFile', 'sessionTokenFile']
 
 export function define(secret: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(secret, spec, description))
@@ -16,6 +19,9 @@ export function define(secret: Command, run: Run): void {
     .addOption(type().default('aws'))
     .option('--access-key <key>', 'the part that is no secret: access key, account or user name', '')
     .option('--secret-key-file <file>', 'read the secret key from this file')
+    .option('--session-token-file <file>', 'read the session token of temporary AWS keys from this file')
+    .addOption(new Option('--profile <name>', 'import the keys and region of this AWS profile').conflicts(TYPED_KEYS))
+    .addOption(new Option('--from-env', 'import them from the AWS_ variables').conflicts([...TYPED_KEYS, 'profile']))
     .option('--param <name=value>', 'endpoint or region of another service that speaks S3, repeatable', repeatable)
     .option('--expires <time>', 'when it ends, like 90d; default never', someTime)
     .action(run(set))
@@ -27,29 +33,46 @@ interface SetCommand extends CommandOptions {
   readonly type: string
   readonly accessKey: string
   readonly secretKeyFile?: string
+  readonly sessionTokenFile?: string
+  readonly profile?: string
+  readonly fromEnv?: boolean
   readonly param?: readonly string[]
   /** milliseconds */
   readonly expires?: number
 }
 
 async function set(id: string, command: SetCommand): Promise<void> {
-  const { data, output, type: secretType, accessKey, secretKeyFile, param = [], expires } = command
+  const { data, output, type: secretType, param = [], expires } = command
   const client = await findCoordinator(data)
   sayElsewhere(client)
+  const keys = await credentialsOf(id, command)
   const secret = {
     id,
     secretType,
-    accessKey,
-    params: Object.fromEntries(param.map(pairOf)),
-    expiresAt: expires === undefined ? undefined : new Date(Date.now() + expires).toISOString()
+    accessKey: keys.accessKeyId,
+    params: { ...keys.params, sessionToken: keys.sessionToken, ...Object.fromEntries(param.map(pairOf)) },
+    expiresAt: (expires === undefined ? keys.expiration : new Date(Date.now() + expires))?.toISOString()
   }
-  await client.post('/v1/auth/secrets', { secret, secretKey: await readSecret(`secret key of ${id}`, secretKeyFile) })
+  await client.post('/v1/auth/secrets', { secret, secretKey: keys.secretAccessKey })
   printResult(
     output,
     { id, secretType },
     `${id} is stored, encrypted; it is never shown again`,
+    keys.expiration !== undefined && `its keys expire at ${keys.expiration.toISOString()}; import them again then`,
     `  nightshift datasource test ADDRESS --secret ${id}   tries it`
   )
+}
+
+async function credentialsOf(id: string, command: SetCommand): Promise<ImportedCredentials> {
+  const { profile, fromEnv, accessKey, secretKeyFile, sessionTokenFile } = command
+  if (profile !== undefined) return await (await import('./aws-credentials.ts')).credentialsOfProfile(profile)
+  if (fromEnv === true) return (await import('./aws-credentials.ts')).credentialsOfEnvironment()
+  return {
+    accessKeyId: accessKey,
+    secretAccessKey: await readSecret(`secret key of ${id}`, secretKeyFile),
+    sessionToken: sessionTokenFile === undefined ? undefined : await readSecret('session token', sessionTokenFile),
+    params: {}
+  }
 }
 
 const secretsOf = async (client: Nightshift): Promise<readonly SecretView[]> =>

@@ -58,7 +58,8 @@ export const SERVICE_SCHEMAS = {
     params: dictionary(text),
     expiresAt: optional(number),
     createdAt: number,
-    sealed: text
+    sealed: text,
+    sealedToken: optional(text)
   }),
   // open, because a template keeps any other fields of its author
   template: Type.Object({ id: text, ...pipeline, ...ownership, cameWith: optional(text), publicSince: number }),

@@ -6,6 +6,7 @@ import { buildConnector } from 'undici'
 import { BoundedMap } from '../bounded-map.ts'
 import { rest } from '../breaks.ts'
 import { closeByReset, resetAtClose } from './close-by-reset.ts'
+import type { Tunnel } from './proxy.ts'
 import { TokenBucket } from '../token-bucket.ts'
 
 /** Longest time until a connection is encrypted, milliseconds. */
@@ -15,16 +16,22 @@ const COSTLY_MS = 5
 /** Until then all pieces take turns: the next connection may have a costly one too. */
 let calmAt = 0
 
-type Lookup = Pick<TcpNetConnectOpts, 'lookup' | 'autoSelectFamily'>
+interface ConnectorOptions extends Pick<TcpNetConnectOpts, 'lookup' | 'autoSelectFamily'> {
+  readonly tunnel?: Tunnel
+}
 
 /**
  * How `fetch` connects to servers of others.
  * @param signal ends connections that are not made yet, which that of `fetch` does not
  */
-export function connectorInTurns(options: Lookup, signal?: AbortSignal): buildConnector.connector {
+export function connectorInTurns(
+  { tunnel, ...options }: ConnectorOptions,
+  signal?: AbortSignal
+): buildConnector.connector {
   // its types do not say that it returns the socket, and takes any stream
   const dial = buildConnector(options) as (target: object, done: buildConnector.Callback) => TLSSocket
-  return (target, done) => {
+  const connect = (target: buildConnector.Options, done: buildConnector.Callback, proxied?: Socket): void => {
+    if (proxied !== undefined && target.protocol !== 'https:') return done(null, proxied)
     // not as an option of the socket: Node would keep each one for as long as the signal
     const giveUp = (): void => void socket.destroy(new Error('the connection is not wanted any more'))
     const end: buildConnector.Callback = (...result) => {
@@ -34,10 +41,15 @@ export function connectorInTurns(options: Lookup, signal?: AbortSignal): buildCo
     const address = { ...options, host: target.hostname, port: Number(target.port || 443) }
     const socket =
       target.protocol === 'https:'
-        ? connectInTurns(address, httpSocket => dial({ ...target, httpSocket }, end))
+        ? connectInTurns(address, httpSocket => dial({ ...target, httpSocket }, end), proxied)
         : resetAtClose(dial(target, end))
     if (signal?.aborted === true) giveUp()
     else signal?.addEventListener('abort', giveUp)
+  }
+  return (target, done) => {
+    const opening = tunnel?.(target, signal)
+    if (opening === undefined) connect(target, done)
+    else opening.then(socket => connect(target, done, socket)).catch((error: Error) => done(error, null))
   }
 }
 
@@ -47,11 +59,16 @@ export function connectorInTurns(options: Lookup, signal?: AbortSignal): buildCo
  * gets its bytes from here, in turns until it has begun. Later it can be sent keys and tickets without end, which take
  * 3 seconds a megabyte: then the turns come back.
  * @param secure begins TLS on a stream
+ * @param proxied an open tunnel to the address
  */
-export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Duplex) => TLSSocket): TLSSocket {
+export function connectInTurns(
+  address: TcpNetConnectOpts,
+  secure: (stream: Duplex) => TLSSocket,
+  proxied?: Socket
+): TLSSocket {
   /** takes the piece that waits for its turn out of the line; all else comes behind it */
   let leaveLine: (() => void) | undefined
-  const tcp = new Socket({ allowHalfOpen: true }).setNoDelay().pause()
+  const tcp = (proxied ?? new Socket({ allowHalfOpen: true })).setNoDelay().pause()
   const stream = new Duplex({
     // TLS may have more for its reader after both ends
     autoDestroy: false,
@@ -65,13 +82,15 @@ export function connectInTurns(address: TcpNetConnectOpts, secure: (stream: Dupl
   const socket = secure(stream)
   // it takes this from the stream: once its server had ended it, it would stay in the pool for the next request
   socket.allowHalfOpen = false
-  let site = ''
-  tcp.connect(address, () => {
-    // an address, or the network of a customer on IPv6
-    site = (tcp.remoteAddress ?? '').split(':', 3).join()
-    closeByReset(tcp)
-    stream.uncork()
-  })
+  let site = address.host ?? ''
+  if (proxied !== undefined) stream.uncork()
+  else
+    tcp.connect(address, () => {
+      // an address, or the network of a customer on IPv6
+      site = (tcp.remoteAddress ?? '').split(':', 3).join()
+      closeByReset(tcp)
+      stream.uncork()
+    })
   const fail = (error: Error): void => void socket.destroy(error)
   const late = setTimeout(() => {
     // the libraries for buckets try again after this code
