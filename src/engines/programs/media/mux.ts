@@ -61,7 +61,7 @@ export async function mux(output: ProgramFile, main: readonly string[], tracks: 
   }
   const failure = await write(kept)
   if (failure !== undefined)
-    throw new ReportedFailure(failure.message, 'name an "output" whose format holds this codec, such as result.mkv')
+    throw new ReportedFailure(failure.message, 'name another "output": .mkv holds any video, and .wav any audio')
 }
 
 function conversions(stream: Stream, path: string): readonly string[] {

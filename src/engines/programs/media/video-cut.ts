@@ -131,12 +131,15 @@ async function split(video: Video, cuts: ReadonlySet<Packet>, chunks: Chunks): P
   })
   const shown = packets.filter(({ pts }, i) => i < length && pts > (spans.at(-1)?.[1] ?? 0)).length
   if (shown > 0) warn(`${name}: ${shown} frames that were trimmed from its end stay, as earlier frames refer to them`)
+  // Matroska has no negative times, and ffmpeg 4 would shift only the frames after the first such packet
+  const audioStarts = containerFor(video) === 'matroska' ? video.audio.map(it => Number(it.start_time ?? Infinity)) : []
+  const zero = Math.min(spans[0]?.[0] ?? 0, ...audioStarts)
   // streams are interleaved by decoding time, but audio belongs in the chunk that shows its pictures
   const delay = [...cuts].reduce((most, { pts, dts }) => Math.max(most, pts - dts), 0)
   await withScratch(async dir => {
     await ffmpeg(video, [
       ...['-copyts', ...inputs([video]), ...copiedStreams(video), '-map_chapters', '-1'],
-      ...['-output_ts_offset', (-(spans[0]?.[0] ?? 0)).toFixed(6), '-avoid_negative_ts', 'disabled'],
+      ...['-output_ts_offset', (-zero).toFixed(6), '-avoid_negative_ts', 'disabled'],
       ...['-audio_preload', String(Math.round(delay * 1e6)), '-f', 'segment', '-segment_format', containerFor(video)],
       ...['-segment_frames', cutList(video, ends), '-break_non_keyframes', '1', '-reset_timestamps', '1'],
       join(dir, '%09d')
@@ -159,8 +162,10 @@ async function encode(source: Video, path: string, keys: readonly number[], why:
   const hasFpsMode = (await call('ffmpeg', ['-hide_banner', '-h', 'long'])).includes('-fps_mode')
   await ffmpeg(source, [
     ...['-copyts', '-i', local(source.path), ...copiedStreams(source), '-max_muxing_queue_size', '100000'],
-    ...(isH264 ? ['-c:0', 'libx264', '-crf', '16', '-preset', 'fast', '-bf', '0'] : ['-c:0', 'ffv1', '-g', '1']),
-    ...(isH264 && keys.length > 0 ? ['-forced-idr', '1', '-force_key_frames', cutList(source, times)] : []),
+    ...(isH264 ? ['-c:0', 'libx264', '-crf', '16', '-preset', 'fast', '-bf', '0'] : ['-c:0', 'ffv1']),
+    ...(isH264 && keys.length > 0
+      ? ['-forced-idr', '1', '-force_key_frames', cutList(source, times)]
+      : ['-g', isH264 ? '25' : '1']),
     ...[hasFpsMode ? '-fps_mode' : '-vsync', 'passthrough', '-enc_time_base:0', timeBase],
     ...['-f', isH264 ? containerFor({ ...source, video }) : 'matroska', local(path)]
   ])
