@@ -1,6 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { getJob } from '../../src/cli/job/job-get.ts'
 import { checkReceiptFile } from '../../src/cli/receipt/receipt.ts'
 import { peerVerifier } from '../../src/protocol/signing.ts'
 import { nightshift } from '../support/command.ts'
@@ -43,11 +44,13 @@ it('assembles finished chunks again with another assembler and parameters, and k
   await retry({ assembler: 'concat', params: { assembler: { file: 'b.txt', output: 'all.txt' } } })
   expect((await api.waitFor(id, ended, 60_000)).state).toBe('FAILED')
 
+  const data = join(network.dir, 'coordinator')
   const out = await folder()
   const params = ['--param', 'assembler.file=null', '--param', 'assembler.separator=+']
-  const ran = await nightshift('job', 'retry', id, ...params, '--out', out, '--data', join(network.dir, 'coordinator'))
+  const ran = await nightshift('job', 'retry', id, ...params, '--out', out, '--data', data)
   expect(ran).toMatchObject({ code: 0, stderr: expect.stringContaining('warning: a row was skipped') })
   expect(await readFile(join(out, 'all.txt'), 'utf8')).toBe('chunk 0+chunk 1')
   expect(await api.job(id)).toMatchObject({ executions: failed.executions, warnings: ['a row was skipped'] })
+  await getJob(id, { data, output: 'json', out })
   expect((await checkReceiptFile(join(out, 'receipt.json'), { verify: peerVerifier() })).problems.named).toEqual([])
 })

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { Group, Piece } from '../joining.ts'
 import { type ProgramFile, warn } from '../program.ts'
 import type { AudioNotes, AudioSpan } from './audio-cut.ts'
-import { extensionOf, isLossless, isQuickTime, losslessCodec, type SampleType, sampleType } from './codecs.ts'
+import { formatExtension, isLossless, isQuickTime, losslessCodec, type SampleType, sampleType } from './codecs.ts'
 import { batches, ffmpeg, inputs, isCover, local, probeAudio, type Stream } from './ffmpeg.ts'
 import { concatInput, mux } from './mux.ts'
 import { differing, type Scan, scan } from './packets.ts'
@@ -55,7 +55,7 @@ async function writeAudio(
   encoder: readonly string[],
   source: Source | undefined
 ): Promise<void> {
-  const main = ['-map', '0:a:0', ...encoder, ...(extensionOf(output.path) === 'wav' ? ['-rf64', 'auto'] : [])]
+  const main = ['-map', '0:a:0', ...encoder, ...(formatExtension(output.path) === 'wav' ? ['-rf64', 'auto'] : [])]
   if (source === undefined) return await mux(output, [...input, ...main], [])
   const tags = ['-map_metadata', source.format === 'ogg' ? '1:s:a:0' : '1', '-map_chapters', '1']
   const covers = source.streams.filter(isCover).map(stream => ({ input: 1, stream }))
@@ -82,7 +82,7 @@ const NATIVE_CODECS: readonly (readonly [extension: RegExp, codec: RegExp])[] = 
 ]
 
 function holds(path: string, codec: string): boolean {
-  const extension = extensionOf(path)
+  const extension = formatExtension(path)
   return extension === codec || NATIVE_CODECS.some(([name, codecs]) => name.test(extension) && codecs.test(codec))
 }
 

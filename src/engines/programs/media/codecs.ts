@@ -22,14 +22,14 @@ export function copyCodec(track: Stream): string {
   return /^(pcm_(bluray|dvd)|ape)$/.test(track.codec_name ?? '') ? `pcm_${sampleType(track)}le` : 'copy'
 }
 
-export const extensionOf = (path: string): string => extname(path).slice(1).toLowerCase()
+export const formatExtension = (path: string): string => extname(path).slice(1).toLowerCase()
 
 /** Only these have edit lists, which hide what lies before time 0. */
-export const isQuickTime = (path: string): boolean => /^(mp4|m4[abv]|mov|3gp)$/.test(extensionOf(path))
+export const isQuickTime = (path: string): boolean => /^(mp4|m4[abv]|mov|3gp)$/.test(formatExtension(path))
 
 /** The lossless audio codec for an output file; undefined where its format usually holds a lossy one. */
 export function losslessCodec(path: string, type: SampleType): string | undefined {
-  const extension = extensionOf(path)
+  const extension = formatExtension(path)
   if (/^(wav|w64|caf|mka|mkv|mov|avi|mxf)$/.test(extension)) return `pcm_${type}le`
   if (/^(aif[fc]?|au)$/.test(extension)) return `pcm_${type}be`
   return { flac: 'flac', oga: 'flac', wv: 'wavpack' }[extension]

@@ -1,7 +1,7 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
-import { copyCodec, extensionOf, isLossless, isQuickTime, losslessCodec, sampleType } from './codecs.ts'
+import { copyCodec, formatExtension, isLossless, isQuickTime, losslessCodec, sampleType } from './codecs.ts'
 import { ffmpeg, local, type Stream, trackName } from './ffmpeg.ts'
 
 /**
@@ -65,7 +65,7 @@ export async function mux(output: ProgramFile, main: readonly string[], tracks: 
 }
 
 function conversions(stream: Stream, path: string): readonly string[] {
-  const isWebm = extensionOf(path) === 'webm'
+  const isWebm = formatExtension(path) === 'webm'
   if (stream.codec_type === 'subtitle') return [isQuickTime(path) ? 'mov_text' : isWebm ? 'webvtt' : 'ass']
   if (stream.codec_type !== 'audio') return []
   if (isWebm) return ['libopus', 'libvorbis']

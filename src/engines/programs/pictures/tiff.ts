@@ -7,11 +7,11 @@ import { extraChannels, pixelBytes, type PixelFormat, sampleBits, type Size } fr
 // signed samples, nor the tags that hold a microscope's axes or a map's coordinates.
 
 /** The value of a tag, little-endian. */
-export interface Field {
+export interface TiffField {
   readonly type: number
   readonly bytes: Buffer
 }
-export type Tags = ReadonlyMap<number, Field>
+export type Tags = ReadonlyMap<number, TiffField>
 
 export const TAG = {
   subfileType: 254,
@@ -59,7 +59,7 @@ export function readTags(path: string, pages: number, wanted: readonly number[])
     const [word, countBytes] = integer(2, 2) === BIG ? [8, 8] : [4, 2]
     let at = word
     return Array.from({ length: pages }, () => {
-      const tags = new Map<number, Field>()
+      const tags = new Map<number, TiffField>()
       const directory = integer(at, word)
       at = directory + countBytes
       for (let left = integer(directory, countBytes); left > 0; left--, at += 4 + 2 * word) {
@@ -83,12 +83,12 @@ function integers(size: number, values: readonly number[]): Buffer {
   return bytes
 }
 
-const field = (type: number, values: readonly number[]): Field => ({
+const field = (type: number, values: readonly number[]): TiffField => ({
   type,
   bytes: integers(TYPE_BYTES[type] ?? 0, values)
 })
 
-function rational(value: number): Field {
+function rational(value: number): TiffField {
   const denominator = 10 ** Math.min(9, Math.max(0, 6 - Math.floor(Math.log10(value))))
   return { type: RATIONAL, bytes: integers(4, [Math.min(2 ** 32 - 1, Math.round(value * denominator)), denominator]) }
 }
@@ -156,9 +156,9 @@ async function* strips(page: TiffPage, bytes: number): AsyncIterable<Buffer> {
   if (rest.length > 0) yield rest
 }
 
-function tagsOf({ width, height, format, resolution, icc, tags: more = new Map() }: TiffPage): Map<number, Field> {
-  const repeated = (value: number, count = format.channels): Field => field(SHORT, Array<number>(count).fill(value))
-  const tags = new Map<number, Field>([
+function tagsOf({ width, height, format, resolution, icc, tags: more = new Map() }: TiffPage): Map<number, TiffField> {
+  const repeated = (value: number, count = format.channels): TiffField => field(SHORT, Array<number>(count).fill(value))
+  const tags = new Map<number, TiffField>([
     [TAG.width, field(LONG, [width])],
     [TAG.height, field(LONG, [height])],
     [TAG.photometric, field(SHORT, [PHOTOMETRIC[format.model]])],

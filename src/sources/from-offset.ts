@@ -1,5 +1,5 @@
 /** For a server that sends all again, when a read goes on in the middle. */
-export async function* skipBytes(data: AsyncIterable<Uint8Array>, count: number): AsyncGenerator<Uint8Array> {
+export async function* fromOffset(data: AsyncIterable<Uint8Array>, count: number): AsyncGenerator<Uint8Array> {
   let left = count
   for await (const bytes of data) {
     if (left < bytes.length) yield bytes.subarray(left)
