@@ -3,10 +3,10 @@ import {
   ALL_KEYS,
   DATA_FORMAT,
   FORMAT,
-  formatOf,
+  dataFormatOf,
   MIGRATING,
   migrationBatches,
-  type Records
+  type RecordSource
 } from '../kernel/migrations/formats.ts'
 import { sourceOf } from '../ledger/stored-ledger.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -50,7 +50,7 @@ function refuseNewer(format: number, dataDir: string): void {
  * @throws NS_E_DATA_TOO_NEW, or NS_E_DISK when the disk is full
  */
 export async function migrateStore(store: Store, dataDir: string, log: Logger): Promise<void> {
-  const from = await formatOf(store)
+  const from = await dataFormatOf(store)
   refuseNewer(from, dataDir)
   if (from < DATA_FORMAT) {
     const backup = join(dataDir, `state.backup-format-${from}`)
@@ -66,7 +66,7 @@ export async function migrateStore(store: Store, dataDir: string, log: Logger): 
 }
 
 /** The records of a mirror in the current format, converted in memory. For commands that must change nothing. */
-export async function mirroredRecords(mirrorDir: string): Promise<Records> {
+export async function mirroredRecords(mirrorDir: string): Promise<RecordSource> {
   const values = new Map(await mirroredValues(mirrorDir, ''))
   const records = sourceOf(values)
   for await (const batch of migrationBatches(records))

@@ -21,7 +21,9 @@ it.each(RELEASES)(
     const read = async (name: string): Promise<string> => await readFile(join(dir, name), 'utf8')
     const expectSame = async (line: string) => expect.soft(await cli(line), line).toMatchObject(answers[line] as object)
     const nodes: StartedNode[] = []
-    const stopAll = async () => void (await Promise.all(nodes.map(async node => await node.stop('SIGKILL'))))
+    const stopAll = async (): Promise<void> => {
+      await Promise.all(nodes.map(async node => await node.stop('SIGKILL')))
+    }
     onTestFinished(stopAll)
     // jobs and unpaid results expire, so the nodes' clock is set to an hour after the fixture was made
     const shiftMs = Number(answers[`job describe ${jobs.failed} --data coordinator`].endedAt) + 3_600_000 - Date.now()

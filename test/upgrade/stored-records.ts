@@ -24,7 +24,7 @@ export function schemaViolations(records: ReadonlyMap<string, string>): string[]
     const schema = (SCHEMAS as Record<string, TSchema>)[name]
     if (schema !== undefined)
       for (const { path, message } of Value.Errors(schema, JSON.parse(text))) found.add(`${name}${path}: ${message}`)
-    else if (!/^(ledger|netted|netting|channel-offsets|worker-netting)/.test(name)) found.add(`${name}: no schema`)
+    else if (name !== 'ledger') found.add(`${name}: no schema`)
   }
   return [...found]
 }

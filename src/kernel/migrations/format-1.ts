@@ -2,7 +2,7 @@
 // Signed documents stay as they are: see protocol/format-1-signatures.ts.
 import type { Write } from '../../model/services.ts'
 import { upgradeChunk, upgradeIncident, upgradeJob, upgradeSpec } from './format-1-jobs.ts'
-import type { Records } from './formats.ts'
+import type { RecordSource } from './formats.ts'
 
 /** A parsed record. Conversions declare only the fields that they look into. */
 export type Json = Readonly<Record<string, unknown>>
@@ -19,7 +19,7 @@ const RENAMED_KEYS = Object.entries({
   'work/': 'paid-work/'
 })
 
-export async function isFormat1(records: Records): Promise<boolean> {
+export async function isFormat1(records: RecordSource): Promise<boolean> {
   for (const [key] of RENAMED_KEYS)
     for await (const _ of records.range({ gte: key, lt: `${key}~`, limit: 1 })) return true
   return false
@@ -49,7 +49,7 @@ const CONVERSIONS: Readonly<Record<string, (record: never, splitOff: SplitOff) =
   attempt: upgradeWorkerAttempt
 }
 
-export async function upgradeFormat1(key: string, value: string, records: Records): Promise<readonly Write[]> {
+export async function upgradeFormat1(key: string, value: string, records: RecordSource): Promise<readonly Write[]> {
   const [collection = ''] = key.split('/', 1)
   const writes: Write[] = []
   const converted = CONVERSIONS[collection]?.(JSON.parse(value) as never, (other, part) => {

@@ -10,20 +10,20 @@ export const FORMAT = stored('format').value<number>()
 /** Set while records of two formats are mixed. The backup is complete by then, and must not be replaced. */
 export const MIGRATING = stored('migrating').value<true>()
 
-export type Records = Pick<Store, 'get' | 'range'>
+export type RecordSource = Pick<Store, 'get' | 'range'>
 export const ALL_KEYS = { gte: '0', lt: '\u{10ffff}' } as const
 
 /**
  * The writes that bring one record to the next format; they are applied atomically. A record that was converted
  * already must yield none, because an interrupted migration starts over.
  */
-export type RecordUpgrade = (key: string, value: string, records: Records) => Promise<readonly Write[]>
+export type RecordUpgrade = (key: string, value: string, records: RecordSource) => Promise<readonly Write[]>
 
 /** By the format that they read. Format 3 only adds to format 2. */
 const UPGRADES: Readonly<Record<number, RecordUpgrade>> = { 1: upgradeFormat1 }
 
 /** The format of a database. An empty one has the current format. */
-export async function formatOf(records: Records): Promise<number> {
+export async function dataFormatOf(records: RecordSource): Promise<number> {
   const format = await FORMAT.get(records)
   if (format !== undefined) return format
   if (await isFormat1(records)) return 1
@@ -34,8 +34,11 @@ export async function formatOf(records: Records): Promise<number> {
 const BATCH_CHARS = 1024 * 1024
 
 /** The batches of a migration. Apply each before asking for the next; it may be interrupted after any of them. */
-export async function* migrationBatches(records: Records, batchChars = BATCH_CHARS): AsyncGenerator<readonly Write[]> {
-  for (let format = await formatOf(records); format < DATA_FORMAT; format++) {
+export async function* migrationBatches(
+  records: RecordSource,
+  batchChars = BATCH_CHARS
+): AsyncGenerator<readonly Write[]> {
+  for (let format = await dataFormatOf(records); format < DATA_FORMAT; format++) {
     const upgrade = UPGRADES[format]
     if (upgrade === undefined) continue
     let batch = [FORMAT.put(format), MIGRATING.put(true)]

@@ -1,5 +1,5 @@
 import {
-  block,
+  blockRecord,
   boolean,
   dictionary,
   image,
@@ -9,8 +9,8 @@ import {
   oneOf,
   optional,
   paymentReceipt,
-  present,
-  reason,
+  marker,
+  reasonRecord,
   text,
   tuple,
   union,
@@ -37,14 +37,14 @@ export const COORDINATOR_SCHEMAS = {
   // content
   loose: number,
   upload: number,
-  shown: present,
+  shown: marker,
   'shown-list': object({ user: text, hashes: list(text) }),
   borrowed: union([
     object({ name: text, size: number, path: text, changed: text }),
     object({ of: text, size: number, parts: list(object({ start: number, end: number })) })
   ]),
-  block,
-  'guest-block': present,
+  block: blockRecord,
+  'guest-block': marker,
   tag: object({ hash: text, active: boolean }),
   image: object({ image, origin: oneOf('registry', 'engine', 'import'), usedAt: number }),
 
@@ -72,7 +72,7 @@ export const COORDINATOR_SCHEMAS = {
     jobId: text,
     chunk: number,
     epoch: number,
-    reason,
+    reason: reasonRecord,
     evidence: optional(evidence)
   }),
   /** reports of other coordinators, kept from format 1 and no longer read */

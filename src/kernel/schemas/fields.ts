@@ -2,14 +2,14 @@
 // duplication is what keeps a rename in the code from changing the data.
 import { type TLiteral, type TProperties, type TSchema, type TUnion, Type } from '@sinclair/typebox'
 
-export const { Array: list, Optional: optional, Tuple: tuple, Union: union } = Type
+export { Array as list, Optional as optional, Tuple as tuple, Union as union } from '@sinclair/typebox'
 
 export const text = Type.String()
 export const number = Type.Number()
 export const boolean = Type.Boolean()
 /** The value of a record whose key says everything. */
-export const present = Type.Literal(true)
-export const flag = optional(present)
+export const marker = Type.Literal(true)
+export const flag = Type.Optional(marker)
 /** A bigint amount in decimal. */
 export const units = Type.String({ pattern: '^-?[0-9]+$' })
 /** A document in a public format, such as a manifest or user parameters, stored as it was given. */
@@ -18,31 +18,36 @@ export const opaque = Type.Unknown()
 export const object = <P extends TProperties>(properties: P) => Type.Object(properties, { additionalProperties: false })
 export const dictionary = <S extends TSchema>(values: S) => Type.Record(text, values)
 export const oneOf = <T extends string>(...values: T[]) =>
-  union(values.map(value => Type.Literal(value))) as unknown as TUnion<[TLiteral<T>]>
+  Type.Union(values.map(value => Type.Literal(value))) as unknown as TUnion<[TLiteral<T>]>
 
 export const blob = object({ sha256: text, size: number })
-export const files = list(object({ path: text, size: number, sha256: text }))
-export const reason = object({ code: text, text })
-export const usage = object({ wallMs: number, cpuMs: number, peakMemoryBytes: number, outputBytes: optional(number) })
+export const files = Type.Array(object({ path: text, size: number, sha256: text }))
+export const reasonRecord = object({ code: text, text })
+export const usage = object({
+  wallMs: number,
+  cpuMs: number,
+  peakMemoryBytes: number,
+  outputBytes: Type.Optional(number)
+})
 export const params = object({ partitioner: opaque, app: opaque, assembler: opaque })
-export const taskHashes = { appHash: text, paramsHash: text, imageDigest: optional(text) }
+export const taskHashes = { appHash: text, paramsHash: text, imageDigest: Type.Optional(text) }
 export const workHashes = { ...taskHashes, inputHash: text, specHash: text }
 
 const signed = { body: text, signature: text }
-export const paymentReceipt = object({ ...signed, countersignature: optional(text) })
+export const paymentReceipt = object({ ...signed, countersignature: Type.Optional(text) })
 export const equivocationProof = object({ payer: text, first: object(signed), second: object(signed) })
 
 export const image = object({
   reference: text,
   config: blob,
-  layers: list(blob),
+  layers: Type.Array(blob),
   architecture: text,
-  registry: optional(boolean)
+  registry: Type.Optional(boolean)
 })
-export const block = object({
+export const blockRecord = object({
   manifest: opaque,
   files,
   hash: text,
-  paramsSchema: optional(opaque),
+  paramsSchema: Type.Optional(opaque),
   isMembersContainer: flag
 })

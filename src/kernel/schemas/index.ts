@@ -1,6 +1,6 @@
 import { BANK_SCHEMAS } from './bank.ts'
 import { COORDINATOR_SCHEMAS } from './coordinator.ts'
-import { number, present } from './fields.ts'
+import { number, marker } from './fields.ts'
 import { JOB_SCHEMAS } from './jobs.ts'
 import { SERVICE_SCHEMAS } from './service.ts'
 import { WORKER_SCHEMAS } from './worker.ts'
@@ -14,7 +14,7 @@ import { WORKER_SCHEMAS } from './worker.ts'
  */
 export const SCHEMAS = {
   format: number,
-  migrating: present,
+  migrating: marker,
   ...JOB_SCHEMAS,
   ...COORDINATOR_SCHEMAS,
   ...SERVICE_SCHEMAS,

@@ -1,6 +1,6 @@
 import {
   blob,
-  block,
+  blockRecord,
   boolean,
   dictionary,
   files,
@@ -13,8 +13,8 @@ import {
   opaque,
   optional,
   params,
-  present,
-  reason,
+  marker,
+  reasonRecord,
   text,
   tuple,
   union,
@@ -47,7 +47,7 @@ const job = object({
   stateSince: number,
   /** milliseconds by state */
   times: opaque,
-  reason: optional(reason),
+  reason: optional(reasonRecord),
   error: optional(error),
   budget: units,
   maxPrice: units,
@@ -85,13 +85,13 @@ const job = object({
   receipt: optional(blob)
 })
 
-const engine = union([object({ builtin: text }), object({ block })])
+const engine = union([object({ builtin: text }), object({ block: blockRecord })])
 const images = optional(dictionary(image))
 
 const spec = object({
   name: text,
   description: text,
-  app: block,
+  app: blockRecord,
   partitioner: engine,
   assembler: engine,
   params,
@@ -116,7 +116,7 @@ const spec = object({
     isTestJob: boolean
   }),
   images,
-  earlier: optional(list(object({ app: block, params: opaque, images })))
+  earlier: optional(list(object({ app: blockRecord, params: opaque, images })))
 })
 
 const auditor = optional(oneOf('any', 'trusted'))
@@ -171,7 +171,7 @@ const attempt = object({
   result: optional(
     object({ value: text, sameAs: optional(text), files: optional(files), isLong: flag, attestation: text })
   ),
-  reason: optional(reason),
+  reason: optional(reasonRecord),
   retryAtMs: optional(number)
 })
 
@@ -216,7 +216,7 @@ export const JOB_SCHEMAS = {
   result: files,
   cuts: opaque,
   removed: number,
-  uncleaned: present,
+  uncleaned: marker,
   batch: object({
     worker: text,
     draw: object({ results: list(tuple([number, number, text])), drawn: list(number), passes: number }),

@@ -11,7 +11,7 @@ import {
   opaque,
   optional,
   params,
-  present,
+  marker,
   text
 } from './fields.ts'
 
@@ -75,7 +75,7 @@ export const SERVICE_SCHEMAS = {
     jobBytes: optional(number)
   }),
   'block-owner': object({ ...ownership, hash: optional(text) }),
-  'block-pusher': present,
+  'block-pusher': marker,
   coupon: object({
     id: text,
     hash: text,
