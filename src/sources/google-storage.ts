@@ -18,7 +18,7 @@ import { bucketStore, type BucketRefusal, type StoredObject } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, ownEndpoint } from './network-guard.ts'
 import type { RemoteStore } from './remote-stores.ts'
-import { fromOffset } from './from-offset.ts'
+import { skipBytes } from '../util/skip-bytes.ts'
 
 type GooglePlace = Extract<Place, { readonly kind: 'gcs' }>
 
@@ -94,7 +94,7 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
         }
       )
       const { ok, status, body } = response
-      if (ok && body !== null) return fromOffset(body as AsyncIterable<Uint8Array>, status === 206 ? 0 : start)
+      if (ok && body !== null) return skipBytes(body as AsyncIterable<Uint8Array>, status === 206 ? 0 : start)
       await body?.cancel()
       throw Object.assign(new Error(`its service answered ${status}`), { code: status, response })
     },

@@ -4,7 +4,7 @@ import { checkRelativePath } from '../model/paths.ts'
 import { nameOfPlace, type Place } from './locations.ts'
 import type { Connections } from './network-guard.ts'
 import type { RemoteStore } from './remote-stores.ts'
-import { fromOffset } from './from-offset.ts'
+import { skipBytes } from '../util/skip-bytes.ts'
 
 type HttpPlace = Extract<Place, { readonly kind: 'http' }>
 
@@ -54,7 +54,7 @@ export function openHttp(place: HttpPlace, { dispatcherUntil }: Connections): Re
       await response.body?.cancel()
       throw refused('the line broke, and the file has changed, or its server cannot say whether it did')
     }
-    yield* fromOffset((response.body ?? []) as AsyncIterable<Uint8Array>, skip)
+    yield* skipBytes((response.body ?? []) as AsyncIterable<Uint8Array>, skip)
   }
 
   return {

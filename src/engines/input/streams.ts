@@ -38,11 +38,3 @@ export async function peek(source: Bytes, length: number): Promise<Peeked> {
   }
   return { head: Buffer.concat(pieces, Math.min(size, length)), data: data(), close }
 }
-
-export async function* skipBytes(data: Bytes, count: number): Bytes {
-  let left = count
-  for await (const piece of data) {
-    if (left < piece.length) yield piece.subarray(left)
-    left = Math.max(0, left - piece.length)
-  }
-}

@@ -1,8 +1,9 @@
+import { skipBytes } from '../../util/skip-bytes.ts'
 import { splitFields } from './fields.ts'
 import { delimiterOf } from './file-names.ts'
 import { detectLayout, type HeaderOptions, type Layout } from './header.ts'
 import { isBlank, type RecordBlock, recordsOf, tableBlocks } from './records.ts'
-import { type Bytes, peek, skipBytes, unreadable } from './streams.ts'
+import { type Bytes, peek, unreadable } from './streams.ts'
 import type { Warn } from '../warnings.ts'
 import { bomLength, decodeUtf8, openText, type TextOptions } from './text.ts'
 

@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer'
+import { skipBytes } from '../../util/skip-bytes.ts'
 import { compressionOf, decompress } from './compression.ts'
-import { type Bytes, peek, type Peeked, skipBytes, unreadable } from './streams.ts'
+import { type Bytes, peek, type Peeked, unreadable } from './streams.ts'
 
 // The entry point of the input layer: every reader of text or tables gets its bytes from here.
 

@@ -1,5 +1,6 @@
+import { skipBytes } from '../../util/skip-bytes.ts'
 import { CR, hasCrEndings, LF, lineBlocks, type RecordBlock } from '../input/records.ts'
-import { type Bytes, skipBytes } from '../input/streams.ts'
+import { type Bytes } from '../input/streams.ts'
 import { bomLength, openText, type TextOptions } from '../input/text.ts'
 
 export interface LogFile {

@@ -5,7 +5,7 @@ import { withScratch } from '../joining.ts'
 import type { ProgramFile } from '../program.ts'
 import { batches, ffmpeg, inputs, local } from './ffmpeg.ts'
 
-// Reads timing from packets, without decoding. The durations in headers depend on the container and on ffmpeg's version.
+// Reads timing from packets, without decoding. Durations in headers vary with the container and ffmpeg's version.
 
 /** Times are in seconds. */
 export interface Packet {

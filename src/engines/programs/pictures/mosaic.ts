@@ -90,7 +90,8 @@ function scaleOf(tiles: readonly Tile[]): number {
   for (const { page, whole } of tiles)
     if (page.size.width !== whole.width * scale || page.size.height !== whole.height * scale)
       throw new ReportedFailure(
-        `${page.file.name} has ${page.size.width} × ${page.size.height} pixels, its tile had ${whole.width} × ${whole.height}`,
+        `${page.file.name} has ${page.size.width} × ${page.size.height} pixels, ` +
+          `its tile had ${whole.width} × ${whole.height}`,
         `let the app keep the size of its tiles or enlarge all 2, 3, 4 … times, or ${KEEP_TILES}`
       )
   return scale

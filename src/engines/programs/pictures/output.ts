@@ -41,7 +41,7 @@ const ENCODERS: Readonly<Record<string, Encoder>> = {
 const AS_TIFF = 'an "output" that ends in .tif keeps everything'
 const encoderOf = (path: string): Encoder | undefined => ENCODERS[extname(path).toLowerCase()]
 
-/** Writes in the format of the tiles if that holds the picture, else as an animation or a TIFF. `output` overrides it. */
+/** Writes in the format of the tiles if that holds the picture, else as an animation or a TIFF. */
 export async function writePicture(group: Group, pages: readonly TiffPage[], source: Page): Promise<void> {
   const { metadata } = source
   const isAnimation = pages.length > 1 && metadata.delay !== undefined

@@ -169,8 +169,8 @@ function tagsOf({ width, height, format, resolution, icc, tags: more = new Map()
   const extra = extraChannels(format)
   if (extra > 0) tags.set(TAG.extraSamples, repeated(extra === 1 ? UNASSOCIATED_ALPHA : 0, extra))
   if (icc !== undefined) tags.set(TAG.iccProfile, { type: UNDEFINED, bytes: icc })
-  // the default unit is the inch
-  if (resolution !== undefined)
+  // libvips reports 1 where a file states no resolution; the default unit is the inch
+  if (resolution?.some(value => value !== 1) === true)
     tags.set(TAG.xResolution, rational(resolution[0] * 25.4)).set(TAG.yResolution, rational(resolution[1] * 25.4))
   return new Map([...tags, ...more])
 }
