@@ -11,7 +11,7 @@ import type { WorkerNode } from '../node/worker-node.ts'
 import type { WorkerOptions } from '../node/worker-options.ts'
 import type { Logger } from '../util/logger.ts'
 import type { BankedAccount } from './bank/worker.ts'
-import type { accountFields, workerStatusFields } from './fields.ts'
+import type { accountFields, LegacyWorkerStatus } from './fields.ts'
 import type { Quarantine } from './http/quarantine.ts'
 
 export type AnyJobRequest = JobRequest & {
@@ -74,7 +74,7 @@ export interface EmbeddedWorkerOptions
 }
 
 export interface EmbeddedWorker extends WorkerNode {
-  readonly status: () => ReturnType<typeof workerStatusFields>
+  readonly status: () => LegacyWorkerStatus
   /** @deprecated Use `setOwnerCommand`. */
   readonly say: WorkerNode['setOwnerCommand']
   /** @deprecated Use `coordinatorAccounts`. */

@@ -19,19 +19,23 @@ export const checkpointFields = (checkpoint: object = {}) =>
 export const coordinatorStatusFields = (status: object) => ({ state: 'serving', ...status })
 
 const withRefusal = <T extends { rejection?: Reason }>(peer: T): T & { refusal?: Reason } => ({
-  ...peer,
-  refusal: peer.rejection
+  refusal: peer.rejection,
+  ...peer
 })
 
-export const workerStatusFields = (status: WorkerStatus) => ({
+export interface LegacyWorkerStatus extends WorkerStatus {
+  readonly coordinators: readonly (WorkerStatus['coordinators'][number] & { readonly refusal?: Reason })[]
+}
+
+export const workerStatusFields = (status: WorkerStatus): LegacyWorkerStatus => ({
   ...status,
   coordinators: status.coordinators.map(withRefusal)
 })
 
 export const accountFields = <T extends CoordinatorAccount>(account: T) => ({
-  ...withRefusal(account),
   conduct: account.reputation,
-  equivocated: account.proof !== undefined
+  equivocated: account.proof !== undefined,
+  ...withRefusal(account)
 })
 
 export function statementFields(statement: { referenceRuns?: number; checks?: JobChecks }) {

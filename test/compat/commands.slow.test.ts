@@ -33,7 +33,7 @@ describe('two operators with the commands of 7e27023', { timeout: 300_000 }, () 
       peers: A.addresses,
       slots: 1,
       belongsTo: B.peerId,
-      price: { strategy: 'tariff', core: 1000, maximum: 0.002 },
+      price: { strategy: 'tariff', core: 10, maximum: 0.002 },
       log: createLogger('silent')
     })
     await run('app new hello')
@@ -41,7 +41,7 @@ describe('two operators with the commands of 7e27023', { timeout: 300_000 }, () 
       ['A', 'b'],
       ['B', 'a']
     ] as const) {
-      await run(`job run --app hello --input price.sh --replicas 1 --data ${payer} --out out-${payer}`)
+      await run(`job run --app hello --input price.sh --replicas 1 --timeout 150 --data ${payer} --out out-${payer}`)
       await until(async () => (await accountAt(payer)).acknowledgedSeq > 0 && (await accountOf(worker)).seq > 0, 60_000)
     }
   }, 400_000)

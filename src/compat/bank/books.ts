@@ -35,7 +35,7 @@ export interface Chain {
 }
 
 /** Proof that the same debt was both netted and redeemed. */
-interface DoubleUse {
+export interface DoubleUse {
   readonly redemption: Redemption
   readonly receipt: { readonly body: string; readonly signature: string }
   readonly netting: NettingDocument

@@ -12,9 +12,10 @@ process.stdout.write = (text, ...rest) => {
 }
 
 async function run(args) {
+  runs += 1
   stdout = ''
   process.argv = [process.execPath, main, ...args]
-  await import(`${pathToFileURL(main).href}?run=${runs++}`)
+  await import(`${pathToFileURL(main).href}?run=${runs}`)
   process.send({ code: process.exitCode, stdout })
 }
 

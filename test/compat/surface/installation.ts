@@ -44,7 +44,7 @@ export class Installation {
   }
 
   async close(): Promise<void> {
-    this.#runner.kill()
+    this.#runner.kill('SIGKILL')
     for (const node of this.#nodes.reverse()) await node.stop()
     await rm(this.dir, { recursive: true, force: true })
   }
