@@ -139,6 +139,7 @@ export class JobRecorder {
       executions: attempts,
       disputes: 0,
       referenceRuns: 0,
+      trustedRuns: 0,
       strikes: 0,
       outputs: 0
     }
