@@ -65,11 +65,10 @@ export async function benchMap(wanted: readonly string[]): Promise<void> {
   buildWhenChanged()
   const machines = await UserMachines.make()
   // the nodes are daemons, which a signal to this process does not reach
-  for (const signal of ['SIGINT', 'SIGTERM'])
-    process.once(signal, () => void machines.close().then(() => process.exit(1)))
+  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void machines.kill())
   try {
     await machines.up()
-    await machines.output('nightshift map true ::: 1 2', { cwd: 'warm-up' })
+    await machines.output('nightshift map true ::: 1 2; parallel --will-cite true ::: 1', { cwd: 'warm-up' })
     console.log('| work | GNU parallel | `xargs -P` | HyperQueue | `map` | ratio to parallel | goal |')
     console.log('|---|---|---|---|---|---|---|')
     for (const name of all.filter(name => wanted.length === 0 || wanted.includes(name))) {
