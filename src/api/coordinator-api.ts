@@ -96,8 +96,6 @@ export function createCoordinatorApi(
   server.decorateRequest('ignored', '')
   server.decorateRequest('keyId')
   server.decorateRequest('tokenId')
-  // answers are built in the shape of their schemas; a serializer would only drop what a schema forgets
-  server.setSerializerCompiler(() => data => JSON.stringify(data))
   server.register(swagger, { openapi: DOCUMENT })
   server.register(helmet, { contentSecurityPolicy: false, strictTransportSecurity: remote.tls !== undefined })
   server.register(rateLimit, rateLimits(service, localToken))

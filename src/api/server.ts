@@ -125,6 +125,8 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     clientErrorHandler: answerBrokenRequest
   }) as unknown as FastifyInstance
   server.setValidatorCompiler(validatorCompiler(role))
+  // answers are built in the shape of their schemas; a serializer would only drop what a schema forgets
+  server.setSerializerCompiler(() => data => JSON.stringify(data))
   encryptInTurns(server.server)
   const connections = new ConnectionLimit(server.server)
   server.server.on('timeout', endSilent)

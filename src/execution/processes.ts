@@ -1,5 +1,5 @@
-import { createReadStream, existsSync, readFileSync } from 'node:fs'
-import { readdir, readFile, stat as statOf, writeFile } from 'node:fs/promises'
+import { createReadStream, existsSync, readFileSync, statSync } from 'node:fs'
+import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { setPriority } from 'node:os'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -159,15 +159,19 @@ export async function processFile(pid: number | string, file: string): Promise<s
  * and the words of theirs, and keep those waiting who ask for its words.
  */
 export async function processesOf(users: readonly number[]): Promise<readonly number[]> {
-  const isOfUsers = async (pid: number): Promise<boolean> => {
-    // another user's status can have half a megabyte of groups; a set-uid program is root's here, whoever called it
-    const owner = (await statOf(`/proc/${pid}`).catch(() => undefined))?.uid
-    if (owner === undefined || (owner !== 0 && !users.includes(owner))) return false
-    return users.includes(Number(/\nUid:\t(\d+)/.exec((await processFile(pid, 'status')) ?? '')?.[1]))
+  // synchronous: /proc is in memory, and five trips through the thread pool for each process slow a start down
+  const isOfUsers = (pid: number): boolean => {
+    try {
+      // another user's status can have half a megabyte of groups; a set-uid program is root's here, whoever called it
+      const owner = statSync(`/proc/${pid}`).uid
+      if (owner !== 0 && !users.includes(owner)) return false
+      return users.includes(Number(/\nUid:\t(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]))
+    } catch {
+      return false
+    }
   }
   const pids = (await readdir('/proc').catch((): string[] => [])).filter(name => /^\d+$/.test(name)).map(Number)
-  const areTheirs = await Promise.all(pids.map(isOfUsers))
-  return pids.filter((_, i) => areTheirs[i])
+  return pids.filter(isOfUsers)
 }
 
 /** Of the words of a process. Any can give itself gigabytes of them, at no cost to itself. */
