@@ -46,7 +46,10 @@ export async function startFirstMachine(name?: string, signal?: AbortSignal): Pr
   const hasWorker = (await runningNode('worker', workerDir)) !== undefined
   if (!hasCoordinator) await configureCoordinator(coordinatorDir, workerDir)
   const coordinator = hasCoordinator ? undefined : startBackgroundNode('coordinator', coordinatorDir, { signal })
-  if (hasWorker) return void (await coordinator)
+  if (hasWorker) {
+    await coordinator
+    return
+  }
   const joined = joinLocalCoordinator(coordinator, name)
   const worker = startBackgroundNode('worker', workerDir, { after: joined, signal })
   const results = await Promise.allSettled([coordinator, joined, worker])
