@@ -1,0 +1,84 @@
+import { createHash } from 'node:crypto'
+import { lstatSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { UserMachines } from '../../support/user-machines.ts'
+
+const fixture = (name: string): string => readFileSync(new URL(name, import.meta.url), 'utf8')
+
+const LINES = fixture('everyday-lines.txt')
+  .split('\n')
+  .filter(line => /^[^#]/.test(line))
+  .map(line => {
+    const [script = '', only, message] = line.split(/ #!(\w*) /)
+    return { script, only, message }
+  })
+
+let machines: UserMachines
+beforeAll(async () => {
+  machines = await UserMachines.make()
+  await machines.output(`parallel --version\n${fixture('everyday-files.sh')}`, { cwd: 'template' })
+  await machines.up()
+})
+afterAll(async () => await machines.close())
+
+/** Type, mode and content of everything below a directory. */
+function treeOf(root: string, directory = ''): readonly string[] {
+  return readdirSync(join(root, directory)).flatMap(name => {
+    const path = join(root, directory, name)
+    const info = lstatSync(path)
+    const entry = `${join(directory, name)} ${info.mode.toString(8)}`
+    if (info.isDirectory()) return [entry, ...treeOf(root, join(directory, name))]
+    return `${entry} ${info.isFile() ? createHash('md5').update(readFileSync(path)).digest('hex') : readlinkSync(path)}`
+  })
+}
+
+let runs = 0
+
+/** Runs a line in a fresh copy of the files. */
+async function runWith(program: string, script: string) {
+  const cwd = `runs/${++runs}`
+  const setup = `cp -a ~/template/. . && cd project || exit; set -o pipefail; P() { timeout 120 ${program} "$@"; }`
+  const { code, stdout, stderr } = await machines.run(`${setup}\n${script}`, { cwd })
+  return { code, stdout: stdout.replaceAll(cwd + '/project', ''), stderr, tree: treeOf(machines.path(cwd)) }
+}
+
+const oracle = new Map<string, Awaited<ReturnType<typeof runWith>>>()
+
+it('has at least 80 lines, of which 90 % must match on each machine', () => {
+  expect(LINES.length).toBeGreaterThanOrEqual(80)
+  expect(LINES.filter(({ message }) => message === undefined).length / LINES.length).toBeGreaterThanOrEqual(0.9)
+})
+
+describe.each(['laptop', 'desktop'])('on %s', machine => {
+  beforeAll(async () => {
+    if (machine === 'laptop') return
+    await machines.kill('worker')
+    await machines.joinDesktop()
+  })
+
+  it('runs commands there, without root', async () => {
+    const script = `touch ~/marker; echo 'id -u; find '~' -maxdepth 1 -name marker | wc -l' >probe.sh
+      nightshift map --joblog log sh ::: probe.sh; cut -f2 log | tail -1`
+    const [uid, seen, host] = (await machines.output(script, { cwd: `probe-${machine}` })).split('\n')
+    expect(uid).not.toBe('0')
+    expect([host, seen]).toEqual([machine, machine === 'laptop' ? '1' : '0'])
+  })
+
+  for (const { script, only, message } of LINES)
+    it.concurrent(`${script}`, async () => {
+      const { stderr, ...actual } = await runWith('nightshift map --overwrite', script)
+      if (message !== undefined && (only === '' || only === machine)) {
+        expect(stderr).toMatch(new RegExp(message))
+        return
+      }
+      const expected = oracle.get(script) ?? (await runWith('parallel --will-cite -k', script))
+      oracle.set(script, expected)
+      // GNU parallel exits with the number of failures, map with 3
+      expect(actual, stderr).toEqual({
+        code: expected.code === 0 ? 0 : 3,
+        stdout: expected.stdout,
+        tree: expected.tree
+      })
+    })
+})
