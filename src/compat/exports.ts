@@ -8,7 +8,8 @@ import type { ServedCoordinator, ServedCoordinatorOptions } from '../api/coordin
 import type { ContainerOptions } from '../execution/containers/owner-settings.ts'
 import type { ReachOptions } from '../network/transport.ts'
 import type { WorkerNode } from '../node/worker-node.ts'
-import type { WorkerOptions } from '../node/worker-options.ts'
+import type { Executor } from '../model/task.ts'
+import type { OwnerOptions } from '../node/owner-watch.ts'
 import type { Logger } from '../util/logger.ts'
 import type { BankedAccount } from './bank/worker.ts'
 import type { accountFields, LegacyWorkerStatus } from './fields.ts'
@@ -61,10 +62,25 @@ export interface EmbeddedCoordinator extends ServedCoordinator {
   readonly quarantine?: Quarantine
 }
 
-type Capacity = 'slots' | 'cores' | 'memoryMiB' | 'sandboxes' | 'ownerSettings'
-
-export interface EmbeddedWorkerOptions
-  extends NodeOptions, Pick<WorkerOptions, Capacity | 'name' | 'operator' | 'priceLevel' | 'creditLimit'> {
+// Not derived from the node's own options: their test hooks would pull unpublished packages into the published types.
+export interface EmbeddedWorkerOptions extends NodeOptions {
+  /** concurrent tasks; default: half of the cores */
+  readonly slots?: number
+  /** what it offers; default: all */
+  readonly cores?: number
+  readonly memoryMiB?: number
+  /** default: the host name */
+  readonly name?: string
+  /** who runs this worker, as the owners of jobs see it */
+  readonly operator?: string
+  /** executors that the caller shares between workers, and closes */
+  readonly sandboxes?: ReadonlyMap<string, Executor>
+  /** default: it lends the whole machine, always */
+  readonly ownerSettings?: OwnerOptions
+  /** what a new coordinator may owe, in units; default 1 BYC */
+  readonly creditLimit?: bigint
+  /** per mille of the suggested tariff; default 1000 */
+  readonly priceLevel?: number
   /** `minimum` and `maximum` bound the bid for a chunk. The owner's settings take precedence */
   readonly price?: Partial<PriceRules>
   /** peer id of the coordinator that may net what this worker is owed */

@@ -1,7 +1,8 @@
 import { writeFile } from 'node:fs/promises'
+import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { createLogger, startWorker, type WorkerNode } from '../../src/index.ts'
+import type { WorkerNode } from '../../src/index.ts'
 import { until } from '../support/command.ts'
 import type { StartedNode } from '../support/nodes.ts'
 import { Installation } from './surface/installation.ts'
@@ -25,15 +26,17 @@ describe('two operators with the commands of 7e27023', { timeout: 300_000 }, () 
     A = await cli.start('coordinator', [], 'A')
     B = await cli.start('coordinator', [], 'B')
     const script = join(cli.dir, 'price.sh')
-    await writeFile(script, `#!/bin/sh\ncat >/dev/null; echo '{"price": 0.001}'\n`, { mode: 0o755 })
-    const flags = `--slots 1 --owner ${A.peerId} --peer ${B.addresses[0]} --price-script ${script} --min-price 0.003`
+    await writeFile(script, `#!/bin/sh\ncat >/dev/null; echo '{"price": 0.0001}'\n`, { mode: 0o755 })
+    const flags = `--slots 1 --owner ${A.peerId} --peer ${B.addresses[0]} --price-script ${script} --min-price 0.0003`
     await cli.start('worker', flags.split(' '), 'a')
+    const built = join(process.cwd(), 'dist/index.js')
+    const { createLogger, startWorker } = createRequire(built)(built) as typeof import('../../src/index.ts')
     embedded = await startWorker({
       dataDir: join(cli.dir, 'b'),
       peers: A.addresses,
       slots: 1,
       belongsTo: B.peerId,
-      price: { strategy: 'tariff', core: 10, maximum: 0.002 },
+      price: { strategy: 'tariff', core: 10, maximum: 0.0002 },
       log: createLogger('silent')
     })
     await run('app new hello')
@@ -53,8 +56,8 @@ describe('two operators with the commands of 7e27023', { timeout: 300_000 }, () 
 
   it('bound the bid for a chunk', async () => {
     expect((await run('status --data a')).price.strategy).toBe('script')
-    expect((await run('node auctions --data a')).auctions[0].bid.price).toBe('0.003')
-    expect(embedded?.auctions()[0]?.bid?.price).toBe('0.002')
+    expect((await run('node auctions --data a')).auctions[0].bid.price).toBe('0.0003')
+    expect(embedded?.auctions()[0]?.bid?.price).toBe('0.0002')
   })
 
   it('net a part of their debts and redeem the rest at a bank', async () => {
