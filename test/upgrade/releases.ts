@@ -15,24 +15,23 @@ export const RELEASES = [
 
 export const mainOf = (installation: string): string => join(installation, 'dist/cli/main.js')
 
-/** Builds a release from git history in `dir`, with the dependency versions of its own lockfile. */
+/** Builds a release from git history in `dir`. It borrows our node_modules while its direct dependencies are there. */
 export async function buildRelease(commit: string, dir: string): Promise<string> {
   await mkdir(dir, { recursive: true })
   await exec('git', ['archive', '--output', `${dir}.tar`, commit], { cwd: ROOT })
   await exec('tar', ['-xf', `${dir}.tar`, '--no-same-permissions', '-C', dir])
-  const installed = new Set(await lockedPackages(ROOT))
-  if ((await lockedPackages(dir)).every(name => installed.has(name)))
+  const installed = new Set(await directDependencies(ROOT))
+  if ((await directDependencies(dir)).every(name => installed.has(name)))
     await symlink(join(ROOT, 'node_modules'), join(dir, 'node_modules'))
   else await exec('npm', ['ci', '--ignore-scripts', '--include=dev', '--prefer-offline', '--no-audit'], { cwd: dir })
   await exec('npm', ['run', 'build'], { cwd: dir })
   return dir
 }
 
-async function lockedPackages(dir: string): Promise<string[]> {
-  const lock: { packages: Record<string, { version: string }> } = JSON.parse(
-    await readFile(join(dir, 'package-lock.json'), 'utf8')
-  )
-  return Object.entries(lock.packages).flatMap(([path, { version }]) => (path === '' ? [] : `${path}@${version}`))
+async function directDependencies(dir: string): Promise<string[]> {
+  const { packages } = JSON.parse(await readFile(join(dir, 'package-lock.json'), 'utf8'))
+  const ranges: object = { ...packages[''].dependencies, ...packages[''].devDependencies }
+  return Object.keys(ranges).map(name => `${name}@${packages[`node_modules/${name}`].version}`)
 }
 
 /** Keeps a command away from the directories of the user who runs the tests. */
