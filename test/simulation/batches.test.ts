@@ -37,7 +37,7 @@ function longJob(): Scenario {
 }
 
 describe('batches', () => {
-  it.runIf(SLOW)(
+  it.runIf(FULL)(
     'come through the death of their coordinator and workers: each is in the receipt, with the draw it must have',
     async () => {
       let batches = 0

@@ -12,7 +12,7 @@ import type { BlobRef } from '../../src/model/services.ts'
 import { hostName, newWorkerReputation, withCatch, withStrike } from '../../src/verification/worker-reputation.ts'
 import { inputsOf, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
-import { SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const GIB = 1024 ** 3
@@ -142,7 +142,7 @@ describe('strangers with new keys', () => {
   })
 })
 
-it.runIf(SLOW)(
+it.runIf(FULL)(
   'thousands of jobs of one user that no worker can run keep no turn busy, and no job of others waiting',
   () => {
     const network = new SimulatedNetwork(1, { unchecked: true })

@@ -4,7 +4,7 @@ import { available, userAccount } from '../../src/ledger/accounts.ts'
 import { formatByc, UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
-import { SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 /** what a simulated network starts with, units */
@@ -39,7 +39,7 @@ describe('the purse', () => {
     expect(OPENING - purse(net)).toBe(net.earned('w1'))
   })
 
-  it.runIf(SLOW)(
+  it.runIf(FULL)(
     'lasts for all checks of a job when it lasts for its work, however long its tasks might have run',
     () => {
       const net = new SimulatedNetwork(1)

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { MINT, userAccount } from '../../src/ledger/accounts.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
-import { SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 
 const TASK_MS = 2000
 const WORKERS = 5
@@ -57,7 +57,7 @@ class Shared {
 }
 
 describe('jobs that share machines', () => {
-  it.runIf(SLOW)('let a small one through in about its own time, and the big one hardly notices', () => {
+  it.runIf(FULL)('let a small one through in about its own time, and the big one hardly notices', () => {
     const alone = (chunks: number): number => (chunks / WORKERS) * TASK_MS
     const [big, small] = new Shared([
       { at: 0, chunks: 300 },

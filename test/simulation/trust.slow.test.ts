@@ -228,7 +228,7 @@ describe('many keys of one liar', () => {
   })
 })
 
-it.runIf(SLOW)('two that lie wherever both have a chunk do not outvote the others, nor have them struck', () => {
+it.runIf(FULL)('two that lie wherever both have a chunk do not outvote the others, nor have them struck', () => {
   const honest = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [`w${i}`, FAST]))
   const net = network(11, honest, [], [])
   const plots = new Map<number, boolean>()
@@ -266,7 +266,7 @@ it.runIf(FULL)(
   }
 )
 
-it.runIf(SLOW)(
+it.runIf(FULL)(
   'three hosts that lie only while all others are asked for new bids have no lie accepted',
   () => {
     const net = new SimulatedNetwork(2, { platforms: [], unchecked: true })
@@ -370,7 +370,7 @@ it.each([['a second', 1000, 40], ...(FULL ? [['a minute', 60_000, 40] as const] 
   }
 )
 
-it.runIf(SLOW)(
+it.runIf(FULL)(
   'a job whose few workers contradict each other says so, also when none of them may begin another chunk',
   () => {
     const net = network(11, { w1: FAST, w2: FAST, liar: { ...FAST, lies: true } }, [], [])
