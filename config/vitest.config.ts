@@ -1,74 +1,56 @@
 import { availableParallelism } from 'node:os'
-import { defineConfig } from 'vitest/config'
+import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 
-/** Many wait for processes and deadlines much of the time: three at a time keep two cores busy. */
-const maxWorkers = Math.max(3, availableParallelism())
 const full = process.env.NIGHTSHIFT_TEST_FULL === '1'
 const slow = full || process.env.NIGHTSHIFT_TEST_SLOW === '1'
-const longer = [...(full ? [] : ['test/**/*.full.test.ts']), ...(slow ? [] : ['test/**/*.slow.test.ts'])]
-const shared = {
-  setupFiles: ['src/network/polyfill.ts', 'test/support/setup.ts'],
-  expect: { poll: { timeout: 60_000 } }
+const longerTiers = [...(full ? [] : ['test/**/*.full.test.ts']), ...(slow ? [] : ['test/**/*.slow.test.ts'])]
+
+/** Directories whose tests need no node, sandbox or system package: the quick tier. */
+const UNIT = [
+  ...['coordinator', 'dashboard', 'hardware', 'kernel', 'ledger', 'market', 'model', 'service', 'simulation'],
+  ...['storage', 'util', 'verification', 'worker']
+]
+const SETUP = ['src/network/polyfill.ts', 'test/support/setup.ts']
+/** Timeouts report hangs. They are far above what a busy machine needs. */
+const TIMEOUT_MS = 300_000
+
+const testsIn = (dirs: readonly string[]): string[] => dirs.map(dir => `test/${dir}/**/*.test.ts`)
+
+function project(
+  name: string,
+  dirs: readonly string[],
+  { exclude = [], ...options }: NonNullable<TestProjectInlineConfiguration['test']> = {}
+): TestProjectInlineConfiguration {
+  return {
+    test: {
+      name,
+      include: testsIn(dirs),
+      exclude: [...exclude, ...longerTiers],
+      setupFiles: SETUP,
+      isolate: false,
+      restoreMocks: true,
+      testTimeout: TIMEOUT_MS,
+      hookTimeout: TIMEOUT_MS,
+      expect: { poll: { timeout: 60_000 } },
+      ...options
+    }
+  }
 }
 
 export default defineConfig({
   test: {
     globalSetup: 'test/support/build.ts',
-    maxWorkers,
+    // many tests wait for processes and timers, so two cores need more than two workers
+    maxWorkers: Math.max(4, availableParallelism()),
     projects: [
-      {
-        test: {
-          ...shared,
-          name: 'unit',
-          include: ['test/**/*.test.ts'],
-          exclude: ['test/e2e/**', 'test/containers/**', 'test/buckets/**', ...longer],
-          // loading the program anew for each file would take as long as the tests
-          isolate: false,
-          restoreMocks: true,
-          // a limit for what hangs, not for what is slow on a busy machine
-          testTimeout: 120_000,
-          hookTimeout: 120_000
-        }
-      },
-      {
-        test: {
-          ...shared,
-          name: 'e2e',
-          include: ['test/e2e/**/*.test.ts'],
-          exclude: longer,
-          isolate: false,
-          testTimeout: 300_000,
-          hookTimeout: 60_000,
-          // after the unit tests, where both are run
-          sequence: { groupOrder: 1 }
-        }
-      },
-      {
-        test: {
-          ...shared,
-          name: 'buckets',
-          include: ['test/buckets/**/*.test.ts'],
-          exclude: longer,
-          isolate: false,
-          testTimeout: 180_000,
-          hookTimeout: 180_000,
-          // after the unit tests, where both are run
-          sequence: { groupOrder: 1 }
-        }
-      },
-      {
-        test: {
-          ...shared,
-          name: 'containers',
-          setupFiles: [...shared.setupFiles, 'test/containers/support/setup.ts'],
-          include: ['test/containers/**/*.test.ts'],
-          exclude: longer,
-          isolate: false,
-          testTimeout: 180_000,
-          hookTimeout: 180_000,
-          fileParallelism: false
-        }
-      }
+      project('unit', UNIT),
+      project('integration', ['*'], { exclude: testsIn([...UNIT, 'e2e', 'buckets', 'containers']) }),
+      project('e2e', ['e2e']),
+      project('buckets', ['buckets']),
+      project('containers', ['containers'], {
+        setupFiles: [...SETUP, 'test/containers/support/setup.ts'],
+        fileParallelism: false
+      })
     ]
   }
 })

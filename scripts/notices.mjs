@@ -37,7 +37,8 @@ export async function writeNotices(root, dist, moduleIds) {
 }
 
 /**
- * @typedef {{ name: string, version?: string, license: string, author?: string, purl: string, texts: string[] }} Component
+ * @typedef {{ name: string, version?: string, license: string, author?: string, purl: string,
+ *   texts: string[] }} Component
  * @param {string} dir
  * @returns {Promise<Component[]>} the package, and what is embedded in it
  */

@@ -360,9 +360,8 @@ describe('strangers cannot fill the memory', () => {
 
   it('with what they send behind a question', async () => {
     const [a, peer] = [await rawPeer(), await rawPeer()]
-    const connection = await peer.node.dial(a.node.getMultiaddrs())
     const [PING, MORE] = ['/ipfs/ping/1.0.0', 100_000]
-    const stream = await connection.newStream(PING)
+    const stream = await peer.node.dialProtocol(a.node.getMultiaddrs(), PING)
     stream.send(new Uint8Array(32 * MAX_PINGS_PER_STREAM))
     await new StreamReader(stream).readExactly(32 * MAX_PINGS_PER_STREAM)
     await until(() => stream.remoteWriteStatus === 'closed')

@@ -9,7 +9,7 @@ import './wait-timeout.ts'
 // What a test starts writes to pipes that the test reads; a CI that forces colours means its own log.
 delete process.env.FORCE_COLOR
 
-// Node parses these certificates at every start, and of the thousands of processes that tests start only npm needs them.
+// Node parses these certificates at every start, and only npm needs them.
 if (process.env.NODE_EXTRA_CA_CERTS !== undefined && !FULL) {
   process.env.npm_config_cafile ??= process.env.NODE_EXTRA_CA_CERTS
   delete process.env.NODE_EXTRA_CA_CERTS
