@@ -1,7 +1,7 @@
 import { statSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises'
 import { askLasting, type Following, followItems } from '../../api/client/follow.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
 import { stampAt, tryStat } from '../../fs/entries.ts'
@@ -22,7 +22,10 @@ const ROUTE = '/v1/computing/commands'
 /** The coordinator keeps submitted commands in memory, so they go in pages as results come back. */
 const PAGE = { commands: 1000, bytes: 2 * 1024 ** 2 } as const
 const MAX_OUTSTANDING = { commands: 4000, bytes: 48 * 1024 ** 2 } as const
+/** Results share a journal write and an acknowledgement, which cost several times as much as a small commit. */
+const GROUP_WINDOW_MS = 100
 const MAX_GROUP = 256
+const URGENT = new Set<unknown>(['end', 'snapshot-wanted'])
 const MAX_RESUBMISSIONS = 5
 const CANCEL_TIMEOUT_MS = 5000
 const TIMED_OUT = 124
@@ -95,7 +98,7 @@ export class CommandJob<C extends FilledCommand> {
     const { events, context } = this.#session
     const onDrain = (): void => void this.#drain().catch(() => undefined)
     events.drain?.addEventListener('abort', onDrain)
-    const end = await this.#follow().finally(() => events.drain?.removeEventListener('abort', onDrain))
+    const end = await this.#follow(spec).finally(() => events.drain?.removeEventListener('abort', onDrain))
     for (const { name, dropped } of end.machines)
       if (dropped !== undefined) context.notices.line(`${name} was dropped from this job: ${dropped}`)
     if (end.error !== undefined)
@@ -103,11 +106,11 @@ export class CommandJob<C extends FilledCommand> {
     if (end.state === 'CANCELLED' && !this.#isDraining) context.notices.line(`job ${this.#job.id} was aborted`)
   }
 
-  async #follow(): Promise<EventOf<'end'>> {
+  async #follow({ lockstep }: Wire.CommandJobSpec): Promise<EventOf<'end'>> {
     const { events, context, signal } = this.#session
     for (;;) {
       const stream = followItems<Wire.CommandEvent>(`${ROUTE}/${this.#job.id}/events`, this.#following)
-      for await (const group of readyGroups(stream)) {
+      for await (const group of eventGroups(stream, lockstep === true ? 0 : GROUP_WINDOW_MS)) {
         const seqs: number[] = []
         for (const event of group) {
           if (event.type === 'result') {
@@ -139,8 +142,10 @@ export class CommandJob<C extends FilledCommand> {
     this.#decoders.delete(seq)
     const { journal, notices } = this.#session.context
     for (const note of result.notes ?? []) notices.line(note)
+    // Beside other results, unnamed files in the temporary directory are scratch files.
     for (const path of result.discarded ?? [])
-      if (task.command.words.some(word => word.includes(path))) notices.file('discarded', path)
+      if (result.changes.length === 0 || task.command.words.some(word => word.includes(path)))
+        notices.file('discarded', path)
     const ending: Ending = {
       exitCode: failure?.code === 'TIMEOUT' ? TIMED_OUT : result.exitCode,
       problem: failure === undefined ? undefined : `${failure.message}; ${failure.remedy}`,
@@ -305,17 +310,22 @@ function ignoreIfEnded(error: unknown): void {
   if (asNightshiftError(error).code !== 'NS_E_JOB_STATE') throw error
 }
 
-/** Groups the items that are available without waiting, so that groups grow with the load. */
-async function* readyGroups<T>(items: AsyncIterator<T>): AsyncGenerator<readonly T[]> {
-  let next = items.next()
+/** Groups the events that arrive within a time window. */
+async function* eventGroups(
+  events: AsyncIterator<Wire.CommandEvent>,
+  windowMs: number
+): AsyncGenerator<readonly Wire.CommandEvent[]> {
+  let next = events.next()
   for (let first = await next; first.done !== true; first = await next) {
     const group = [first.value]
-    const turn = nextTurn(undefined)
+    const window = windowMs === 0 ? nextTurn(undefined) : delay(windowMs, undefined, { ref: false })
     for (;;) {
-      next = items.next()
+      next = events.next()
       // An error is thrown by the outer loop, after this group.
-      const item = await Promise.race([next.catch(() => undefined), turn])
-      if (item === undefined || item.done === true || group.length >= MAX_GROUP) break
+      const settled = next.catch(() => undefined)
+      if (group.length >= MAX_GROUP || URGENT.has(group.at(-1)?.type)) break
+      const item = await Promise.race([settled, window])
+      if (item === undefined || item.done === true) break
       group.push(item.value)
     }
     yield group
