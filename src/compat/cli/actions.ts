@@ -10,7 +10,7 @@ export async function ensureCluster(options: CommandOptions): Promise<void> {
   const cluster = await readCluster(resolve(options.data ?? clusterFolder()))
   if (cluster === undefined || !(await clusterIsRunning(cluster))) return await up(options)
   const { coordinator, workers } = cluster
-  printResult(options.output, { coordinator, workers }, `a cluster of ${workers.length} workers is running already`)
+  printResult(options.output, { coordinator, workers }, 'the cluster is running already')
 }
 
 /** Tells a program that keeps a quarantined coordinator to start it again. */
