@@ -1,10 +1,8 @@
 import type { ServedWorkerOptions } from '../api/worker.ts'
 import { faultyWorker, type WorkerFaults } from '../cluster/chaos/faults.ts'
-import { parseByc } from '../model/bytechip.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { DEFAULT_PRICES, priceContradiction, type PriceRules } from '../model/owner-rules.ts'
 import { systemRandom } from '../node/system-services.ts'
-import type { WorkerPrices } from '../worker/pricing.ts'
 
 /** Flags of `nightshift worker` in 7e27023; cli/flags.ts defines them. */
 export interface LegacyWorkerFlags extends Pick<WorkerFaults, 'lie' | 'onOff' | 'secretive'> {
@@ -44,17 +42,12 @@ export function withLegacyFlags(options: ServedWorkerOptions, flags: LegacyWorke
 }
 
 /** In 7e27023 `minimum` and `maximum` were per chunk. Today's settings of the same names are per hour. */
-export function perChunkPrices({
-  minimum = null,
-  maximum = null,
-  ...rules
-}: Partial<PriceRules>): Partial<WorkerPrices> {
+export function perChunkPrices({ minimum = null, maximum = null, ...rules }: Partial<PriceRules>): Partial<PriceRules> {
   const conflict = priceContradiction({ ...DEFAULT_PRICES, ...rules, minimum, maximum })
   if (conflict !== undefined)
     throw new NightshiftError(
       'NS_E_CONFIG',
       `the price's ${conflict.one} and ${conflict.other} contradict each other: ${conflict.why}`
     )
-  const units = (byc: number | null) => (byc === null ? undefined : parseByc(byc.toFixed(9)))
-  return { ...rules, minPerChunk: units(minimum), maxPerChunk: units(maximum) }
+  return { ...rules, minPerChunk: minimum ?? undefined, maxPerChunk: maximum ?? undefined }
 }

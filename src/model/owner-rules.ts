@@ -98,7 +98,10 @@ const PriceRulesSchema = Type.Object(
     scriptMs: Type.Integer({ minimum: 10, maximum: MOST_SCRIPT_MS }),
     /** bounds for what an hour of a task costs, ByteChips; null: none */
     minimum: Type.Union([Type.Null(), Amount]),
-    maximum: Type.Union([Type.Null(), Amount])
+    maximum: Type.Union([Type.Null(), Amount]),
+    /** bounds of the bid for one chunk, where no hourly bound is set */
+    minPerChunk: Type.Optional(Amount),
+    maxPerChunk: Type.Optional(Amount)
   },
   closed
 )

@@ -17,6 +17,7 @@ import { requireDatabaseSpace } from '../util/files/disk-reserve.ts'
 import { ownText } from '../util/files/other-users.ts'
 import { replaceFile } from '../util/files/replace-file.ts'
 import type { Logger } from '../util/logger.ts'
+import { upgradeOwnerSettings } from './format-1-settings.ts'
 
 /**
  * Repeats the format outside the database, because merely opening LevelDB rewrites its files. Migrations go by the
@@ -56,6 +57,7 @@ export async function migrateStore(store: Store, dataDir: string, log: Logger): 
     const backup = join(dataDir, `state.backup-format-${from}`)
     log.info({ from, to: DATA_FORMAT, backup }, 'migrating the data directory')
     if ((await MIGRATING.get(store)) === undefined) await writeBackup(backup, store.range(ALL_KEYS))
+    if (from === 1) await upgradeOwnerSettings(dataDir)
     for await (const batch of migrationBatches(store)) {
       // the store would wait for space, and the start would seem to hang
       await requireDatabaseSpace(dataDir)

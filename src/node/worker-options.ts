@@ -5,7 +5,7 @@ import { NightshiftError } from '../model/errors.ts'
 import type { Executor } from '../model/task.ts'
 import type { ReachOptions } from '../network/transport.ts'
 import type { Logger } from '../util/logger.ts'
-import type { WorkerPrices } from '../worker/pricing.ts'
+import type { PriceRules } from '../model/owner-rules.ts'
 import type { TaskHook } from '../worker/task-runner.ts'
 import type { TurnHook } from './event-loop.ts'
 import type { Beside, OwnCluster } from './own-cluster.ts'
@@ -30,7 +30,7 @@ export interface WorkerOptions {
   /** price relative to the suggested tariff, per mille; default 1000 */
   readonly priceLevel?: number
   /** the owner's settings take precedence */
-  readonly price?: Partial<WorkerPrices>
+  readonly price?: Partial<PriceRules>
   /** units a new coordinator may owe; default 1 BYC */
   readonly creditLimit?: bigint
   /** name of the one who runs several workers; one replica of a chunk per operator */

@@ -24,14 +24,8 @@ export type PriceAnswer =
   | { readonly kind: 'no'; readonly why: string }
   | { readonly kind: 'failed'; readonly why: string }
 
-export interface WorkerPrices extends PriceRules {
-  /** bounds of a bid in units, where no hourly bound is set */
-  readonly minPerChunk?: bigint
-  readonly maxPerChunk?: bigint
-}
-
 /** The price rules in force. The owner's settings come before the level that the worker was started with. */
-export function priceRules({ config, owner }: WorkerState): WorkerPrices {
+export function priceRules({ config, owner }: WorkerState): PriceRules {
   return { ...DEFAULT_PRICES, level: config.priceLevel, ...config.price, ...owner.rules?.price }
 }
 
@@ -47,12 +41,17 @@ export function ownPrice(state: WorkerState, needs: RequirementsView, workMs: nu
 }
 
 /** Keeps the price of so much work within what the owner wants for an hour of it. */
-export function bounded({ minimum, maximum, ...rules }: WorkerPrices, price: bigint, workMs: number): bigint {
+export function bounded(
+  { minimum, maximum, minPerChunk, maxPerChunk }: PriceRules,
+  price: bigint,
+  workMs: number
+): bigint {
   const ofWork = (hourly: number): bigint => (unitsOf(hourly) * BigInt(Math.max(1, Math.ceil(workMs)))) / HOUR_MS
+  const ofChunk = (byc?: number) => (byc === undefined ? undefined : unitsOf(byc))
   return clampPrice(
     price,
-    minimum === null ? rules.minPerChunk : ofWork(minimum),
-    maximum === null ? rules.maxPerChunk : ofWork(maximum)
+    minimum === null ? ofChunk(minPerChunk) : ofWork(minimum),
+    maximum === null ? ofChunk(maxPerChunk) : ofWork(maximum)
   )
 }
 

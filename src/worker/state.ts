@@ -3,7 +3,7 @@ import { FairQueue } from '../market/fair-share.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Hardware } from '../model/machine.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
-import type { OwnerRules } from '../model/owner-rules.ts'
+import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { Signer, Store } from '../model/services.ts'
 import type { FailureClass, FailureCode, Isolation, Usage } from '../model/task.ts'
@@ -20,7 +20,7 @@ import type { DueDraw } from './coordinator-fairness.ts'
 import type { WorkerExtension } from './extension.ts'
 import type { Held } from './owner/admission.ts'
 import { type Allowance, type Conditions, freshOwner, type OwnerCommand, type OwnerState } from './owner/allowance.ts'
-import { type PriceAnswer, type PriceQuestion, PriceQueue, type WorkerPrices } from './pricing.ts'
+import { type PriceAnswer, type PriceQuestion, PriceQueue } from './pricing.ts'
 import { Tally } from './tally.ts'
 
 /** What a worker was started with. */
@@ -31,7 +31,7 @@ export interface WorkerConfig {
   readonly slots: number
   /** price relative to the suggested tariff, per mille */
   readonly priceLevel: number
-  readonly price?: Partial<WorkerPrices>
+  readonly price?: Partial<PriceRules>
   /** image lists that apply beside those in the owner's settings */
   readonly images?: OwnerRules['images']
   readonly isolation: Isolation

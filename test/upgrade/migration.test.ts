@@ -8,11 +8,15 @@ import { checkJournal } from '../../src/ledger/check-journal.ts'
 import { incarnationIsValid } from '../../src/ledger/incarnation.ts'
 import { openBalancesLine } from '../../src/ledger/journal-lines.ts'
 import { loadLedger, sourceOf } from '../../src/ledger/stored-ledger.ts'
+import { parseByc } from '../../src/model/bytechip.ts'
+import { DEFAULT_PRICES } from '../../src/model/owner-rules.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { openNodeStore } from '../../src/node/data-folder.ts'
 import { verifySignature } from '../../src/protocol/signing.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { loadRecords } from '../../src/worker/coordinator-records.ts'
+import { rulesOf } from '../../src/worker/owner/settings.ts'
+import { bounded } from '../../src/worker/pricing.ts'
 import { NODES, unpackFixture } from './fixture.ts'
 import { cliOf, RELEASES, ROOT } from './releases.ts'
 import { readRecords, schemaViolations } from './stored-records.ts'
@@ -103,6 +107,15 @@ it('keeps the higher counter where both earlier releases have run', async () => 
     )
     expect(records.get('incarnation')).toBe('7')
   }
+})
+
+it('keeps the price bounds of the first release per chunk', async () => {
+  const data = join((await unpackFixture('7e27023')).dir, 'worker-3')
+  await writeFile(join(data, 'owner.json'), JSON.stringify({ diskGib: 0.01, price: { minimum: 0.5, maximum: 2 } }))
+  await open(data)
+  const { price } = rulesOf(JSON.parse(await readFile(join(data, 'owner.json'), 'utf8')))
+  const bids = ['0.1', '9'].map(byc => bounded({ ...DEFAULT_PRICES, ...price }, parseByc(byc), 1000))
+  expect(bids).toEqual([parseByc('0.5'), parseByc('2')])
 })
 
 it('refuses a newer format without touching a file', async () => {
