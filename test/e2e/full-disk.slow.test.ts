@@ -28,7 +28,7 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
     const nodes = [coordinator, worker]
     const api = await Api.of(coordinator.dataDir)
     const fillInJob = async (): Promise<string> => {
-      const id = await submitNoops(api, 2000)
+      const id = await submitNoops(api, 600)
       await api.waitFor(id, job => job.chunks.done > 0, 60_000)
       const before = waits(coordinator)
       // a coordinator that sees the disk fill up gives out no more work, and may have nothing left to write

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { FULL, SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 import { ATTACKERS, HONEST, HONEST_COORDINATOR } from './world/behaviours.ts'
 import { runScenario } from './world/run-seed.ts'
 import { NO_TROUBLES, type Scenario } from './world/scenario.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { FULL, SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 import { runSeed } from './world/run-seed.ts'
 import { runSeeds } from './world/run-seeds.ts'
 
@@ -48,7 +48,7 @@ describe('whole networks under faults and attacks', () => {
       expect([...(await runSeed(seed)).stats.counts.keys()].filter(what => /^strike .* honest$/.test(what))).toEqual([])
   })
 
-  it.runIf(SLOW)('replays a seed to the same trace, whatever ran before, and in another process', async () => {
+  it('replays a seed to the same trace, whatever ran before, and in another process', async () => {
     const once = await runSeed(7)
     await runSeed(8)
     const again = await runSeed(7)

@@ -1,7 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
 import { STRANGER_SHARE } from '../../src/verification/worker-reputation.ts'
-import { FULL } from '../support/full.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { liesOfNewcomers, throwawayKeys } from './throwaway-keys.ts'
@@ -13,7 +12,7 @@ it('keys that are used once get no more tries than the share of newcomers, also 
 })
 
 // Up to 1 % of such lies may pass, so not every seed has none. With these, some did before there were more checks.
-it.runIf(FULL).each([2, 6])('nor do they get lies past the checks while no host is proven: seed %i', seed => {
+it.each([2, 6])('nor do they get lies past the checks while no host is proven: seed %i', seed => {
   const { record, tries, wrong } = liesOfNewcomers({ seed, chunkCount: 40, hosts: 30, keysOfHost: 2 })
   expect(record.state).toBe('COMPLETED')
   expect(tries).toBeGreaterThan(0)

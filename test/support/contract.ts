@@ -93,7 +93,7 @@ export function contractSuite({ open, blocks, allowWasm }: ContractOptions): voi
         `/v1/computing/content/${files.find(file => file.path === 'all.json')?.sha256 ?? ''}`
       )) as string
     )
-  }, 120_000)
+  })
 
   afterAll(async () => {
     await network.close()
