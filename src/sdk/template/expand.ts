@@ -127,7 +127,10 @@ function templateOf(request: ExpandRequest, finder: FileFinder): CommandTemplate
     refuseUnsupported(text, request)
   const [first = ''] = command
   const syntax = { mark, plus, repeatsContext }
-  if (command.length === 1) return { words: first === (mark ?? '{}') ? [] : command, ...syntax }
+  // the fields of a table are arguments, never shell code
+  const runsInput =
+    first === (mark ?? '{}') && request.csv !== true && request.sources.every(({ kind }) => kind !== 'rows')
+  if (command.length === 1) return { words: runsInput ? [] : command, ...syntax }
   // a first word like 'grep -c' is no program, so the words are meant to be joined
   if (request.quote !== true && /^[^={]*[\s;|&]/.test(first) && !finder.exists(first))
     return { words: [command.join(' ')], ...syntax }

@@ -21,8 +21,12 @@ export async function readList(file: string, options: InputOptions): Promise<rea
 export async function readTable(file: string, options: InputOptions): Promise<Records> {
   return await collect(file, options, async function* (data, name) {
     const table = await openTextTable(data, name, { warn: options.warn })
-    yield [columnNames(table)]
-    for await (const rows of tableRows(table)) yield rows.filter(hasContent)
+    const names = columnNames(table)
+    // in "id, name" the space belongs to the delimiter
+    const unpadded = (field: string, i: number): string =>
+      names[i]?.startsWith(' ') === true ? field.trimStart() : field
+    yield [names]
+    for await (const rows of tableRows(table)) yield rows.filter(hasContent).map(row => row.map(unpadded))
   })
 }
 

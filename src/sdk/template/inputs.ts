@@ -109,10 +109,10 @@ async function readSource(source: InputSource, options: InputOptions, findFiles:
   const hasHeader = options.header === true
   if (source.kind === 'values') return toRows(splitColumns(source.values, options), hasHeader)
   const { readCsv, readList, readTable } = await import('./input-files.ts')
-  if (source.kind === 'rows') return toRows(await readTable(source.file, options), true)
+  if (source.kind === 'rows') return toRows(trimmed(await readTable(source.file, options), options.trim), true)
   const records =
     options.csv === true
-      ? await readCsv(source.file, options)
+      ? trimmed(await readCsv(source.file, options), options.trim)
       : splitColumns(await readList(source.file, options), options)
   return toRows(records.slice(options.skipFirstLine === true ? 1 : 0), hasHeader)
 }
@@ -130,8 +130,13 @@ function splitColumns(lines: readonly string[], options: InputOptions): readonly
   const { header, trim = options.colsep === undefined ? 'n' : 'lr' } = options
   const colsep = options.colsep ?? (header === true && lines[0]?.includes('\t') === true ? '\t' : undefined)
   const separator = colsep === undefined ? undefined : userRegExp(colsep)
-  return lines.map(line =>
-    (separator === undefined ? [line] : line.split(separator))
+  const records = lines.map(line => (separator === undefined ? [line] : line.split(separator)))
+  return trimmed(records, trim)
+}
+
+function trimmed(records: readonly (readonly string[])[], trim = 'n'): readonly (readonly string[])[] {
+  return records.map(fields =>
+    fields
       .map((field = '') => (trim.includes('l') ? field.trimStart() : field))
       .map(field => (trim.includes('r') ? field.trimEnd() : field))
   )

@@ -25,6 +25,7 @@ export function unknownColumnWarnings(template: CommandTemplate, sample: Argumen
 }
 
 const SHELL_OPERATOR = /^(?:\|[|&]?|&&|;|[\d&]?>>?|<|2>&1)$|^(?:[\d&]?>>?|<) ?[{/]|^(?:\||&&|[\d&]?>>?) \S|\};$/
+const SHELL_EXPANSION = /^\S*\$\(|^`|\}\/\*/
 
 /** GNU parallel joins several words into a shell line. Here they are an argument vector, as with its `-q`. */
 export function shellSyntaxWarnings(
@@ -32,9 +33,16 @@ export function shellSyntaxWarnings(
   isExported: (name: string) => boolean
 ): readonly string[] {
   const found = words.find((word, i) => {
-    const isDelimiter = /^-[dtFs]$/.test(words[i - 1] ?? '')
-    const variable = /^\S*\$\{?(\w+)\S*$/.exec(word)?.[1]
-    return i > 0 && !isDelimiter && (SHELL_OPERATOR.test(word) || (variable !== undefined && isExported(variable)))
+    // a delimiter or an inline script
+    const isLiteral = (word.length === 1 ? /^-[dtFs]$/ : /^-[a-z]?[ce]$/).test(words[i - 1] ?? '')
+    const variable = /\$\{?([A-Za-z]\w*)/.exec(word)?.[1]
+    return (
+      i > 0 &&
+      !isLiteral &&
+      (SHELL_OPERATOR.test(word) ||
+        SHELL_EXPANSION.test(word) ||
+        (variable !== undefined && (isExported(variable) || variable.startsWith('PARALLEL_'))))
+    )
   })
   if (found === undefined) return []
   return [

@@ -18,6 +18,7 @@ beforeAll(async () => {
       tabs: 'x\ty\n1\t2\n',
       'caps.csv': 'ID,Name\n1,lamp\n',
       'excel.csv.gz': gzipSync('sep=;\r\nname ; city\r\n"Ann";"Rome, IT"\r\n;\r\n'),
+      'padded.csv': 'id, name\n1 , a;b\n',
       'uneven.csv': 'a,b\n1\n',
       'latin1.csv': Buffer.from('name\nM\xfcller\n', 'latin1'),
       long: 'x'.repeat(200_000),
@@ -72,6 +73,7 @@ it.each([
 it.each([
   ['--rows caps.csv -- echo {id} {name}', 'echo 1 lamp\n'],
   ['--rows excel.csv.gz -- echo {city} {name}', "echo 'Rome, IT' Ann\n"],
+  ['--rows padded.csv --trim r -- {}', "1 'a;b'\n"],
   ['--csv --skip-first-line echo {2} :::: caps.csv', 'echo lamp\n'],
   ['--lines gaps --grid n=1,2 -- echo {1}{n}', 'echo a1\necho a2\necho c1\necho c2\n'],
   ['--lines gaps -- echo {1}{2} :::+ 1 2 3', 'echo a1\necho 2\necho c3\n'],
@@ -85,6 +87,7 @@ it.each([
   ['echo {1} {2} ::: a', '{2}'],
   ['sort {} > {}.out ::: a', "'>'"],
   ['ls $PATH/{} ::: a', '$PATH'],
+  ['echo $(({}+1)) ::: 1', '$(('],
   ['odd gaps -- wc', 'odd'],
   ['--trust open ls ::: odd', 'odd']
 ])('warns about %s', async (line, named) => {
