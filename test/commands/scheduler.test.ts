@@ -141,3 +141,12 @@ it('lets running commands finish after a drain, and starts no other', () => {
   run.finish()
   expect(run.results.map(({ seq }) => seq)).toEqual([0, 1])
 })
+
+it("moves commands that another machine has not started to the caller's idle one", () => {
+  const run = simulate({}, [1, 1, 1, 1])
+  const [, other] = ['local', 'other'].map(run.join)
+  // it keeps its slots and starts nothing, as during a slow transfer
+  other!.offer = { ...other!.offer, isSuspended: true }
+  run.finish()
+  expect(run.results.map(({ machine }) => machine)).toEqual(Array(4).fill('local'))
+})

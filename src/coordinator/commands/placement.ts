@@ -10,6 +10,7 @@ const PREPARATION_MS = 5000
 export interface CommandTask {
   readonly command: CommandSpec
   attempts: number
+  assignedAt?: number
   /** failures that count against its tries */
   failures: number
   /** the error, by machine */

@@ -8,6 +8,8 @@ const DEFAULT_TRIES = 2
 const MAX_CONTRADICTIONS = 2
 /** After this time, a command on a paused machine also starts on an idle one. The first result counts. */
 const MAX_SUSPENDED_MS = 60_000
+/** A command that still waits for its files after this time moves to an idle slot of the caller's machine. */
+const MAX_START_DELAY_MS = 2000
 /** Weight of the latest run time in a machine's mean. */
 const SMOOTHING = 0.2
 /** Of several failures the one on the caller's machine is reported, because the user can reproduce it. */
@@ -155,6 +157,7 @@ export class CommandScheduler {
       this.#dispatch(active, now, () => 0)
       this.#dispatch(active, now, machine => queueDepth(machine, this.#spec))
       this.#steal(active)
+      this.#recallStalled(active, now)
     }
     return this.#effects.splice(0)
   }
@@ -245,6 +248,7 @@ export class CommandScheduler {
         const task = this.#next(machine, active)
         if (task === undefined) break
         machine.assigned.set(task.command.seq, task)
+        task.assignedAt = now
         this.#send(machine, { type: 'run', assignment: { command: task.command, attempt: ++task.attempts } })
         if (this.#spec.delayMs !== undefined) this.nextStartAt = now + this.#spec.delayMs
       }
@@ -270,6 +274,18 @@ export class CommandScheduler {
         movable.slice(Math.floor(movable.length / 2)).map(([seq]) => seq)
       )
     }
+  }
+
+  #recallStalled(active: readonly JobMachine[], now: number): void {
+    const local = active.find(({ isLocal, idleSlots }) => isLocal && idleSlots > 0)
+    if (local === undefined) return
+    const isStalled = (task: CommandTask): boolean =>
+      now - (task.assignedAt ?? now) >= MAX_START_DELAY_MS && isEligibleFor(task, local, active)
+    for (const machine of active)
+      this.#recall(
+        machine,
+        [...machine.assigned].flatMap(([seq, task]) => (isStalled(task) ? seq : []))
+      )
   }
 
   #duplicateSuspended(active: readonly JobMachine[], now: number): void {

@@ -190,7 +190,8 @@ export class CommandQueue {
     } = this.#parts
     const { seq } = task.assignment.command
     const machine = host.state.config.name ?? ''
-    const fetched = await task.lease?.files
+    const fetched = task.lease && (await unlessAborted(task.lease.files, lane.abort.signal))
+    if (lane.abort.signal.aborted) return undefined
     if (fetched?.errors[0] !== undefined)
       return resultOfFailure(seq, machine, transferFailure(fetched.errors[0]), Date.now())
     const invocation = this.#invocation(lane, task, fetched?.paths)
@@ -258,4 +259,11 @@ export class CommandQueue {
       }
     }
   }
+}
+
+async function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
+  const aborted = Promise.withResolvers<undefined>()
+  const onAbort = (): void => aborted.resolve(undefined)
+  signal.addEventListener('abort', onAbort)
+  return await Promise.race([promise, aborted.promise]).finally(() => signal.removeEventListener('abort', onAbort))
 }

@@ -149,6 +149,7 @@ export class CommandHistory {
   }
 
   async close(): Promise<void> {
+    for (const job of this.#jobs.values()) if (job.attempts.length > 0) this.#save(job)
     await this.#writing
   }
 
