@@ -77,7 +77,10 @@ async function* joined(results: ResultSet, params: Params, signal: AbortSignal, 
     const pieces = async function* (): AsyncIterable<Buffer> {
       if (table === first && table.hasOnlyHint) yield table.preamble
       if (table === first) yield isAligned ? table.header : Buffer.from(joinFields(columns.names, delimiter) + ending)
-      if (isAligned) return yield* bodyOf(table, table === first)
+      if (isAligned) {
+        yield* bodyOf(table, table === first)
+        return
+      }
       for await (const rows of tableRows(table, warn, asLatin1)) {
         const lines = rows.map(row => joinFields(columns.arrange(row, positions), delimiter) + ending)
         yield Buffer.from(lines.join(''), 'latin1')

@@ -13,6 +13,7 @@ import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
 import { detectIsolation } from '../../src/execution/sandbox/isolation.ts'
 import type { Executor, InputFile } from '../../src/model/task.ts'
 import type { Figure } from './figure.ts'
+import { benchLogs } from './text-engines.ts'
 
 const run = promisify(execFile)
 const PACKAGES = fileURLToPath(new URL('../../node_modules', import.meta.url))
@@ -39,7 +40,12 @@ export async function benchEngines(): Promise<readonly Figure[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
   const executor = await createHostExecutor({ isolation: await detectIsolation(), slots: 1 })
   try {
-    return [...(await tables(executor, dir)), ...(await pictures(executor, dir)), ...(await media(executor, dir))]
+    return [
+      ...(await tables(executor, dir)),
+      ...(await benchLogs(dir, TABLE_BYTES)),
+      ...(await pictures(executor, dir)),
+      ...(await media(executor, dir))
+    ]
   } finally {
     await executor.close()
     await rm(dir, { recursive: true, force: true })
@@ -115,7 +121,8 @@ function atMost(name: string, seen: number, most: number, unit: string): Figure 
   return { name, value: `${seen.toFixed(1)} ${unit}`, baseline: `at most ${most}`, ratio: most / seen, goal: 1 }
 }
 
-const TABLE_BYTES = 1e9
+const TABLE_MB = Number(process.env['NIGHTSHIFT_BENCH_MB'] ?? 1000)
+const TABLE_BYTES = TABLE_MB * 1e6
 
 async function tables(executor: Executor, dir: string): Promise<readonly Figure[]> {
   const table = join(dir, 'table.csv')
@@ -124,10 +131,12 @@ async function tables(executor: Executor, dir: string): Promise<readonly Figure[
     await directly(
       dir,
       `const { DuckDBInstance } = require('@duckdb/node-api'); ` +
-        `const db = await (await DuckDBInstance.create(':memory:', { threads: '1', memory_limit: '800MB', ` +
+        `const db = await (await DuckDBInstance.create(':memory:', { threads: '1', memory_limit: '600MB', ` +
         `temp_directory: ${JSON.stringify(join(dir, 'duck'))} })).connect(); await db.run(${JSON.stringify(sql)})`
     )
   const cut = await engine(executor, dir, ['partitioner', 'range'], { column: 'day', every: 'month' }, [table])
+  const byFormat = { column: 'day', every: 'month', format: '%Y-%m-%d' }
+  const interpreted = await engine(executor, dir, ['partitioner', 'range'], byFormat, [table])
   const parts = join(dir, 'direct')
   const cutDirectly = await duckdb(
     `copy (select *, month(day) as part from '${table}') to '${parts}' (format csv, header, partition_by (part))`
@@ -146,7 +155,8 @@ async function tables(executor: Executor, dir: string): Promise<readonly Figure[
     `copy (select * from read_csv('${results}/*.csv') order by place, id) to '${join(dir, 'sorted.csv')}' (header)`
   )
   return [
-    ...figures('range: a table of 1 GB cut by month', cut, cutDirectly),
+    ...figures(`range: a table of ${TABLE_MB} MB cut by month`, cut, cutDirectly),
+    ...figures('range: the same with a date format', interpreted, cutDirectly),
     ...figures('sorted: its parts sorted and joined again', sorted, sortedDirectly)
   ]
 }

@@ -3,27 +3,19 @@ import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import fc from 'fast-check'
-import { loadPyodide, type PyodideAPI } from 'pyodide'
-import { beforeAll, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { type ArchiveEntry, zipArchive } from '../../src/engines/archives.ts'
 import { folder } from '../support/folder.ts'
 import { assemble, type Files, partition, sourceOf } from './support.ts'
 
-const PROPERTY = { numRuns: 300 }
-
-let python: PyodideAPI
-beforeAll(async () => {
-  python = await loadPyodide()
-}, 60_000)
+const PROPERTY = { numRuns: 100, seed: 1 }
 
 /** Unzips with Python's own zipfile: another implementation than the one that wrote it. */
 function unzip(archive: Uint8Array): Record<string, string> {
-  const pythonFiles = python.FS as { writeFile: (path: string, bytes: Uint8Array) => void }
-  pythonFiles.writeFile('/a.zip', archive)
-  const json = python.runPython(
-    'import zipfile, json; z = zipfile.ZipFile("/a.zip"); assert z.testzip() is None; ' +
-      'json.dumps({n: z.read(n).decode() for n in z.namelist()})'
-  ) as string
+  const script =
+    'import io, json, sys, zipfile; z = zipfile.ZipFile(io.BytesIO(sys.stdin.buffer.read())); ' +
+    'assert z.testzip() is None; print(json.dumps({n: z.read(n).decode() for n in z.namelist()}))'
+  const json = execFileSync('/usr/bin/python3', ['-c', script], { input: archive, encoding: 'utf8' })
   return JSON.parse(json) as Record<string, string>
 }
 

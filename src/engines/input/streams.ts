@@ -27,7 +27,9 @@ export async function peek(source: Bytes, length: number): Promise<Peeked> {
     pieces.push(next.value)
     size += next.value.length
   }
-  const close = async (): Promise<void> => void (await iterator.return?.())
+  const close = async (): Promise<void> => {
+    await iterator.return?.()
+  }
   async function* data(): Bytes {
     try {
       yield* pieces.splice(0)

@@ -40,7 +40,7 @@ async function readSheets(bytes: Buffer, file: string, { warn }: TableOptions): 
     if (archive !== undefined && archive.entries.reduce((sum, entry) => sum + entry.uncompressedSize, 0) <= limit) {
       if (await hasCellsWithoutValue(archive))
         warn?.(`${file} has cells with an error such as #N/A or with an uncalculated formula; they are read as empty`)
-      return (await readWorkbook(bytes, { trim: false, parseNumber })) as unknown as Sheet[]
+      return (await readWorkbook(bytes, { trim: false, parseNumber })) as Sheet[]
     }
   } catch (error) {
     throw unreadable(

@@ -2,7 +2,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { findColumn } from '../input/fields.ts'
 import { jsonAt, jsonFields, jsonText } from '../values/json.ts'
 import { compileFormat, EPOCH, escapeRegExp, LOG_FORMATS } from '../values/time-formats.ts'
-import { hasYear, isPossible, type TimeFields } from '../values/times.ts'
+import { hasYear, isPossible, type TimeFields, timeScanner } from '../values/times.ts'
 
 // Detects from a sample where the lines of a log have their time, and how it is written.
 
@@ -152,10 +152,10 @@ function anchorsOf(prefix: string): readonly string[] {
   const words = prefix.match(/\S\s/g)?.length ?? 0
   const indent = /^\s/.test(prefix) ? raw`\s*` : ''
   const byWord = raw`^${indent}(?:\S+\s+){${words}}${/\s$/.test(prefix) ? '' : raw`\S*?`}`
-  if (delimiter !== undefined)
-    return [
-      `^(?:(?:"[^"]*")*[^"${delimiter}]*[${delimiter}]){${prefix.replaceAll(/"[^"]*"/g, '').split(delimiter).length - 1}} ?"?`
-    ]
+  if (delimiter !== undefined) {
+    const fields = prefix.replaceAll(/"[^"]*"/g, '').split(delimiter).length - 1
+    return [`^(?:(?:"[^"]*")*[^"${delimiter}]*[${delimiter}]){${fields}} ?"?`]
+  }
   if (label === undefined) return [byWord]
   // an address list or a thread name with spaces can shift the words at any line, also beyond the sample
   const isKey = /^\w/.test(label)
@@ -167,8 +167,8 @@ function evaluate(
   { anchor, format, votes }: Candidate,
   lines: readonly string[]
 ): { layout: LogLayout; score: number } {
-  const pattern = new RegExp(anchor + (anchor === LINE_START ? '' : BOUNDARY) + format)
-  const find: LogLayout = line => pattern.exec(line.slice(0, MAX_TIME_OFFSET))?.groups
+  const scan = timeScanner(anchor + (anchor === LINE_START ? '' : BOUNDARY) + format)
+  const find: LogLayout = line => scan(line.slice(0, MAX_TIME_OFFSET))
   const times = lines.flatMap(line => find(line) ?? [])
   const share = (test: (time: TimeFields, i: number) => boolean): number =>
     times.filter(test).length / times.length || 0
@@ -184,7 +184,8 @@ function evaluate(
   const hasMeridiem = share(({ meridiem }) => meridiem !== undefined) > 0.5
   const layout: LogLayout = line => {
     let time = find(line)
-    if (!hasZone && time?.zone !== undefined && time.zone.length < 5) time = { ...time, zone: undefined }
+    if (!hasZone && time?.zone !== undefined && time.zone.length < 5 && line.includes(` ${time.zone}`))
+      time = { ...time, zone: undefined }
     if (!hasMeridiem && time?.meridiem !== undefined) time = { ...time, meridiem: undefined }
     return time
   }

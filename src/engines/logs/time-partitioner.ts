@@ -1,3 +1,4 @@
+import { isAscii } from 'node:buffer'
 import type { ChunkData, Partitioner, SourceFile } from '../../model/block.ts'
 import { dataFiles } from '../input/file-names.ts'
 import { LF } from '../input/records.ts'
@@ -81,8 +82,10 @@ async function findRuns(
     for await (const { bytes, ends } of blocks) {
       context.signal.throwIfAborted()
       if (source === spool) await spool.append(bytes)
+      // decoding a block once is faster, but only in ASCII are bytes and characters at the same offsets
+      const text = isAscii(bytes) ? bytes.toString('latin1') : undefined
       for (const end of ends) {
-        const time = clock.timeOf(bytes.toString('utf8', run.end - at, end))
+        const time = clock.timeOf(text?.slice(run.end - at, end) ?? bytes.toString('utf8', run.end - at, end))
         const window: number | undefined = time === undefined ? run.window : windowOf(time)
         run.window ??= window
         if (window !== run.window) runs.push((run = { source, window, start: run.end, end: 0, lacksNewline: false }))

@@ -35,8 +35,10 @@ export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
 export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Partitioner['partition'] {
   if (PLAIN.includes(engine.name)) return engine.partition
   return async function* (source, params, { signal, warn, ...options }) {
-    if (engine.name === 'lines' && params['format'] === 'lines' && !(await hasCompressed(source)))
-      return yield* engine.partition(source, params, { signal, warn, ...options })
+    if (engine.name === 'lines' && params['format'] === 'lines' && !(await hasCompressed(source))) {
+      yield* engine.partition(source, params, { signal, warn, ...options })
+      return
+    }
     const { link, end } = await start(engine.name, limits, signal, {
       warn: (text: string) => Promise.resolve(warn?.(text)),
       source: async function* (i: number, range?: ByteRange) {

@@ -11,7 +11,9 @@ import {
   isPossible,
   OrderEvidence,
   spanOf,
-  type TimeFields
+  type TimeFields,
+  type TimeScanner,
+  timeScanner
 } from './times.ts'
 import type { TimeZone } from './zones.ts'
 
@@ -48,7 +50,7 @@ export class ColumnProfile {
   readonly isText: boolean
   readonly #options: ColumnOptions
   readonly #givenMark: DecimalMark | undefined
-  readonly #timeFormats: readonly RegExp[]
+  readonly #timeFormats: readonly TimeScanner[]
   readonly #orders = new OrderEvidence()
   /** numbers that depend on the mark, by the separator they contain */
   readonly #ambiguous = { '.': 0, ',': 0 }
@@ -60,7 +62,7 @@ export class ColumnProfile {
     this.#givenMark = /^[\d.,' ]*([.,])\d\d?$/.exec(format ?? '')?.[1] as DecimalMark | undefined
     const isTime = format !== undefined && format !== 'text' && this.#givenMark === undefined
     const sources = format === 'text' ? [] : [...(isTime ? [compileFormat(format)] : []), ...CELL_FORMATS]
-    this.#timeFormats = sources.map(source => new RegExp(`^(?:${source})$`))
+    this.#timeFormats = sources.map(source => timeScanner(`^(?:${source})$`))
   }
 
   add(value: string): void {
@@ -105,14 +107,14 @@ export class ColumnProfile {
   #scanNumber(text: string): WrittenNumber | undefined {
     if (this.#options.format === undefined) return scanNumber(text)
     if (this.#givenMark === undefined)
-      return this.isText || this.#timeFormats[0]?.test(text) === true ? undefined : scanNumber(text)
+      return this.isText || this.#timeFormats[0]?.(text) !== undefined ? undefined : scanNumber(text)
     const number = scanNumber(text)
     return number?.[this.#givenMark] === undefined ? undefined : number
   }
 
   #scanTime(text: string): TimeFields | undefined {
-    for (const format of this.#timeFormats) {
-      const fields = format.exec(text)?.groups
+    for (const scan of this.#timeFormats) {
+      const fields = scan(text)
       if (fields !== undefined) return fields
     }
     return undefined

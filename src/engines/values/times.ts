@@ -7,6 +7,43 @@ type ClockField = 'hour' | 'minute' | 'second' | 'fraction' | 'millis' | 'meridi
 /** A time as written. `a`, `b` and `c` are the numbers of a date such as 01/02/03, whose order is still open. */
 export type TimeFields = Readonly<Partial<Record<DateField | ClockField, string>>>
 
+export type TimeScanner = (text: string) => TimeFields | undefined
+
+/** Compiles a time pattern. Its groups are read by number, since V8 builds a dictionary per match for named ones. */
+export function timeScanner(source: string): TimeScanner {
+  const names = Array.from(source.matchAll(/\(\?<(\w+)>/g), ([, name]) => name)
+  // an absent field reads the last group, which never matches
+  const at = (name: string): number => names.indexOf(name) + 1 || names.length + 1
+  const numbered = source.replaceAll(/\(\?<\w+>/g, '(').replaceAll(/\\k<(\w+)>/g, (_, name: string) => `\\${at(name)}`)
+  const pattern = new RegExp(`${numbered}([])?`)
+  const [year, month, day, ordinal] = [at('year'), at('month'), at('day'), at('ordinal')]
+  const [a, b, c, mark] = [at('a'), at('b'), at('c'), at('mark')]
+  const [hour, minute, second, fraction] = [at('hour'), at('minute'), at('second'), at('fraction')]
+  const [millis, meridiem, zone, epoch] = [at('millis'), at('meridiem'), at('zone'), at('epoch')]
+  return text => {
+    const match = pattern.exec(text)
+    if (match === null) return undefined
+    return {
+      year: match[year],
+      month: match[month],
+      day: match[day],
+      ordinal: match[ordinal],
+      a: match[a],
+      b: match[b],
+      c: match[c],
+      mark: match[mark],
+      hour: match[hour],
+      minute: match[minute],
+      second: match[second],
+      fraction: match[fraction],
+      millis: match[millis],
+      meridiem: match[meridiem],
+      zone: match[zone],
+      epoch: match[epoch]
+    }
+  }
+}
+
 export const DATE_ORDERS = ['dmy', 'mdy', 'ymd'] as const
 export type DateOrder = (typeof DATE_ORDERS)[number]
 
@@ -55,6 +92,9 @@ export function clockOf({ hour = '0', minute = '0', second = '0', meridiem }: Ti
   return (meridiem === undefined || hours > 12 ? hours : (hours % 12) + (isPm ? 12 : 0)) * 3600 + minutes * 60 + seconds
 }
 
+/** By the number of digits of a fraction. */
+const NANOS_PER_UNIT = [1e9, 1e8, 1e7, 1e6, 1e5, 1e4, 1e3, 100, 10]
+
 /** @param day as `dayOf` gives it */
 export function instantOf(fields: TimeFields, day: number | undefined, zone: TimeZone): Instant | undefined {
   const { fraction, millis, epoch } = fields
@@ -62,7 +102,10 @@ export function instantOf(fields: TimeFields, day: number | undefined, zone: Tim
   if (day === undefined || clock === undefined) return undefined
   return {
     seconds: epoch === undefined ? zone.toUtc(day * DAY_SECONDS + clock, fields.zone) : Number(epoch),
-    nanos: fraction === undefined ? Number(millis ?? 0) * 1e6 : Number(fraction.slice(0, 9).padEnd(9, '0'))
+    nanos:
+      fraction === undefined
+        ? Number(millis ?? 0) * 1e6
+        : Number(fraction.slice(0, 9)) * (NANOS_PER_UNIT[fraction.length] ?? 1)
   }
 }
 

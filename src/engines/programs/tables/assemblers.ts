@@ -72,7 +72,7 @@ export async function merge(): Promise<void> {
     }
     const groups = keys.map(column => identityOf(table, column)).join(', ')
     const columns = columnList(table)
-    const from = `(select ${values.join(', ')} from ${numbered(table)} group by ${groups}) nightshift_merged(${columns})`
+    const from = `(select ${values.join(', ')} from ${numbered(table)} group by ${groups}) merged(${columns})`
     const order = keys.map(column => ({ field: session.fieldOf(column), isIncidental: true }))
     return await sortedRows(session, { columns, from, ties: keys.map(({ sql }) => sql) }, order)
   })

@@ -57,9 +57,9 @@ export async function combined(
 /** Adds with six decimals, and keeps as many as the longest term has. */
 function fastSum(session: Session, text: string, bailout: string): string {
   const fits = sqlMatches(text, `-?[0-9]{1,12}${plainFraction(session, 6)}`)
-  const sum = `sum(case when ${fits} then ${text}::decimal(18, 6) when ${text} is not null then ${bailout} end)::varchar`
+  const sum = `sum(case when ${fits} then ${text}::decimal(18, 6) when ${text} is not null then ${bailout} end)`
   const scale = `max(case when contains(${text}, '.') then strlen(${text}) - instr(${text}, '.') else -1 end)`
-  return `left(${sum}, strlen(${sum}) - 6 + ${scale})`
+  return `left(${sum}::varchar, strlen(${sum}::varchar) - 6 + ${scale})`
 }
 
 /** Leaves room for 10^12 terms in a 128-bit integer. */

@@ -1,9 +1,16 @@
+import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type DuckDBConnection, DuckDBInstance, DuckDBScalarFunction, VARCHAR } from '@duckdb/node-api'
+import type * as DuckDB from '@duckdb/node-api'
 import { ReportedFailure } from '../program.ts'
 
-const MEMORY = '800MB'
+// an import would scan every file of this CommonJS package for exports, which doubles the start-up time
+const { DuckDBInstance, DuckDBScalarFunction, VARCHAR } = createRequire(import.meta.url)(
+  '@duckdb/node-api'
+) as typeof DuckDB
+
+/** With Node and what DuckDB does not count, the process stays below 1 GiB. */
+const MEMORY = '600MB'
 /** Results that a function remembers: dates and categories repeat. */
 const MAX_CACHED_VALUES = 10_000
 const MAX_CACHED_CHARS = 64
@@ -42,11 +49,11 @@ export class QueryFailure extends ReportedFailure {
 }
 
 export class Database {
-  readonly #instance: DuckDBInstance
-  readonly #connection: DuckDBConnection
+  readonly #instance: DuckDB.DuckDBInstance
+  readonly #connection: DuckDB.DuckDBConnection
   #functions = 0
 
-  private constructor(instance: DuckDBInstance, connection: DuckDBConnection) {
+  private constructor(instance: DuckDB.DuckDBInstance, connection: DuckDB.DuckDBConnection) {
     this.#instance = instance
     this.#connection = connection
   }
@@ -104,12 +111,12 @@ export class Database {
     return `${name}(${value})`
   }
 
-  /** Visits every distinct value of an expression at least once, in bounded memory. */
+  /** Visits every distinct value of an expression, in bounded memory. */
   async visit(value: string, from: string, visitor: (text: string) => void): Promise<void> {
     const seen = this.call(text => {
       visitor(text)
       return ''
-    }, value)
-    await this.query(`select count(${seen}) from ${from}`)
+    }, 'v')
+    await this.query(`select count(${seen}) from (select distinct ${value} as v from ${from})`)
   }
 }

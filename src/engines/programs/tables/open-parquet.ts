@@ -35,8 +35,8 @@ export async function openParquet(
   const asText = new Set<string>()
   const selected = (column: Column): string =>
     asText.has(idOf(column)) ? `${column.sql}::varchar as ${column.sql}` : column.sql
-  const union = (): string =>
-    `(${runs.map(run => `select ${run.columns.map(selected).join(', ')} from ${read(run.files)}`).join(' union all by name ')})`
+  const select = (run: Run): string => `select ${run.columns.map(selected).join(', ')} from ${read(run.files)}`
+  const union = (): string => `(${runs.map(select).join(' union all by name ')})`
   const united = await describe(db, union())
   for (const run of runs) {
     const own = new Map(run.columns.map(column => [idOf(column), column.type]))

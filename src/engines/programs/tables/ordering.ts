@@ -19,14 +19,14 @@ export interface SortKey {
 
 const ISO_CLOCK = raw`[T ](?:[01]\d|2[0-3]):\d\d:\d\d(?:\.\d{1,6})?`
 
-/** SQL for the UTC timestamp of a value in ISO 8601, else NULL. */
-export function isoTimestamp(text: string): string {
+/** SQL for the UTC timestamp or date of a value in ISO 8601, else NULL. */
+export function isoTimestamp(text: string, type: 'timestamp' | 'date' = 'timestamp'): string {
   const date = raw`\d{4}-\d\d-\d\d`
   return (
-    `case when strlen(${text}) = 10 and ${text} like '____-__-__' then try_cast(${text} as date)::timestamp ` +
-    `when ${sqlMatches(text, `${date}${ISO_CLOCK}Z?`)} then try_cast(${text} as timestamp) ` +
+    `case when ${text} like '____-__-__' then try_cast(${text} as date)::${type} ` +
+    `when ${sqlMatches(text, `${date}${ISO_CLOCK}Z?`)} then try_cast(${text} as timestamp)::${type} ` +
     `when ${sqlMatches(text, raw`${date}${ISO_CLOCK}[+-]\d\d(?::\d\d)?`)} ` +
-    `then make_timestamp(epoch_us(try_cast(${text} as timestamptz))) end`
+    `then make_timestamp(epoch_us(try_cast(${text} as timestamptz)))::${type} end`
   )
 }
 
@@ -77,7 +77,8 @@ export async function sortedRows(
     // the second term orders what the double leaves equal: instants, and 64-bit integers
     add(
       rank,
-      `case when isinf(${rank}) then epoch_us(${isoTimestamp(text)}) when abs(${rank}) >= 1e15 then ${text}::bigint end`,
+      `case when isinf(${rank}) then epoch_us(${isoTimestamp(text)}) ` +
+        `when abs(${rank}) >= 1e15 then ${text}::bigint end`,
       `case when ${rank} is null then ${text} end`
     )
   }

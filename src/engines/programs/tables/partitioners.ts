@@ -125,6 +125,8 @@ function fastRange(session: Session, field: Field, step: Period | Decimal): stri
   const bailout = session.bailout(field)
   if (bailout === undefined) return undefined
   const otherwise = `case when ${text} is not null then ${bailout} end`
+  if (step === 'month' || step === 'year')
+    return `coalesce(date_diff('${step}', date '0001-01-01', ${isoTimestamp(text, 'date')}), ${otherwise})`
   if (typeof step === 'string') return `coalesce(epoch_ms(date_trunc('${step}', ${isoTimestamp(text)})), ${otherwise})`
   const width = unitsAt(step, 6)
   if (step.scale > 6 || width > MAX_MILLIONTHS) return undefined

@@ -14,8 +14,9 @@ const { raw } = String
 export async function writeTable(db: Database, table: Table, target: string, source: string): Promise<void> {
   const own = table.format === 'json-cells' ? 'jsonl' : table.format
   const format = tableFormatOf(target) ?? own
-  const copy = async (rows: string, as: Table, path = target): Promise<void> =>
-    void (await db.query(`copy (${rows}) to ${sqlText(path)} (${copyOptions(as)})`))
+  const copy = async (rows: string, as: Table, path = target): Promise<void> => {
+    await db.query(`copy (${rows}) to ${sqlText(path)} (${copyOptions(as)})`)
+  }
   const isFromTsv = extensionOf(target) === '.csv' && delimiterOf(source) !== undefined
   const delimiter = delimiterOf(target) ?? (isFromTsv ? ',' : (table.delimiter ?? ','))
   if (format === table.format) return await copy(`from ${table.from}`, { ...table, delimiter })
@@ -65,6 +66,7 @@ async function parquetValue(table: Table, { name, sql }: Column, db: Database): 
   if (hasOthers !== true) return cellText(sql)
   if (isNested === true) {
     const structure = String(await db.value(`select json_group_structure(${sql}::json) from ${table.from}`))
+    const signed = structure.replaceAll(/(?<=[:[])"(UBIGINT|HUGEINT)"/g, '"BIGINT"')
     const numbers = raw`regexp_extract_all(${sql}, '[\[:,](-?[\d.]{16,})', 1)`
     const asType = structure.includes('"DOUBLE"') ? 'double' : 'bigint'
     const rounded = `list_filter(${numbers}, lambda n: try_cast(n as ${asType})::varchar is distinct from n)`
@@ -72,7 +74,7 @@ async function parquetValue(table: Table, { name, sql }: Column, db: Database): 
       !structure.includes('{}') &&
       (await db.value(`select bool_and(len(${rounded}) = 0) from ${table.from}`)) === true
     )
-      return `json_transform_strict(${sql}, ${sqlText(structure.replaceAll(/(?<=[:[])"(UBIGINT|HUGEINT)"/g, '"BIGINT"'))})`
+      return `json_transform_strict(${sql}, ${sqlText(signed)})`
   }
   warn(`no Parquet type holds all values of "${name}" exactly; they are stored as JSON text`)
   return `${sql}::json`
