@@ -3,7 +3,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { dataFiles, formatOf, type RowFormat } from './input/file-names.ts'
 import { inputOptions, TABLE_INPUT, TEXT_INPUT } from './input/parameters.ts'
 import { isBlank, lineBlocks, type RecordBlock } from './input/records.ts'
-import { unreadable } from './input/streams.ts'
+import { badInput } from './input/streams.ts'
 import { openTextTable, splitFirst } from './input/table.ts'
 import { openText, type Text } from './input/text.ts'
 import { describe } from './parameters.ts'
@@ -90,7 +90,7 @@ async function* cutFiles(source: readonly SourceFile[], params: Params, context:
     const { format: wanted = 'lines' } = params as { format?: RowFormat | 'auto' }
     const format = wanted === 'auto' ? formatOf(file.path) : wanted
     if (PARQUET.test(file.path))
-      throw unreadable(
+      throw badInput(
         `${file.path} is Parquet, which has no lines to cut at`,
         'cut it with the partitioner "rows", "range" or "key" of a coordinator'
       )
@@ -151,7 +151,7 @@ async function* cutLines(
 function checkJsonLines({ head, file }: Text): void {
   const line = /^[[{][^\r\n]*(?=[\r\n])/.exec(head.toString('utf8').trimStart())?.[0].trim()
   if (line === undefined || /[\]}]$/.test(line)) return
-  throw unreadable(
+  throw badInput(
     `the first line of ${file} is no whole record: ${JSON.stringify(line.slice(0, 100))}`,
     'cut a list over several lines with the partitioner "extract"'
   )

@@ -1,7 +1,7 @@
 import { pipeline, Readable } from 'node:stream'
 import { createGunzip } from 'node:zlib'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { type Bytes, unreadable } from './streams.ts'
+import { type Bytes, badInput } from './streams.ts'
 
 /** A file may expand to this size, or to `MAX_EXPANSION` times its compressed size if that is more. */
 const FREE_EXPANSION_BYTES = 256 * 1024 ** 2
@@ -43,7 +43,7 @@ export async function* decompress(data: Bytes, compression: Compression, file: s
     }
   } catch (error) {
     if (error === sourceError || error instanceof NightshiftError) throw error
-    throw unreadable(
+    throw badInput(
       `${file} is a damaged or truncated ${compression} file: ${errorMessage(error)}`,
       `test it with "${compression} -t FILE", and copy or compress it again`
     )

@@ -1,6 +1,6 @@
 import { splitFields } from './fields.ts'
 import { finalEnds, LF } from './records.ts'
-import { unreadable } from './streams.ts'
+import { badInput } from './streams.ts'
 import type { Warn } from '../warnings.ts'
 import { bomLength } from './text.ts'
 
@@ -112,7 +112,9 @@ function findHeader(rows: readonly Row[]): Pick<Candidate, 'headerIndex' | 'isDo
     !header.fields.some(field => isValue(field) || /^\s+$|"/.test(field)) &&
     new Set(header.fields).size >= header.extent
   const hasValuesBelow = next.fields.some((field, i) => isValue(field) && header.fields[i] !== '')
-  const isPhrase = first.fields.some(field => /[\s#:]/.test(field))
+  const isPhrase = first.fields.some(field => /[ #:]|^\d/.test(field))
+  // several plain words are a header, whatever follows
+  if (first.extent > 1 && !isPhrase) return FIRST_ROW
   const isSetOff = header.followsBlank && (first.extent === 1 || (isPhrase && first.extent < header.extent - 1))
   if (hasNames && (isSetOff || hasValuesBelow)) return { headerIndex, isDoubtful: false }
   if (first.extent > 1) return FIRST_ROW
@@ -155,11 +157,11 @@ function reportTitle(
 ): void {
   const quote = (index: number): string => JSON.stringify(rows[index]?.fields.join(delimiter).slice(0, 100))
   const remedy = 'remove the lines above the header, or give their number in the engine parameter "skip" (0 for none)'
-  if (isDoubtful) throw unreadable(`the header of ${file} could be ${quote(0)} or ${quote(headerIndex)}`, remedy)
+  if (isDoubtful) throw badInput(`the header of ${file} could be ${quote(0)} or ${quote(headerIndex)}`, remedy)
   // group names stand above the column names, with gaps; a single gap is just an unnamed column
   const { fields = [], extent = 0 } = rows[headerIndex] ?? {}
   const gaps = fields.slice(0, extent).flatMap((name, i) => (name === '' && i > 0 ? [i + 1] : []))
   if (gaps.length > 1 && isLenient !== true)
-    throw unreadable(`columns ${gaps.slice(0, 10).join(', ')} of ${file} have no name in ${quote(headerIndex)}`, remedy)
+    throw badInput(`columns ${gaps.slice(0, 10).join(', ')} of ${file} have no name in ${quote(headerIndex)}`, remedy)
   if (headerIndex > 0) warn?.(`${file}: skipped the title ${quote(0)} above the header ${quote(headerIndex)}`)
 }

@@ -1,4 +1,4 @@
-import { asBuffer, type Bytes, unreadable } from './streams.ts'
+import { asBuffer, type Bytes, badInput } from './streams.ts'
 import { bomLength, decodeUtf8, openText, type Text, type TextOptions } from './text.ts'
 
 // Finds record boundaries without parsing fields, which would take ten times as long.
@@ -101,7 +101,7 @@ async function* blocks(data: Bytes, file: string, syntax: Syntax): AsyncIterable
       rest = all.subarray(last)
     }
     if (rest.length > MAX_RECORD_BYTES)
-      throw unreadable(
+      throw badInput(
         `${file} has ${isTable ? 'a record' : 'a line'} of more than ${MAX_RECORD_BYTES} bytes`,
         `${isTable ? 'look for a quote that is never closed; ' : ''}cut a file without line breaks by "bytes"`
       )
@@ -111,7 +111,7 @@ async function* blocks(data: Bytes, file: string, syntax: Syntax): AsyncIterable
   const ends = finalEnds(tail, syntax)
   const unclosed = tail.length - (ends.at(-1) ?? 0)
   if (unclosed > 0)
-    throw unreadable(
+    throw badInput(
       `${file} ends inside a quoted field that starts within its last ${unclosed} bytes`,
       'close the quote, or cut the file by plain lines instead (format "lines")'
     )

@@ -2,7 +2,7 @@ import { NightshiftError } from '../../model/errors.ts'
 
 export type Bytes = AsyncIterable<Uint8Array>
 
-export function unreadable(message: string, remedy: string): NightshiftError {
+export function badInput(message: string, remedy: string): NightshiftError {
   return new NightshiftError('NS_E_INPUT_UNREADABLE', message, { remedy })
 }
 

@@ -3,7 +3,7 @@ import { splitFields } from './fields.ts'
 import { delimiterOf } from './file-names.ts'
 import { detectLayout, type HeaderOptions, type Layout } from './header.ts'
 import { isBlank, type RecordBlock, recordsOf, tableBlocks } from './records.ts'
-import { type Bytes, peek, unreadable } from './streams.ts'
+import { type Bytes, peek, badInput } from './streams.ts'
 import type { Warn } from '../warnings.ts'
 import { bomLength, decodeUtf8, openText, type TextOptions } from './text.ts'
 
@@ -91,7 +91,7 @@ export async function* tableRows(
     const problem = `record ${number} of ${file} has ${fields.length} columns, and the first has ${width}`
     const isShort = fields.length < width
     if (isShort ? warn === undefined : fields.slice(width).some(field => field.trim() !== ''))
-      throw unreadable(problem, 'correct that record: a missing quote or an extra delimiter is the usual cause')
+      throw badInput(problem, 'correct that record: a missing quote or an extra delimiter is the usual cause')
     if (isShort && !hasWarned) warn?.(`${problem}; missing fields are left empty`)
     hasWarned ||= isShort
     return Array.from({ length: width }, (_, i) => fields[i] ?? '')

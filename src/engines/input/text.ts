@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { skipBytes } from '../../util/skip-bytes.ts'
 import { compressionOf, decompress } from './compression.ts'
-import { type Bytes, peek, type Peeked, unreadable } from './streams.ts'
+import { type Bytes, peek, type Peeked, badInput } from './streams.ts'
 
 // The entry point of the input layer: every reader of text or tables gets its bytes from here.
 
@@ -50,11 +50,11 @@ export async function openText(
   try {
     const signature = plain.head.toString('hex')
     for (const [magic, what, remedy] of NOT_TEXT)
-      if (magic.test(signature)) throw unreadable(`${file} is ${what}, which cannot be read as text`, remedy)
+      if (magic.test(signature)) throw badInput(`${file} is ${what}, which cannot be read as text`, remedy)
     const encoding = bomLength(plain.head) > 0 ? undefined : (utf16Of(signature) ?? options.encoding)
     const text = await peek(encoding === undefined ? plain.data : transcode(plain.data, encoding, file), headBytes)
     if (text.head.toString('latin1', 257, 262) === 'ustar' && text.head.subarray(0, 257).includes(0))
-      throw unreadable(`${file} is a tar archive, which cannot be read as text`, 'unpack it first: tar xf FILE')
+      throw badInput(`${file} is a tar archive, which cannot be read as text`, 'unpack it first: tar xf FILE')
     return { ...text, file, isVerbatim: compression === undefined && encoding === undefined }
   } catch (error) {
     await plain.close()
@@ -88,7 +88,7 @@ async function* transcode(data: Bytes, encoding: string, file: string): Bytes {
       decoder ??= new TextDecoder(encoding, { fatal: true })
       return Buffer.from(decoder.decode(piece, { stream: piece !== undefined }))
     } catch {
-      throw unreadable(
+      throw badInput(
         decoder === undefined ? `the encoding "${encoding}" is unknown` : `${file} is not valid ${encoding}`,
         'check that the file is complete, and set "encoding" to a name such as windows-1252 or shift_jis'
       )
@@ -101,7 +101,7 @@ async function* transcode(data: Bytes, encoding: string, file: string): Bytes {
 /** @throws NS_E_INPUT_UNREADABLE rather than replacing invalid bytes */
 export function decodeUtf8(bytes: Buffer, file: string): string {
   if (isUtf8(bytes)) return bytes.toString('utf8')
-  throw unreadable(
+  throw badInput(
     `${file} has text that is not in UTF-8`,
     'convert it (iconv -f WINDOWS-1252 -t UTF-8 FILE > NEW), or name its encoding in the engine parameter "encoding"'
   )

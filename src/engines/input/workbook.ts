@@ -5,7 +5,7 @@ import readWorkbook from 'read-excel-file/node'
 import yauzl from 'yauzl'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { findColumn, joinFields } from './fields.ts'
-import { type Bytes, peek, unreadable } from './streams.ts'
+import { type Bytes, peek, badInput } from './streams.ts'
 import type { TableOptions } from './table.ts'
 
 /** A workbook is read into memory, so its size is limited, packed and unpacked. */
@@ -43,7 +43,7 @@ async function readSheets(bytes: Buffer, file: string, { warn }: TableOptions): 
       return (await readWorkbook(bytes, { trim: false, parseNumber })) as Sheet[]
     }
   } catch (error) {
-    throw unreadable(
+    throw badInput(
       `${file} is a zip file, but no readable xlsx workbook: ${errorMessage(error)}`,
       'save a spreadsheet as xlsx or CSV, and unpack any other zip file first'
     )
@@ -89,7 +89,7 @@ function selectSheet(sheets: readonly Sheet[], file: string, { sheet, warn }: Ta
   }
   const found = sheets[findColumn(names, String(sheet))] ?? sheets[Number(sheet) - 1]
   if (found !== undefined) return found
-  throw unreadable(`${file} has no sheet "${sheet}"`, `set "sheet" to one of ${names.join(', ')}`)
+  throw badInput(`${file} has no sheet "${sheet}"`, `set "sheet" to one of ${names.join(', ')}`)
 }
 
 /** Excel stores the double 2.2 as 2.2000000000000002. */

@@ -1,5 +1,5 @@
 import { chomp } from '../input/records.ts'
-import { unreadable } from '../input/streams.ts'
+import { badInput } from '../input/streams.ts'
 import type { Warn } from '../warnings.ts'
 import type { TextOptions } from '../input/text.ts'
 import {
@@ -131,11 +131,11 @@ async function settleOrder(
   )
   const dates = `dates such as "${exampleText}" in ${logs[0]?.file.path}`
   if (best === undefined)
-    throw unreadable(`${dates} mix day-first and month-first order`, 'give logs of each kind a job of their own')
+    throw badInput(`${dates} mix day-first and month-first order`, 'give logs of each kind a job of their own')
   for (const log of logs) log.order = best.order
   if (rival === undefined || (rival.first === best.first && spanOf(best) === 0 && readings.length === 2)) return
   if (reversals(rival.reversals) === reversals(best.reversals) && spanOf(rival) < DECISIVE_SPAN_RATIO * spanOf(best))
-    throw unreadable(
+    throw badInput(
       `the order of day, month and year is ambiguous for ${dates}`,
       `set "format" to ${readings.map(({ order }) => evidence.formatFor(order)).join(' or ')}`
     )

@@ -2,7 +2,7 @@ import { isAscii } from 'node:buffer'
 import type { ChunkData, Partitioner, SourceFile } from '../../model/block.ts'
 import { dataFiles } from '../input/file-names.ts'
 import { LF } from '../input/records.ts'
-import { unreadable } from '../input/streams.ts'
+import { badInput } from '../input/streams.ts'
 import { describe } from '../parameters.ts'
 import { DURATION, parseSeconds } from '../quantities.ts'
 import type { Instant } from '../values/times.ts'
@@ -92,7 +92,7 @@ async function findRuns(
         run.end = at + end
       }
       if (runs.length > MAX_RUNS)
-        throw unreadable(
+        throw badInput(
           `the lines of ${file.path} are not in order of time: they change windows more than ${MAX_RUNS} times`,
           'choose longer windows with "every", or sort the log first'
         )
@@ -115,7 +115,7 @@ function windowing({ every, timezone }: TimeParams): (time: Instant) => number {
 async function requireBlank(file: SourceFile, params: LogParams): Promise<void> {
   for await (const [line] of logLines(file, params))
     if (line !== undefined)
-      throw unreadable(
+      throw badInput(
         `no time was recognized in ${file.path}, which begins with ${JSON.stringify(line.slice(0, 80))}`,
         `${TIME_REMEDY}; or cut it with the partitioner "lines"`
       )

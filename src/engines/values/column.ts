@@ -1,4 +1,4 @@
-import { unreadable } from '../input/streams.ts'
+import { badInput } from '../input/streams.ts'
 import type { Warn } from '../warnings.ts'
 import { type Decimal, parseDecimal } from './decimal.ts'
 import { type DecimalMark, scanNumber, type WrittenNumber } from './numbers.ts'
@@ -37,7 +37,7 @@ export interface ColumnReader {
   readonly instant: (text: string) => Instant | undefined
 }
 
-export const quoted = (text = ''): string => JSON.stringify(text.slice(0, 60))
+export const cited = (text = ''): string => JSON.stringify(text.slice(0, 60))
 
 /** Sees every value of a column, then decides how its numbers and dates are written. */
 export class ColumnProfile {
@@ -137,8 +137,8 @@ export class ColumnProfile {
     const { name, mayGroupWithPoints, isOnlyCompared } = this.#options
     const { '.': point, ',': comma, either } = this.examples
     if (point !== undefined && comma !== undefined)
-      throw unreadable(
-        `the column "${name}" mixes decimal points and commas: ${quoted(point)} and ${quoted(comma)}`,
+      throw badInput(
+        `the column "${name}" mixes decimal points and commas: ${cited(point)} and ${cited(comma)}`,
         'write all its numbers the same way, or set "format" to "text" if they are no numbers'
       )
     if (comma !== undefined) return ','
@@ -146,8 +146,8 @@ export class ColumnProfile {
     if (point !== undefined || (withComma === 0 && (withPoint === 0 || !mayGroupWithPoints))) return '.'
     // a factor of 1000 on every value does not change their order
     if (isOnlyCompared && Math.max(withPoint, withComma) === this.#counts.numbers) return '.'
-    throw unreadable(
-      `${quoted(either)} in the column "${name}" could have a decimal mark or a thousands separator`,
+    throw badInput(
+      `${cited(either)} in the column "${name}" could have a decimal mark or a thousands separator`,
       'set "format" to "1,234.5" or "1.234,5"'
     )
   }
@@ -159,7 +159,7 @@ export class ColumnProfile {
     if (example === undefined) return 'dmy'
     const [best] = readings
     if (best === undefined)
-      throw unreadable(
+      throw badInput(
         `the column "${name}" mixes day-first and month-first dates, such as "${exampleText}"`,
         'write all its dates the same way, or set "format" to "text" if they are no dates'
       )
@@ -172,7 +172,7 @@ export class ColumnProfile {
           : example.mark !== '.' && Number(example.a) !== Number(example.b)
       )
     if (rivals.length > 0)
-      throw unreadable(
+      throw badInput(
         `the order of day, month and year in the column "${name}" is ambiguous: "${exampleText}"`,
         `set "format" to ${readings.map(({ order }) => orders.formatFor(order)).join(' or ')}`
       )

@@ -1,7 +1,7 @@
 import { createReadStream } from 'node:fs'
 import { resolve } from 'node:path'
 import { MAX_RECORD_BYTES, readLines } from '../../engines/input/records.ts'
-import { asBuffer, type Bytes, unreadable } from '../../engines/input/streams.ts'
+import { asBuffer, type Bytes, badInput } from '../../engines/input/streams.ts'
 import { columnNames, openTextTable, tableRows } from '../../engines/input/table.ts'
 import { decodeUtf8 } from '../../engines/input/text.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
@@ -71,7 +71,7 @@ async function collect<T extends string | readonly string[]>(
     }
   } catch (error) {
     if (!(error instanceof NightshiftError))
-      throw unreadable(`cannot read ${name}: ${errorMessage(error)}`, 'check its name and permissions')
+      throw badInput(`cannot read ${name}: ${errorMessage(error)}`, 'check its name and permissions')
     // the input layer ends its remedies with engine parameters, which commands do not have
     const remedy = error.remedy
       .replace(/, or [^,]*(engine parameter|format ").*/, '')

@@ -3,14 +3,14 @@ import { dataFiles, extensionOf } from '../../input/file-names.ts'
 import { listedResults, outputPath, paramsOf, ReportedFailure, warn } from '../program.ts'
 import { type Combine, combined, identityOf } from './combine.ts'
 import { sortedRows, type SortKey } from './ordering.ts'
-import { type Session, tableFiles, withTable } from './session.ts'
+import { type TableSession, tableFiles, withTable } from './session.ts'
 import { columnOf, type Table } from './table.ts'
 import { writeTable } from './write.ts'
 
 const TABLES = /\.((csv|tsv|tab|txt|jsonl|ndjson)(\.gz|\.zst)?|parquet)$/i
 
 /** Opens the results as one table, and writes the rows of the query that `select` builds. */
-async function assemble(isMerge: boolean, select: (session: Session) => Promise<string>): Promise<void> {
+async function assemble(isMerge: boolean, select: (session: TableSession) => Promise<string>): Promise<void> {
   const params = paramsOf('ASSEMBLER')
   // a workbook beside other tables is a report, not one of them
   const files =
@@ -21,7 +21,7 @@ async function assemble(isMerge: boolean, select: (session: Session) => Promise<
   const { output = `result${extensionOf(first.path).replace('xlsx', 'csv')}` } = params as { output?: string }
   if (/\.xlsx?$/i.test(output)) warn(`${output} is no workbook: only .csv, .tsv, .jsonl and .parquet can be written`)
   const target = outputPath(output)
-  const write = async (session: Session): Promise<void> =>
+  const write = async (session: TableSession): Promise<void> =>
     await writeTable(session.db, { ...session.table, from: `(${await select(session)})` }, target, first.path)
   if (await withTable(files, params, { isMerge }, write)) return
   warn(`all results are empty, and so is ${output}`)

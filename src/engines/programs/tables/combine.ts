@@ -1,30 +1,30 @@
-import { quoted } from '../../values/column.ts'
+import { cited } from '../../values/column.ts'
 import { digitsOf, formatDecimal, unitsAt } from '../../values/decimal.ts'
 import { ReportedFailure, warn } from '../program.ts'
 import { sqlMatches, sqlText } from './database.ts'
 import { exactKey, fitsDouble, plainFraction } from './ordering.ts'
-import type { Field, Session } from './session.ts'
-import type { Column, Table } from './table.ts'
+import type { Field, TableSession } from './session.ts'
+import type { SqlColumn, Table } from './table.ts'
 
 // SQL aggregates that turn the values of a column into one for each key.
 
 export type Combine = 'same' | 'first' | 'last' | 'sum' | 'min' | 'max'
 
 /** In CSV an empty field has no value, with or without quotes. */
-const valueOf = ({ format }: Table, { sql }: Column): string => (format === 'csv' ? `nullif(${sql}, '')` : sql)
+const valueOf = ({ format }: Table, { sql }: SqlColumn): string => (format === 'csv' ? `nullif(${sql}, '')` : sql)
 
 /** What must be equal for two values to be the same. The JSON numbers 1 and 1.0 are. */
-export function identityOf(table: Table, column: Column): string {
+export function identityOf(table: Table, column: SqlColumn): string {
   const value = valueOf(table, column)
   if (table.format !== 'json-cells') return value
   return `case when ${sqlMatches(value, '-?[0-9]+[.][0-9]*0')} then rtrim(rtrim(${value}, '0'), '.') else ${value} end`
 }
 
 export async function combined(
-  session: Session,
-  column: Column,
+  session: TableSession,
+  column: SqlColumn,
   rule: Combine,
-  keys: readonly Column[]
+  keys: readonly SqlColumn[]
 ): Promise<string> {
   const { table } = session
   const [value, field] = [valueOf(table, column), session.fieldOf(column)]
@@ -55,7 +55,7 @@ export async function combined(
 }
 
 /** Adds with six decimals, and keeps as many as the longest term has. */
-function fastSum(session: Session, text: string, bailout: string): string {
+function fastSum(session: TableSession, text: string, bailout: string): string {
   const fits = sqlMatches(text, `-?[0-9]{1,12}${plainFraction(session, 6)}`)
   const sum = `sum(case when ${fits} then ${text}::decimal(18, 6) when ${text} is not null then ${bailout} end)`
   const scale = `max(case when contains(${text}, '.') then strlen(${text}) - instr(${text}, '.') else -1 end)`
@@ -68,7 +68,7 @@ const LIMB = 10n ** BigInt(LIMB_DIGITS)
 const MAX_SUM_DIGITS = 10_000
 
 /** Splits numbers into limbs that DuckDB adds separately, so sums of any length need no memory per row. */
-async function exactSum(session: Session, field: Field): Promise<string> {
+async function exactSum(session: TableSession, field: Field): Promise<string> {
   const { db, table } = session
   const profile = await session.profile(field, false)
   const { text, unread, date } = profile.examples
@@ -78,7 +78,7 @@ async function exactSum(session: Session, field: Field): Promise<string> {
       `the column "${field.name}" cannot be added: it ${problem}`,
       'correct its values or "format", or name the columns to add in "combine": {"count": "sum", "note": "first"}'
     )
-  if ((text ?? unread ?? date) !== undefined) throw refuse(`holds text such as ${quoted(text ?? unread ?? date)}`)
+  if ((text ?? unread ?? date) !== undefined) throw refuse(`holds text such as ${cited(text ?? unread ?? date)}`)
   if (units.length > 1) throw refuse(`mixes ${units.join(' and ')}`)
   if (units.length > 0) warn(`the sums of the column "${field.name}" are written without ${units.join()}`)
   const reader = profile.decide()

@@ -48,7 +48,7 @@ export class QueryFailure extends ReportedFailure {
   }
 }
 
-export class Database {
+export class Duckdb {
   readonly #instance: DuckDB.DuckDBInstance
   readonly #connection: DuckDB.DuckDBConnection
   #functions = 0
@@ -58,7 +58,7 @@ export class Database {
     this.#connection = connection
   }
 
-  static async open(): Promise<Database> {
+  static async open(): Promise<Duckdb> {
     const instance = await DuckDBInstance.create(':memory:', {
       // several threads, or a join with its sides swapped, would reorder the rows of a chunk
       threads: '1',
@@ -66,7 +66,7 @@ export class Database {
       memory_limit: MEMORY,
       temp_directory: scratchFile()
     })
-    return new Database(instance, await instance.connect())
+    return new Duckdb(instance, await instance.connect())
   }
 
   close(): void {

@@ -1,19 +1,19 @@
 import { type ProgramFile, warn } from '../program.ts'
-import { type Database, sqlFiles, sqlName } from './database.ts'
+import { type Duckdb, sqlFiles, sqlName } from './database.ts'
 import { type OpenOptions, warnOfMissing } from './open-text.ts'
-import type { Column, Table } from './table.ts'
+import type { SqlColumn, Table } from './table.ts'
 
 /** Consecutive files with one schema. */
 interface Run {
   readonly files: [ProgramFile, ...ProgramFile[]]
-  readonly columns: readonly Column[]
+  readonly columns: readonly SqlColumn[]
 }
 
 const MAX_DECIMAL_DIGITS = 38
 
 /** Unites Parquet files by column name. A column whose types have no lossless common one becomes text. */
 export async function openParquet(
-  db: Database,
+  db: Duckdb,
   files: readonly ProgramFile[],
   { isMerge }: OpenOptions = {}
 ): Promise<Table> {
@@ -28,16 +28,16 @@ export async function openParquet(
     `read_parquet(${sqlFiles(some.map(({ path }) => path))}${hive})`
   const runs: Run[] = []
   for (const file of files) {
-    const columns = await describe(db, read([file]))
+    const columns = await schemaOf(db, read([file]))
     if (JSON.stringify(columns) === JSON.stringify(runs.at(-1)?.columns)) runs.at(-1)?.files.push(file)
     else runs.push({ files: [file], columns })
   }
   const asText = new Set<string>()
-  const selected = (column: Column): string =>
+  const selected = (column: SqlColumn): string =>
     asText.has(idOf(column)) ? `${column.sql}::varchar as ${column.sql}` : column.sql
   const select = (run: Run): string => `select ${run.columns.map(selected).join(', ')} from ${read(run.files)}`
   const union = (): string => `(${runs.map(select).join(' union all by name ')})`
-  const united = await describe(db, union())
+  const united = await schemaOf(db, union())
   for (const run of runs) {
     const own = new Map(run.columns.map(column => [idOf(column), column.type]))
     const missing = united.filter(column => !own.has(idOf(column))).map(({ name }) => name)
@@ -58,12 +58,12 @@ export async function openParquet(
   const schemas = `parquet_schema(${sqlFiles(runs.map(run => run.files[0].path))})`
   for (const [name] of await db.query(`select distinct name from ${schemas} where precision > ${MAX_DECIMAL_DIGITS}`))
     warn(`the decimals of the column "${String(name)}" have over ${MAX_DECIMAL_DIGITS} digits, and become doubles`)
-  return { format: 'parquet', from: union(), columns: asText.size === 0 ? united : await describe(db, union()) }
+  return { format: 'parquet', from: union(), columns: asText.size === 0 ? united : await schemaOf(db, union()) }
 }
 
-const idOf = ({ name }: Column): string => name.toLowerCase()
+const idOf = ({ name }: SqlColumn): string => name.toLowerCase()
 
-export async function describe(db: Database, from: string): Promise<readonly Column[]> {
+export async function schemaOf(db: Duckdb, from: string): Promise<readonly SqlColumn[]> {
   const rows = await db.query(`describe select * from ${from}`)
   return rows.map(([name, type]) => ({ name: String(name), sql: sqlName(String(name)), type: String(type) }))
 }

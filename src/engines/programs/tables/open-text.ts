@@ -9,7 +9,7 @@ import { bomLength, openText } from '../../input/text.ts'
 import { compactJson, jsonEntries } from '../../values/json.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { scratchFile, sqlFiles, sqlText } from './database.ts'
-import { type Column, type Table, textColumns } from './table.ts'
+import { type SqlColumn, type Table, textColumns } from './table.ts'
 
 // DuckDB reads regular files in place. The input layer rewrites all others into regular ones first.
 
@@ -93,7 +93,7 @@ async function* rearranged(
     yield rows.map(row => `${joinFields(union.arrange(row, positions), delimiter)}\n`).join('')
 }
 
-function readCsv(paths: readonly string[], columns: readonly Column[], dialect: string): string {
+function readCsv(paths: readonly string[], columns: readonly SqlColumn[], dialect: string): string {
   return (
     `read_csv(${sqlFiles(paths)}, columns = {${columns.map(({ sql }) => `${sql}: 'VARCHAR'`).join(', ')}}, ` +
     `${dialect}, auto_detect = false, hive_partitioning = false, allow_quoted_nulls = false, compression = 'none', ` +

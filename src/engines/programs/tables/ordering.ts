@@ -1,10 +1,10 @@
 import { NightshiftError } from '../../../model/errors.ts'
-import { type ColumnReader, PLAIN_NUMBERS, quoted } from '../../values/column.ts'
+import { type ColumnReader, PLAIN_NUMBERS, cited } from '../../values/column.ts'
 import { sortKey } from '../../values/decimal.ts'
 import { MONTHS } from '../../values/time-formats.ts'
 import { warn } from '../program.ts'
 import { sqlMatches, sqlText } from './database.ts'
-import type { Field, Session } from './session.ts'
+import type { Field, TableSession } from './session.ts'
 
 // The order of values, in either direction: numbers, then instants, then text, then missing values.
 
@@ -31,11 +31,11 @@ export function isoTimestamp(text: string, type: 'timestamp' | 'date' = 'timesta
 }
 
 /** Pattern of an optional fraction whose point cannot be a thousands separator. */
-export const plainFraction = ({ mayGroupWithPoints }: Session, maxDigits: number): string =>
+export const plainFraction = ({ mayGroupWithPoints }: TableSession, maxDigits: number): string =>
   mayGroupWithPoints ? raw`(?:\.\d\d?|\.\d{4,${maxDigits}})?` : raw`(?:\.\d{1,${maxDigits}})?`
 
 /** SQL for whether a value is a number that no other such number shares its double with. */
-export function fitsDouble(session: Session, text: string): string {
+export function fitsDouble(session: TableSession, text: string): string {
   const isNumber = sqlMatches(text, raw`-?\d{1,15}${plainFraction(session, 24)}(?:e-\d\d)?`)
   return `${isNumber} and (strlen(${text}) <= 15 or try_cast(${text} as double)::varchar = ${text})`
 }
@@ -50,7 +50,7 @@ const HEX_ID = '(?i)[0-9e-]*[a-df][0-9a-f-]*'
  * @param ties SQL terms that order rows with equal keys
  */
 export async function sortedRows(
-  session: Session,
+  session: TableSession,
   { columns, from, ties }: { readonly columns: string; readonly from: string; readonly ties: readonly string[] },
   keys: readonly SortKey[]
 ): Promise<string> {
@@ -90,7 +90,7 @@ export async function sortedRows(
 const SECONDS_BIAS = 2e11
 
 /** SQL for a text that sorts as the value does. */
-export async function exactKey(session: Session, key: SortKey): Promise<string> {
+export async function exactKey(session: TableSession, key: SortKey): Promise<string> {
   const reader = await readerFor(session, key)
   const [numbers, texts] = key.isDescending === true ? ['c', 'a'] : ['a', 'c']
   return session.db.call(text => {
@@ -103,7 +103,7 @@ export async function exactKey(session: Session, key: SortKey): Promise<string> 
   }, key.field.text)
 }
 
-async function readerFor(session: Session, { field, isIncidental = false }: SortKey): Promise<ColumnReader> {
+async function readerFor(session: TableSession, { field, isIncidental = false }: SortKey): Promise<ColumnReader> {
   const profile = await session.profile(field, true)
   const { unread, number, date } = profile.examples
   if (
@@ -112,7 +112,7 @@ async function readerFor(session: Session, { field, isIncidental = false }: Sort
     !profile.isText &&
     ((number ?? date) !== undefined || /^\P{L}/u.test(unread))
   )
-    warn(`values such as ${quoted(unread)} in the column "${field.name}" were compared as text; see "format"`)
+    warn(`values such as ${cited(unread)} in the column "${field.name}" were compared as text; see "format"`)
   try {
     return profile.decide()
   } catch (error) {

@@ -1,14 +1,14 @@
 import { copyFileSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseSize } from '../../quantities.ts'
-import { quoted } from '../../values/column.ts'
+import { cited } from '../../values/column.ts'
 import { type Decimal, floorDivide, parseDecimal, unitsAt } from '../../values/decimal.ts'
 import { type Period, periodOf } from '../../values/times.ts'
 import { Chunks, paramsOf, ReportedFailure, sourceFiles, warn } from '../program.ts'
-import { Database, sqlMatches, sqlText } from './database.ts'
+import { Duckdb, sqlMatches, sqlText } from './database.ts'
 import { openParquet } from './open-parquet.ts'
 import { isoTimestamp, plainFraction, sortedRows } from './ordering.ts'
-import { type Field, type Session, tableFiles, tableFormatOf, withTable } from './session.ts'
+import { type Field, type TableSession, tableFiles, tableFormatOf, withTable } from './session.ts'
 import { copyOptions, type Table } from './table.ts'
 
 /** DuckDB keeps so many files open at a time; with more parts, rows are sorted by part first. */
@@ -28,7 +28,7 @@ interface Parts {
  * Writes one chunk for each part, in order. Rows keep their order.
  * @returns how many parts have a number
  */
-async function cut(db: Database, table: Table, parts: Parts, chunks = new Chunks()): Promise<number> {
+async function cut(db: Duckdb, table: Table, parts: Parts, chunks = new Chunks()): Promise<number> {
   const { part, count, joined = '' } = parts
   const dir = chunks.work('parts')
   const [columns, from] = [`nightshift_table.*, ${part} as nightshift_part`, `${table.from} nightshift_table ${joined}`]
@@ -56,9 +56,9 @@ async function cut(db: Database, table: Table, parts: Parts, chunks = new Chunks
 
 const noRows = (): ReportedFailure => new ReportedFailure('the input has no rows', 'name at least one table with rows')
 
-async function withColumn(work: (session: Session, field: Field) => Promise<void>): Promise<void> {
+async function withColumn(work: (session: TableSession, field: Field) => Promise<void>): Promise<void> {
   const params = paramsOf('PARTITIONER')
-  const run = async (session: Session): Promise<void> =>
+  const run = async (session: TableSession): Promise<void> =>
     await work(session, await session.field(params['column'] as string))
   if (!(await withTable(sourceFiles(), params, {}, run))) throw noRows()
 }
@@ -77,7 +77,7 @@ export async function key(): Promise<void> {
   })
 }
 
-async function partPerValue(session: Session, { name, text }: Field): Promise<Parts> {
+async function partPerValue(session: TableSession, { name, text }: Field): Promise<Parts> {
   const { db, table } = session
   const [value, from] = ['nightshift_value', 'nightshift_values']
   await db.query(
@@ -120,7 +120,7 @@ export async function range(): Promise<void> {
 /** The fast path counts in millionths, which stay below this. */
 const MAX_MILLIONTHS = 10n ** 18n
 
-function fastRange(session: Session, field: Field, step: Period | Decimal): string | undefined {
+function fastRange(session: TableSession, field: Field, step: Period | Decimal): string | undefined {
   const { text } = field
   const bailout = session.bailout(field)
   if (bailout === undefined) return undefined
@@ -138,7 +138,7 @@ function fastRange(session: Session, field: Field, step: Period | Decimal): stri
   return `((${millionths}) + ${(MAX_MILLIONTHS / width + 1n) * width}) // ${width}`
 }
 
-async function exactRange(session: Session, field: Field, step: Period | Decimal): Promise<string> {
+async function exactRange(session: TableSession, field: Field, step: Period | Decimal): Promise<string> {
   const profile = await session.profile(field, false)
   const { examples } = profile
   const [kind, otherKind] = typeof step === 'string' ? (['date', 'number'] as const) : (['number', 'date'] as const)
@@ -149,18 +149,16 @@ async function exactRange(session: Session, field: Field, step: Period | Decimal
   const doubtful = examples[otherKind] ?? examples.unread
   if (examples[kind] === undefined && (doubtful ?? examples.text) !== undefined)
     throw new ReportedFailure(
-      `no value of the column "${field.name}" is a ${kind}: one is ${quoted(doubtful ?? examples.text)}`,
+      `no value of the column "${field.name}" is a ${kind}: one is ${cited(doubtful ?? examples.text)}`,
       remedy
     )
   if (doubtful !== undefined && /^\P{L}*\d[-/.,' ]+\d/u.test(doubtful))
     throw new ReportedFailure(
-      `the column "${field.name}" has a ${kind} that is not understood: ${quoted(doubtful)}`,
+      `the column "${field.name}" has a ${kind} that is not understood: ${cited(doubtful)}`,
       remedy
     )
   if ((doubtful ?? examples.text) !== undefined)
-    warn(
-      `rows whose "${field.name}" is no ${kind}, such as ${quoted(doubtful ?? examples.text)}, are in the last chunk`
-    )
+    warn(`rows whose "${field.name}" is no ${kind}, such as ${cited(doubtful ?? examples.text)}, are in the last chunk`)
   const reader = profile.decide()
   return session.db.call(text => {
     if (typeof step === 'string') {
@@ -177,7 +175,7 @@ const DEFAULT_PARQUET_BYTES = 16 * 1024 * 1024
 /** Rows of Parquet by count or size. Rows of text are cut without DuckDB. */
 export async function rows(): Promise<void> {
   const { count, size } = paramsOf('PARTITIONER') as { count?: number; size?: string | number }
-  const db = await Database.open()
+  const db = await Duckdb.open()
   const chunks = new Chunks()
   for (const file of tableFiles(sourceFiles())) {
     if (tableFormatOf(file.path) !== 'parquet')

@@ -6,12 +6,12 @@ import { ColumnProfile } from '../../values/column.ts'
 import { jsonAt, jsonFields } from '../../values/json.ts'
 import { TimeZone } from '../../values/zones.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
-import { Database, QueryFailure, sqlText } from './database.ts'
+import { Duckdb, QueryFailure, sqlText } from './database.ts'
 import { openParquet } from './open-parquet.ts'
 import { openCsv, openJsonCells, openJsonLines, type OpenOptions } from './open-text.ts'
-import { cellText, type Column, columnOf, noColumn, type Table } from './table.ts'
+import { cellText, type SqlColumn, columnOf, noColumn, type Table } from './table.ts'
 
-export type Params = Readonly<Record<string, unknown>>
+type Params = Readonly<Record<string, unknown>>
 
 /** A column, or a field of JSON Lines, whose values an engine interprets. */
 export interface Field {
@@ -31,8 +31,8 @@ const SAMPLE_RECORDS = 1000
  * Values in program notation are interpreted in SQL, at DuckDB's speed. At the first other value the query bails out,
  * and is run again with that field read by the value layer, which looks at the whole column first.
  */
-export class Session {
-  readonly db: Database
+export class TableSession {
+  readonly db: Duckdb
   readonly table: Table
   readonly zone: TimeZone
   readonly #params: Params
@@ -40,7 +40,7 @@ export class Session {
   readonly #irregular = new Set<string | undefined>()
   readonly #profiles = new Map<string, ColumnProfile>()
 
-  constructor(db: Database, table: Table, params: Params) {
+  constructor(db: Duckdb, table: Table, params: Params) {
     this.db = db
     this.table = table
     this.zone = new TimeZone(params['timezone'] as string | undefined, warn)
@@ -48,11 +48,11 @@ export class Session {
   }
 
   /** A session over a relation derived from this table. */
-  over(from: string): Session {
-    return new Session(this.db, { ...this.table, from }, this.#params)
+  over(from: string): TableSession {
+    return new TableSession(this.db, { ...this.table, from }, this.#params)
   }
 
-  async run(work: (session: Session) => Promise<void>): Promise<void> {
+  async run(work: (session: TableSession) => Promise<void>): Promise<void> {
     try {
       await work(this)
     } catch (error) {
@@ -89,7 +89,7 @@ export class Session {
     return this.table.format === 'jsonl' ? await this.#jsonField(wanted) : this.fieldOf(columnOf(this.table, wanted))
   }
 
-  fieldOf({ name, sql, type }: Column): Field {
+  fieldOf({ name, sql, type }: SqlColumn): Field {
     if (type !== 'VARCHAR') return { name, text: `${sql}::varchar`, typed: sql }
     return { name, text: `nullif(${this.table.format === 'json-cells' ? cellText(sql) : sql}, '')` }
   }
@@ -132,11 +132,7 @@ export function tableFormatOf(path: string): 'csv' | 'jsonl' | 'parquet' | undef
   return format === 'lines' ? undefined : format
 }
 
-async function openTable(
-  db: Database,
-  files: readonly ProgramFile[],
-  options: OpenOptions
-): Promise<Table | undefined> {
+async function openTable(db: Duckdb, files: readonly ProgramFile[], options: OpenOptions): Promise<Table | undefined> {
   const [first] = files
   if (first === undefined) return undefined
   const format = tableFormatOf(first.path)
@@ -165,12 +161,12 @@ export async function withTable(
   files: readonly ProgramFile[],
   params: Params,
   options: OpenOptions,
-  work: (session: Session) => Promise<void>
+  work: (session: TableSession) => Promise<void>
 ): Promise<boolean> {
-  const db = await Database.open()
+  const db = await Duckdb.open()
   try {
     const table = await openTable(db, tableFiles(files), { ...inputOptions(params, warn), ...options })
-    if (table !== undefined) await new Session(db, table, params).run(work)
+    if (table !== undefined) await new TableSession(db, table, params).run(work)
     return table !== undefined
   } catch (error) {
     if (!(error instanceof QueryFailure && error.isSyntax) || options.rewritesAll === true) throw error

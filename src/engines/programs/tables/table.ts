@@ -2,7 +2,7 @@ import { findColumn, joinFields } from '../../input/fields.ts'
 import { ReportedFailure } from '../program.ts'
 import { sqlName, sqlText } from './database.ts'
 
-export interface Column {
+export interface SqlColumn {
   /** as in the file */
   readonly name: string
   /** its quoted identifier */
@@ -16,13 +16,13 @@ export interface Table {
   readonly format: 'csv' | 'jsonl' | 'json-cells' | 'parquet'
   /** what SELECT takes FROM */
   readonly from: string
-  readonly columns: readonly Column[]
+  readonly columns: readonly SqlColumn[]
   /** of CSV */
   readonly delimiter?: string
 }
 
 /** SQL identifiers cannot be empty, and must differ in more than case. */
-export function textColumns(names: readonly string[]): readonly Column[] {
+export function textColumns(names: readonly string[]): readonly SqlColumn[] {
   const taken = new Set([''])
   return names.map((name, i) => {
     let id = name
@@ -32,7 +32,7 @@ export function textColumns(names: readonly string[]): readonly Column[] {
   })
 }
 
-export function columnOf({ columns }: Table, wanted: string): Column {
+export function columnOf({ columns }: Table, wanted: string): SqlColumn {
   const names = columns.map(({ name }) => name)
   const column = columns[findColumn(names, wanted)] ?? columns.find(({ sql }) => sql === sqlName(wanted))
   if (column === undefined) throw noColumn(wanted, names)

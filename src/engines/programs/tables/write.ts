@@ -1,17 +1,17 @@
 import { delimiterOf, extensionOf } from '../../input/file-names.ts'
 import { warn } from '../program.ts'
-import { type Database, scratchFile, sqlMatches, sqlName, sqlText } from './database.ts'
-import { describe } from './open-parquet.ts'
+import { type Duckdb, scratchFile, sqlMatches, sqlName, sqlText } from './database.ts'
+import { schemaOf } from './open-parquet.ts'
 import { openJsonCells } from './open-text.ts'
 import { tableFormatOf } from './session.ts'
-import { cellText, type Column, copyOptions, type Table } from './table.ts'
+import { cellText, type SqlColumn, copyOptions, type Table } from './table.ts'
 
 // Writes a table in the format of the output's name. Text gets a type only if every value of its column survives that.
 
 const { raw } = String
 
 /** @param source one of the files that were read */
-export async function writeTable(db: Database, table: Table, target: string, source: string): Promise<void> {
+export async function writeTable(db: Duckdb, table: Table, target: string, source: string): Promise<void> {
   const own = table.format === 'json-cells' ? 'jsonl' : table.format
   const format = tableFormatOf(target) ?? own
   const copy = async (rows: string, as: Table, path = target): Promise<void> => {
@@ -30,7 +30,7 @@ export async function writeTable(db: Database, table: Table, target: string, sou
   const from = needsTypes ? 'nightshift_result' : table.from
   const values: string[] = []
   const convert = { csv: csvValue, jsonl: jsonValue, parquet: parquetValue }[format]
-  for (const column of table.format === 'parquet' ? await describe(db, from) : table.columns) {
+  for (const column of table.format === 'parquet' ? await schemaOf(db, from) : table.columns) {
     const value = await convert({ ...table, from }, column, db)
     const isRenamed = column.sql !== sqlName(column.name) && format !== 'csv' && format !== own
     if (isRenamed) warn(`the column "${column.name}" is written as ${column.sql}, since names must be distinct`)
@@ -45,10 +45,10 @@ export async function writeTable(db: Database, table: Table, target: string, sou
   await copy(`select ${row} from ${from}`, { ...table, format, delimiter })
 }
 
-const csvValue = ({ format }: Table, { sql }: Column): Promise<string> =>
+const csvValue = ({ format }: Table, { sql }: SqlColumn): Promise<string> =>
   Promise.resolve(format === 'json-cells' ? cellText(sql) : sql)
 
-async function jsonValue(table: Table, { sql, type }: Column, db: Database): Promise<string> {
+async function jsonValue(table: Table, { sql, type }: SqlColumn, db: Duckdb): Promise<string> {
   if (table.format === 'json-cells') return sql
   // to_json would round a decimal to a double
   if (type.startsWith('DECIMAL') && type.endsWith(')')) return raw`regexp_replace(${sql}::varchar, '^(-?)\.', '\10.')`
@@ -56,7 +56,7 @@ async function jsonValue(table: Table, { sql, type }: Column, db: Database): Pro
   return isLiteral ? `nullif(${sql}, '')` : `to_json(${sql})::varchar`
 }
 
-async function parquetValue(table: Table, { name, sql }: Column, db: Database): Promise<string> {
+async function parquetValue(table: Table, { name, sql }: SqlColumn, db: Duckdb): Promise<string> {
   const type = await losslessType(table, sql, db)
   if (type !== 'VARCHAR') return `nullif(${sql}, '')::${type}`
   if (table.format === 'csv') return sql
@@ -83,7 +83,7 @@ async function parquetValue(table: Table, { name, sql }: Column, db: Database): 
 const NUMBER = raw`-?(?:0|[1-9]\d*)(?:\.\d+)?`
 
 /** The type that holds every value of a text column exactly. */
-async function losslessType({ format, from, delimiter }: Table, sql: string, db: Database): Promise<string> {
+async function losslessType({ format, from, delimiter }: Table, sql: string, db: Duckdb): Promise<string> {
   const survives = (type: string): string => `try_cast(v as ${type})::varchar is not distinct from v`
   const values = `(select ${sql} as v from ${from} where ${sql} <> '')`
   const all = async (condition: string): Promise<boolean> =>
