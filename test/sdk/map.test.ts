@@ -3,8 +3,9 @@ import { readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { connect, findCoordinator } from '../../src/api/client/connect.ts'
-import type { Nightshift } from '../../src/api/client/nightshift.ts'
+import { Nightshift } from '../../src/api/client/nightshift.ts'
 import type { MapLine } from '../../src/api/routes/map.ts'
+import { NightshiftError } from '../../src/model/errors.ts'
 import { Notes, shortHash } from '../../src/sdk/commands/notes.ts'
 import type { MapRequest } from '../../src/sdk/map.ts'
 import { folder } from '../support/folder.ts'
@@ -230,6 +231,16 @@ it.each([
   [{ cwd: '/no/such/directory' }, 'NS_E_INPUT_UNREADABLE']
 ])('refuses %o', async (wrong, code) => {
   await expect(client.map({ command: 'true', values: [1], ...wrong })).rejects.toMatchObject({ code })
+})
+
+it('isolates the commands where the coordinator cannot see their directory', async () => {
+  const files = { 'up.sh': 'tr a-z A-Z <$1', a: 'a', b: 'b', 'a.log': '0', 'out/keep': '' }
+  const { map, tree } = await project(files, { command: 'sh up.sh {} >out/{}; printf 1 >>{}.log', files: ['?'] })
+  vi.spyOn(Nightshift.prototype, 'post').mockRejectedValueOnce(
+    new NightshiftError('NS_E_PLATFORM', 'no such directory')
+  )
+  expect(await map()).toMatchObject({ succeeded: 2, notices: [expect.stringContaining('isolated')] })
+  expect(tree()).toEqual({ ...files, 'out/a': 'A', 'out/b': 'B', 'a.log': '01', 'b.log': '1' })
 })
 
 it('serves map over HTTP to the owner, and to no API key', async () => {

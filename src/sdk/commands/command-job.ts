@@ -68,6 +68,10 @@ export class CommandJob<C extends FilledCommand> {
     this.#baseFiles = (request.base ?? []).map(({ hostPath }) => session.context.list.root.display(hostPath))
   }
 
+  get wasAccepted(): boolean {
+    return this.#job.id !== ''
+  }
+
   async run(): Promise<void> {
     const session = this.#session
     const spec = this.#spec()
@@ -291,7 +295,7 @@ export class CommandJob<C extends FilledCommand> {
 
   /** Best effort: the coordinator also cancels a job whose client is gone. */
   async #cancel(): Promise<void> {
-    if (this.#job.id === '') return
+    if (!this.wasAccepted) return
     const client = this.#client.within(deadline(CANCEL_TIMEOUT_MS))
     await client.post(`${ROUTE}/${this.#job.id}/cancel`, {}).catch(() => undefined)
   }

@@ -2,8 +2,10 @@ import type { Nightshift } from '../../api/client/nightshift.ts'
 import { backupRemovals } from '../../fs/operations.ts'
 import type { CommandCapacity } from '../../model/command.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
+import { FileFinder } from '../template/file-finder.ts'
 import { CommandJob } from './command-job.ts'
 import { Committer } from './committer.ts'
+import type { ChunkJobs } from './isolated/chunk-jobs.ts'
 import { Journal } from './journal.ts'
 import { Notices } from './notices.ts'
 import { PlacedFiles } from './placed-files.ts'
@@ -63,6 +65,11 @@ export async function planCommands<C extends FilledCommand>(
 }
 
 const NOTES_PER_WRITE = 1000
+const ISOLATED_NOTICE = 'commands are isolated: they get only the files that they name, --basefile and --env'
+
+/** Loaded late: it brings the image builder with it. */
+const openChunkJobs: (typeof ChunkJobs)['open'] = async (...args) =>
+  await (await import('./isolated/chunk-jobs.ts')).ChunkJobs.open(...args)
 
 export class CommandPlan<C extends FilledCommand = FilledCommand> {
   /** the commands that `run` will report, in input order */
@@ -189,15 +196,36 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const tasks = this.#tasks('run', 'continue')
     if (tasks.length === 0) return
     const isIsolated = this.#mode === 'isolated'
+    const { image, trust } = this.#request
+    if (isIsolated && image === undefined && !mayGoToOthers(this.#request) && !client.isElsewhere)
+      session.events.onNotice?.(`${trust === 'local' ? 'with --trust local' : 'on these nodes'} ${ISOLATED_NOTICE}`)
     const earlier = this.#resumption === undefined || this.#journal.isShared ? [] : [...this.#journal.openJobs.values()]
     if (isIsolated || earlier.length > 0) {
-      const { ChunkJobs } = await import('./isolated/chunk-jobs.ts')
-      const jobs = await ChunkJobs.open(client, this.#request, session)
+      const jobs = await openChunkJobs(client, this.#request, session)
       const byKey = new Map<string, PlannedTask<C>>()
       for (const [i, task] of this.#list.tasks.entries())
         if (this.#verdicts[i] === 'continue') byKey.set(task.key, task).set(this.#legacyKeys[i] ?? task.key, task)
       await jobs.run(isIsolated ? tasks : [], earlier, byKey)
     }
-    if (!isIsolated) await new CommandJob(client, this.#request, session, tasks).run()
+    if (isIsolated) return
+    const job = new CommandJob(client, this.#request, session, tasks)
+    await job.run().catch(async (error: unknown) => {
+      const { code, message } = asNightshiftError(error)
+      const request = code === 'NS_E_PLATFORM' && !job.wasAccepted ? this.#asIsolated() : undefined
+      if (request === undefined) throw error
+      session.events.onNotice?.(`${message}, so ${ISOLATED_NOTICE}`)
+      await (await openChunkJobs(client, request, session)).run(tasks, [], new Map())
+    })
+  }
+
+  /** The request for a coordinator that refuses a command job; undefined if it would not mean the same there. */
+  #asIsolated(): CommandRequest<C> | undefined {
+    const { root, paths, constants } = this.#list
+    const { inPlace, commands, base = [] } = this.#request
+    const inputs = commands.flatMap(({ files }) => files)
+    if (inPlace === true || [...inputs, ...base].some(({ hostPath }) => !root.contains(hostPath))) return undefined
+    const finder = new FileFinder(root.path, true)
+    const named = [...constants].flatMap(path => finder.below(root.display(paths.get(path)?.typed ?? path)) ?? [])
+    return { ...this.#request, base: [...new Map([...base, ...named].map(file => [file.path, file])).values()] }
   }
 }

@@ -194,9 +194,10 @@ export class FileTransaction {
     }
     let backup: string | undefined
     if (rival !== undefined) {
-      const mayReplace = isSequential && overwrite && (this.#context.usesSnapshot !== true || list.paths.has(path))
+      const mayReplace =
+        isSequential && origin === 'own' && overwrite && (this.#context.usesSnapshot !== true || list.paths.has(path))
       if (!mayReplace) this.#notice('conflict', path)
-      if (!isSequential) return await this.#install(withNumber(path, seq), staged)
+      if (!isSequential || origin !== 'own') return await this.#install(withNumber(path, seq), staged)
       backup = mayReplace ? undefined : withNumber(path, rival)
     } else if (current !== undefined && this.#needsBackup(path, current)) {
       if (!overwrite && (origin === 'untrusted' || (origin === 'isolated' && isHidden(this.#root.display(path))))) {
