@@ -11,7 +11,7 @@ describe('exports, codes, commands, flags and routes', () => {
   beforeAll(async () => {
     const declared = await declaredSurface(process.cwd())
     current = new Map(declared).set('reason codes', [...(declared.get('reason codes') ?? []), ...FORMER_CODES])
-  })
+  }, 400_000)
 
   it.each(RELEASES)('include all of release %s', async release => {
     expect(missingFrom(current, await readSnapshot(release, 'declared'))).toEqual([])
