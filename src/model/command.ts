@@ -126,6 +126,8 @@ export interface CommandResult {
   readonly signal?: number
   readonly failure?: CommandFailure
   readonly machine: string
+  /** the command saw the snapshot and its own files, not the real directory */
+  readonly usedSnapshot?: true
   /** from 1; unique among the job's running commands */
   readonly slot: number
   readonly attempts: number

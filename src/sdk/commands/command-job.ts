@@ -4,8 +4,9 @@ import { StringDecoder } from 'node:string_decoder'
 import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises'
 import { askLasting, type Following, followItems } from '../../api/client/follow.ts'
 import type { Nightshift } from '../../api/client/nightshift.ts'
-import { stampAt, tryStat } from '../../fs/entries.ts'
+import { containsPath, stampAt, tryStat } from '../../fs/entries.ts'
 import { readRange } from '../../fs/operations.ts'
+import { realLocation } from '../../fs/rooted-dir.ts'
 import type * as Wire from '../../model/command.ts'
 import { COMMAND_LIMITS } from '../../model/command-limits.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
@@ -48,6 +49,7 @@ export class CommandJob<C extends FilledCommand> {
   /** bytes of each submitted command that has no result yet, by seq */
   readonly #outstanding = new Map<number, number>()
   #outstandingBytes = 0
+  #sentToAll: ReadonlySet<string> = new Set()
   #isDraining = false
 
   constructor(
@@ -165,12 +167,26 @@ export class CommandJob<C extends FilledCommand> {
       const stderr = result.stderr.size === 0 ? undefined : await journal.spool(this.#content(result.stderr))
       const changes = result.changes.map(change => this.#change(change))
       const effects = this.#request.inPlace === true ? this.#observedEffects(task) : undefined
-      await this.#session.take(task, { ending: { ...ending, stdout, stderr }, origin: 'own', changes, effects })
+      const wasSent = result.usedSnapshot && ((path: string) => this.#wasSent(task, path))
+      await this.#session.take(task, {
+        ending: { ...ending, stdout, stderr },
+        origin: 'own',
+        wasSent,
+        changes,
+        effects
+      })
     } catch (error) {
       // A restart takes the blobs with it. Then this throws, and the command is resubmitted.
       await this.#post(`${ROUTE}/${this.#job.id}/ack`, { seqs: [] })
       this.#session.lose(task, `its result could not be written: ${errorMessage(error)}`, ending)
     }
+  }
+
+  #wasSent(task: PlannedTask<C>, path: string): boolean {
+    const { list, isSequential } = this.#session.context
+    if (this.#sentToAll.has(list.root.display(path))) return true
+    const sent = commandFiles(list, task, isSequential).map(name => list.root.locate(name))
+    return sent.some(named => named === path || containsPath(realLocation(named), path))
   }
 
   /** In place there is no change set: a change to what the command names counts as its own. */
@@ -283,8 +299,8 @@ export class CommandJob<C extends FilledCommand> {
 
   async #sendSnapshot(): Promise<void> {
     const { list, writers } = this.#session.context
-    this.#session.context.usesSnapshot = true
     const snapshot = listSnapshot(list, path => writers.has(path))
+    this.#sentToAll = new Set([...('paths' in snapshot ? snapshot.paths : []), ...this.#baseFiles])
     await askLasting(this.#following, async client => await client.put(`${ROUTE}/${this.#job.id}/snapshot`, snapshot))
   }
 

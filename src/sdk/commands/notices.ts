@@ -9,6 +9,9 @@ const TEXTS = {
   keptBeside: (files: string) => `kept your ${files}, and wrote the result as .new; --overwrite replaces such files`,
   conflict: (files: string) =>
     `several commands wrote ${files}: each version is kept, with a number; {#} in a name tells them apart`,
+  unseen: (files: string) =>
+    `another machine wrote ${files} anew, as it was not sent there (--basefile sends a file); ` +
+    'a previous version that was not a result is kept as .old',
   joined: (files: string) => `several commands appended to ${files}: joined in input order`,
   notRemoved: (files: string) => `did not remove ${files}, which has content that the removing command did not see`,
   undeclared: (files: string) =>

@@ -11,6 +11,7 @@ import type { FilledCommand, CommandEvents, CommandOutcome, CommandOutput, Comma
 export interface BackendResult {
   readonly ending: Ending
   readonly origin: Author['origin']
+  readonly wasSent?: Author['wasSent']
   readonly changes: readonly Change[]
   /** what the command has done to the real directory itself */
   readonly effects?: readonly Effect[]
@@ -64,9 +65,9 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
   }
 
   /** Stages a result; the command ends with the committer's next flush. One call at a time. */
-  async take(task: PlannedTask<C>, { ending, origin, changes, effects }: BackendResult): Promise<void> {
+  async take(task: PlannedTask<C>, { ending, origin, wasSent, changes, effects }: BackendResult): Promise<void> {
     const hasFailed = ending.exitCode !== 0
-    const author = { key: task.key, seq: task.command.seq, origin, hasFailed }
+    const author = { key: task.key, seq: task.command.seq, origin, hasFailed, wasSent }
     const operations = hasFailed ? undefined : this.cleanups.get(task.key)
     await this.committer.prepare(author, changes, { ending, effects, operations }, problem =>
       this.end(task, problem === undefined ? ending : { ...ending, exitCode: NO_RESULT, problem })

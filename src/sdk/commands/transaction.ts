@@ -43,8 +43,6 @@ export interface CommitContext {
   readonly overwrite: boolean
   /** each command saw what the ones before it did */
   readonly isSequential: boolean
-  /** some commands see earlier results only where they name them */
-  usesSnapshot?: true
   /** the key of the command that created each path in an earlier run: writing it again is no edit */
   readonly creators: ReadonlyMap<string, string>
   /** the command that wrote each path */
@@ -59,6 +57,8 @@ export interface Author {
   /** `isolated` and `untrusted` commands did not see the user's files */
   readonly origin: 'own' | 'isolated' | 'untrusted'
   readonly hasFailed: boolean
+  /** for a command on another machine: whether it was sent a file */
+  readonly wasSent?: ((path: string) => boolean) | undefined
   /** these are deferred writes, whose turn has come */
   readonly isSettling?: boolean
 }
@@ -192,14 +192,17 @@ export class FileTransaction {
       this.#touch(path, origin === 'own' && current.isFile() ? { mode: mode & 0o7777, modifiedMs: mtimeMs } : {})
       return
     }
+    // The command may have meant to append to it.
+    const isUnseen = current !== undefined && this.author.wasSent?.(path) === false
+    if (isUnseen) this.#notice('unseen', path)
     let backup: string | undefined
     if (rival !== undefined) {
-      const mayReplace =
-        isSequential && origin === 'own' && overwrite && (this.#context.usesSnapshot !== true || list.paths.has(path))
+      const mayReplace = isSequential && origin === 'own' && overwrite && !isUnseen
       if (!mayReplace) this.#notice('conflict', path)
       if (!isSequential || origin !== 'own') return await this.#install(withNumber(path, seq), staged)
       backup = mayReplace ? undefined : withNumber(path, rival)
-    } else if (current !== undefined && this.#needsBackup(path, current)) {
+    } else if (isUnseen && !this.#isResult(path, current)) backup = await this.#backup(path, 'unseen')
+    else if (current !== undefined && this.#needsBackup(path, current)) {
       if (!overwrite && (origin === 'untrusted' || (origin === 'isolated' && isHidden(this.#root.display(path))))) {
         this.#notice('keptBeside', path)
         return await this.#install(withSuffix(path, '.new'), staged)
@@ -300,12 +303,12 @@ export class FileTransaction {
     return !overwrite && !this.#isResult(path, current)
   }
 
-  async #backup(path: string): Promise<string> {
+  async #backup(path: string, notice?: 'unseen'): Promise<string> {
     const name = (): string => backupName(path, taken => this.claimed.has(taken) || this.#paths.has(taken))
     await this.#context.sync(name())
     const backup = name()
     this.claimed.add(backup)
-    this.#notice(this.#context.overwrite ? 'keptForRetry' : 'backedUp', path)
+    this.#notice(notice ?? (this.#context.overwrite ? 'keptForRetry' : 'backedUp'), path)
     return backup
   }
 

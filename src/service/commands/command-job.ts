@@ -274,7 +274,7 @@ export class RunningCommandJob {
     this.#recorder.attempt(machine.peer, result)
     this.#scheduler.result(
       machine,
-      machine.isLocal || this.spec.inPlace === true ? result : withRemoteHint(result),
+      machine.isLocal || this.spec.inPlace === true ? result : { ...withRemoteHint(result), usedSnapshot: true },
       busyMs
     )
   }
