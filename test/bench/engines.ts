@@ -86,7 +86,8 @@ async function engine(
       ...(kind === 'partitioner'
         ? {}
         : { extraFiles: { RESULTS_INDEX: { path: 'index.json', size: index.length, content: index } } }),
-      limits: { ...engineLimits(3600), memoryMiB: MOST_MIB },
+      // a run just above the goal is reported instead of killed
+      limits: { ...engineLimits(3600), memoryMiB: name === 'sorted' ? 1.25 * MOST_MIB : MOST_MIB },
       signal: new AbortController().signal,
       collect: async ({ path, data }) => {
         await pipeline(Readable.from(data), createWriteStream(join(output, path)))

@@ -9,7 +9,7 @@ const { DuckDBInstance, DuckDBScalarFunction, VARCHAR } = createRequire(import.m
   '@duckdb/node-api'
 ) as typeof DuckDB
 
-/** With Node and what DuckDB does not count, the process stays below 1 GiB. */
+/** With Node and what DuckDB does not count, a large sort takes about 1 GiB. */
 const MEMORY = '600MB'
 /** Results that a function remembers: dates and categories repeat. */
 const MAX_CACHED_VALUES = 10_000
