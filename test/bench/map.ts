@@ -27,7 +27,7 @@ const gzipOf = (count: number): Workload => ({
 
 const PYTHON: Workload = {
   title: '24 CPU-bound Python runs',
-  setup: `echo 'print(sum(i * i % 7 for i in range(12_000_000)))' >work.py; seq 24`,
+  setup: `echo 'print(sum(i * i % 7 for i in range(6_000_000)))' >work.py; seq 24`,
   command: 'python3 work.py',
   goal: 1.05
 }
