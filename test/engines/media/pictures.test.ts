@@ -79,6 +79,13 @@ it('chooses a format that holds the picture, and refuses an output that does not
   })
 })
 
+it('warns of metadata that it does not copy', async () => {
+  const blank = sharp({ create: { width: 8, height: 8, channels: 3, background: 'red' } })
+  const dir = await folder({ 'a.jpg': await blank.withXmp('<x:xmpmeta xmlns:x="adobe:ns:meta/"/>').jpeg().toBuffer() })
+  const { warnings } = await engines.join('mosaic', await engines.cut('tiles', dir, { size: 16 }), copyAs('.png'))
+  expect(warnings).toContainEqual(expect.stringContaining('XMP'))
+})
+
 it('unites tiles of different formats, and warns of a missing one and of a lossy output', async () => {
   const cut = await engines.cut('tiles', await write({ 'a.png': { ...SMALL, width: 48, height: 1 } }), { size: 16 })
   const plain = (background: string, channels: 3 | 4) =>

@@ -52,7 +52,11 @@ export async function writePicture(group: Group, pages: readonly TiffPage[], sou
   const fallback = isAnimation && holdsAll(ENCODERS['.webp']) ? `.${metadata.format}` : '.tif'
   const { name, path } = group.output(encoderOf(tile) === undefined || holdsAll(encoderOf(tile)) ? undefined : fallback)
   if (metadata.exif !== undefined) warn('EXIF data, such as camera, date and place, is not copied to a mosaic')
-  if (/\.tiff?$/i.test(name)) return await writeTiff(path, pages)
+  const isTiff = /\.tiff?$/i.test(name)
+  const xmp = isTiff && metadata.format === 'tiff' ? undefined : metadata.xmp
+  for (const [kind, data] of Object.entries({ IPTC: metadata.iptc, XMP: xmp, 'PNG text': metadata.comments }))
+    if (data !== undefined) warn(`${kind} metadata is not copied to a mosaic`)
+  if (isTiff) return await writeTiff(path, pages)
 
   const encoder = encoderOf(name)
   if (encoder === undefined)
