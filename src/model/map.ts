@@ -23,6 +23,7 @@ export const MapParametersSchema = Type.Object(
     network: Flag('commands may use the network'),
     overwrite: Flag('make no .old backups'),
     inPlace: Flag('run in the real directory, without sandbox or transaction'),
+    isolated: Flag('run as a stored job, with only the named files'),
     resume: Type.Optional(Choice(['ended', 'succeeded'])),
     image: Type.Optional(Type.String({ minLength: 1 })),
     trust: Type.Optional(Choice(['open', 'verified', 'private', 'local'])),

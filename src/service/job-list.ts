@@ -77,7 +77,11 @@ export class JobList {
       throw new NightshiftError(
         'NS_E_JOB_STATE',
         `job ${id} ran commands in a directory, and its files are only there`,
-        { remedy: 'to run failed commands again, repeat "nightshift map" there with --resume-failed' }
+        {
+          remedy:
+            'repeat "nightshift map" there with --resume-failed to rerun failures, ' +
+            'or with --isolated for a job that has stored results and a receipt'
+        }
       )
   }
 

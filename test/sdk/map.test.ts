@@ -243,6 +243,14 @@ it('isolates the commands where the coordinator cannot see their directory', asy
   expect(tree()).toEqual({ ...files, 'out/a': 'A', 'out/b': 'B', 'a.log': '01', 'b.log': '1' })
 })
 
+it('stores the results and the receipt of an isolated run', async () => {
+  const { map } = await project({ a: 'a' }, { command: 'cp {} copy', files: ['a'], isolated: true })
+  expect(await map()).toMatchObject({ succeeded: 1, notices: [] })
+  const id = (await client.jobs.list({ limit: 1 }))[0]?.id ?? ''
+  expect((await client.jobs.outputs(id)).map(({ path }) => path)).toContain('0/copy')
+  expect(await client.get(`/v1/computing/jobs/${id}/receipt`)).toMatchObject({ receipt: 'job/1' })
+})
+
 it('serves map over HTTP to the owner, and to no API key', async () => {
   const cwd = await folder({ 'a.txt': 'a' })
   const body = { cwd, command: 'tr a A <{} | tee {.}.up', files: ['*.txt'] }

@@ -49,6 +49,7 @@ export interface MapOptions extends CommandOptions {
   readonly recstart?: string
   readonly recend?: string
   // files and environment
+  readonly isolated?: boolean
   readonly inPlace?: boolean
   readonly write?: readonly string[]
   readonly overwrite?: boolean
@@ -171,6 +172,7 @@ export function withMapOptions(command: Command): Command {
     .option('--recstart <text>', 'what starts a record', unescaped)
     .option('--recend <text>', 'what ends a record; default a newline', unescaped)
     .optionsGroup('Files and environment:')
+    .option('--isolated', 'run as a stored job, with only the named files: for "job get", "job retry" and receipts')
     .option('--in-place', 'run in the real directory, once, without a sandbox')
     .option('--write <dir>', 'another directory that commands may write to', repeatable)
     .option('--overwrite', 'replace and remove files without keeping them as .old')

@@ -29,13 +29,14 @@ import type {
  */
 export async function commandMode(
   client: Nightshift | undefined,
-  { image, trust = 'private', inPlace }: Pick<CommandRunOptions, 'image' | 'trust' | 'inPlace'>
+  { image, trust = 'private', inPlace, isolated }: Pick<CommandRunOptions, 'image' | 'trust' | 'inPlace' | 'isolated'>
 ): Promise<CommandMode> {
-  if (image === undefined && trust === 'private' && (client === undefined || (await takesCommandJobs(client))))
+  const wantsView = isolated !== true && image === undefined && trust === 'private'
+  if (wantsView && (client === undefined || (await takesCommandJobs(client))))
     return inPlace === true ? 'in-place' : 'transaction'
   if (inPlace !== true) return 'isolated'
   throw new NightshiftError('NS_E_USAGE', '--in-place needs your own machines, and a coordinator on this one', {
-    remedy: 'leave out --image and --trust, and start this version with "nightshift up"; or leave out --in-place'
+    remedy: 'leave out --image, --trust and --isolated, and run "nightshift up"; or leave out --in-place'
   })
 }
 
@@ -196,8 +197,8 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const tasks = this.#tasks('run', 'continue')
     if (tasks.length === 0) return
     const isIsolated = this.#mode === 'isolated'
-    const { image, trust } = this.#request
-    if (isIsolated && image === undefined && !mayGoToOthers(this.#request) && !client.isElsewhere)
+    const { image, trust, isolated } = this.#request
+    if (isIsolated && isolated !== true && image === undefined && !mayGoToOthers(this.#request) && !client.isElsewhere)
       session.events.onNotice?.(`${trust === 'local' ? 'with --trust local' : 'on these nodes'} ${ISOLATED_NOTICE}`)
     const earlier = this.#resumption === undefined || this.#journal.isShared ? [] : [...this.#journal.openJobs.values()]
     if (isIsolated || earlier.length > 0) {

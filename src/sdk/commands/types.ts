@@ -52,6 +52,8 @@ export interface CommandRunOptions {
   readonly image?: string | undefined
   /** `open`, `verified`, `private` (the default) or `local` */
   readonly trust?: string | undefined
+  /** isolated mode on the user's own machines too; the coordinator stores its job, results and receipt */
+  readonly isolated?: boolean | undefined
   readonly inPlace?: boolean | undefined
   /** `implied`: on because every input is a URL, not because the user asked */
   readonly network?: boolean | 'implied' | undefined
