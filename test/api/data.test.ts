@@ -33,7 +33,7 @@ it('has the output lists of few jobs of a user in memory, however many are asked
   const ask = async (id: string): Promise<unknown> => await (await fetch(`${url}/jobs/${id}/results`)).json()
   const answers = Promise.all(ids.map(ask))
   for (let read = 0; read < ids.length; read++) {
-    await vi.waitFor(() => expect(reading).toHaveLength(Math.min(read + 4, ids.length)), 10_000)
+    await vi.waitFor(() => expect(reading).toHaveLength(Math.min(read + 4, ids.length)))
     reading[read]?.()
   }
   expect(await answers).toEqual(ids.map(() => expect.objectContaining({ results: [expect.anything()] }) as unknown))

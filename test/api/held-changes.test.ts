@@ -84,5 +84,5 @@ it('the import of an image ends with its key, also when all has come: a small ar
   await expect(api.as(key.apiKey).call('PUT', '/v1/dev/images?name=a', Buffer.from('tar'))).rejects.toThrow(
     'fetch failed'
   )
-  await vi.waitFor(() => expect(stopped).toHaveBeenCalled(), 20_000)
+  await vi.waitFor(() => expect(stopped).toHaveBeenCalled())
 })

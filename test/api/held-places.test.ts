@@ -48,8 +48,8 @@ it('so do those that wait for a server, which is asked no more with the secrets 
   const url = `http://127.0.0.1:${(silent.address() as AddressInfo).port}/`
   const dataSource = { dataSourceDescriptor: 'url', params: { url } }
   const look = network.api.as(stolen).request('POST', '/v1/computing/datasource/test', { dataSource })
-  await vi.waitFor(() => expect(asked).toHaveBeenCalled(), 20_000)
+  await vi.waitFor(() => expect(asked).toHaveBeenCalled())
   await revoke()
   expect((await look).status).toBe(401)
-  await vi.waitFor(() => expect(left).toHaveBeenCalled(), 20_000)
+  await vi.waitFor(() => expect(left).toHaveBeenCalled())
 })

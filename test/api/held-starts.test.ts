@@ -53,7 +53,7 @@ it.each(['a new job', 'a draft', 'a failed job'])(
       }
       const dataSource = { dataSourceDescriptor: 'url', params: { url: `http://${host}/missing` } }
       await post('', { jobId: ID, app: await pushWasm(api, 'noop', await compileWat(NOOP)), dataSource, run: true })
-      await vi.waitUntil(async () => JSON.stringify(await post('/filter', {})).includes('FAILED'), 20_000)
+      await vi.waitUntil(async () => JSON.stringify(await post('/filter', {})).includes('FAILED'))
       return await post(`/${ID}/retry`, { app: 'slow' })
     }
     await expect(start()).rejects.toThrow('while it waited')

@@ -104,7 +104,7 @@ describe('the stream of jobs and tasks', () => {
     await first
     for (const round of [1, 2, 3]) {
       for (let i = 0; i < 600; i++) change(`j-${round}-${i}`)
-      await vi.waitFor(() => expect(running).toHaveBeenCalledTimes(1 + 600 * round), 10_000)
+      await vi.waitFor(() => expect(running).toHaveBeenCalledTimes(1 + 600 * round))
     }
     await expect(next()).rejects.toMatchObject({ code: 'NS_E_ABORTED' })
   })

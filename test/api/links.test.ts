@@ -78,7 +78,7 @@ it.each([
     await vi.waitUntil(async () => (await size()) === '1', { timeout: 20_000, interval: 250 })
 
     await network.api.call(method, `/v1/auth${path.replace('ID', key.id)}`, change)
-    await vi.waitUntil(() => held.destroyed, 20_000)
+    await vi.waitUntil(() => held.destroyed)
   },
   60_000
 )

@@ -23,7 +23,7 @@ it('no stranger becomes a machine of the owner by its name, or stands in for one
   const client = await findCoordinator(`${network.dir}/coordinator`)
   const own = (name: string): string => `/v1/computing/machines/${name}/own`
   const waitForWorkers = async (workers: number): Promise<void> =>
-    await vi.waitFor(async () => expect(await client.get('/v1/computing/status')).toMatchObject({ workers }), 20_000)
+    await vi.waitFor(async () => expect(await client.get('/v1/computing/status')).toMatchObject({ workers }))
   await waitForWorkers(1)
   for (const name of ['attic', stranger.slice(-5)]) {
     await expect(client.put(own(name))).rejects.toMatchObject({ code: 'NS_E_USAGE' })

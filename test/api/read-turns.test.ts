@@ -21,7 +21,7 @@ async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]
   server.post('/of-a-user', async () => 'done')
   // it refuses when so much waits that no more is read
   server.post('/late', async ({ raw }, reply) => {
-    await vi.waitFor(() => expect(raw.socket.isPaused()).toBe(true), 30_000)
+    await vi.waitFor(() => expect(raw.socket.isPaused()).toBe(true))
     return await reply.status(401).send()
   })
   const served: Socket[] = []
@@ -34,7 +34,7 @@ async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]
   served.pop()
   const clients = Array.from({ length: CONNECTIONS }, () => (isTls ? tls.connect({ ...to, ca: pem }) : connect(to)))
   for (const client of clients) client.on('error', () => undefined)
-  await vi.waitFor(() => expect(served).toHaveLength(CONNECTIONS), 30_000)
+  await vi.waitFor(() => expect(served).toHaveLength(CONNECTIONS))
   return { clients, served }
 }
 
@@ -62,7 +62,7 @@ it.each([
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 15)
     })
   for (const client of clients) client.write('P')
-  await vi.waitFor(() => expect(turns).toHaveLength(CONNECTIONS), 30_000)
+  await vi.waitFor(() => expect(turns).toHaveLength(CONNECTIONS))
   expect(new Set(turns).size).toBeGreaterThanOrEqual(CONNECTIONS - 1)
 })
 

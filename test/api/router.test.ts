@@ -10,7 +10,7 @@ it('keeps sources and webhooks from the public address of the router, which show
   onTestFinished(() => [look, found].forEach(spy => spy.mockRestore()))
   const { api, close } = await localNetwork(0)
   onTestFinished(close)
-  await vi.waitFor(() => expect(look).toHaveBeenCalled(), 15_000)
+  await vi.waitFor(() => expect(look).toHaveBeenCalled())
   for (const url of [`http://${ROUTER}/`, `http://[::ffff:${ROUTER}]/`]) {
     for (const dataSource of [
       { dataSourceDescriptor: 'url', params: { url } },

@@ -71,7 +71,7 @@ it('tells of the end of a job, signed, and over a restart until it is heard', as
   status = 503
   const { id } = await api.submit({ name: 'short', app: await pushPython(api, 'app', 'pass\n'), config: {} })
   await api.call('POST', `/v1/computing/jobs/${id}/abort`)
-  await vi.waitFor(() => expect(messages).toHaveLength(1), 20_000)
+  await vi.waitFor(() => expect(messages).toHaveLength(1))
   await vi.waitFor(async () => {
     const { webhooks } = await api.call('GET', '/v1/computing/webhooks')
     expect(webhooks[0].lastError).toBe('its server answered 503')
@@ -79,7 +79,7 @@ it('tells of the end of a job, signed, and over a restart until it is heard', as
   await coordinator.close()
   status = 200
   await start()
-  await vi.waitFor(() => expect(messages.length).toBeGreaterThan(1), 30_000)
+  await vi.waitFor(() => expect(messages.length).toBeGreaterThan(1))
 
   const [first, again] = messages
   expect(again?.headers['webhook-id']).toBe(first?.headers['webhook-id'])
@@ -99,7 +99,7 @@ it('tells of a failure in a few lines, however long the address is that it names
   const dataSource = { dataSourceDescriptor: 'url', params: { url: `${base}/${'ä'.repeat(4000)}aaa` } }
   const { job } = await api.call('POST', '/v1/computing/jobs', { app, dataSource, run: true })
   const told = (): string => messages.find(({ body }) => body.includes(job.id as string))?.body ?? ''
-  await vi.waitFor(() => expect(told()).toContain('aaa: its server answered 431'), 20_000)
+  await vi.waitFor(() => expect(told()).toContain('aaa: its server answered 431'))
   expect(told().length).toBeLessThan(5000)
   await api.call('DELETE', `/v1/computing/webhooks/${webhook.id}`)
 })
@@ -118,7 +118,7 @@ it('tells a user at once, however many addresses of another one do not answer', 
   for (let i = 0; i < 10; i++) await api.call('POST', '/v1/computing/webhooks', { url: `${base}/never` })
   await zoe.call('POST', '/v1/computing/webhooks', { url: `${base}/jobs` })
   await endJob(api)
-  await vi.waitFor(() => expect(unanswered).toBeGreaterThan(3), 10_000)
+  await vi.waitFor(() => expect(unanswered).toBeGreaterThan(3))
   messages.length = 0
   await endJob(zoe)
   await vi.waitFor(() => expect(messages).toHaveLength(1), 8000)

@@ -175,7 +175,7 @@ for (const kind of KINDS)
         })
         const uploads = async (): Promise<readonly unknown[]> =>
           (await client.send(new ListMultipartUploadsCommand({ Bucket: 'data' }))).Uploads ?? []
-        await vi.waitFor(async () => expect(await uploads()).toEqual([]), 30_000)
+        await vi.waitFor(async () => expect(await uploads()).toEqual([]))
         await client.send(new CreateMultipartUploadCommand({ Bucket: 'data', Key: 'again/large' }))
         expect(await uploads()).toHaveLength(1)
         await put('again/large', Buffer.alloc(9 * 1024 * 1024))

@@ -43,7 +43,7 @@ it.runIf(process.platform === 'linux')(
     const seen = vi.spyOn(process, 'platform', 'get')
     try {
       // a process shows its arguments a moment after its start
-      await vi.waitUntil(async () => await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '60' }), 10_000)
+      await vi.waitUntil(async () => await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '60' }))
       for (const platform of ['linux', 'darwin'] as const) {
         seen.mockReturnValue(platform)
         expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '/cluster/worker-1' })).toBe(false)

@@ -119,7 +119,7 @@ describe('files of a host for a result checker', () => {
     const ended = (): number => bench.posted.filter(({ kind }) => kind === 'results-stored').length + waiting.length
     const before = ended()
     const holders = await asked(Array.from(fills, fileOf), more)
-    await vi.waitFor(() => expect(ended()).toBe(before + 1), 10_000)
+    await vi.waitFor(() => expect(ended()).toBe(before + 1))
     return holders
   }
 
@@ -132,7 +132,7 @@ describe('files of a host for a result checker', () => {
     bench.now += 3_600_000
     await tidyContent(bench.io, new AbortController().signal)
     waiting.pop()?.()
-    await vi.waitFor(async () => expect(await bench.has(fileOf('c'))).toBe(true), 10_000)
+    await vi.waitFor(async () => expect(await bench.has(fileOf('c'))).toBe(true))
   })
 
   it('have their job say why it waits, for as long as they have no room', async () => {
@@ -153,7 +153,7 @@ describe('files of a host for a result checker', () => {
     }
     vi.spyOn(bench.io.reserve, 'spareBytes').mockResolvedValue(100 * SIZE)
     waiting.pop()?.()
-    await vi.waitFor(() => expect(stateLater()).toEqual(['RUNNING', undefined]), 10_000)
+    await vi.waitFor(() => expect(stateLater()).toEqual(['RUNNING', undefined]))
   })
 
   /** The chunk of these results gets a value, whose files are here. */
@@ -181,7 +181,7 @@ describe('files of a host for a result checker', () => {
     bench.fetch = async (...args) => await accepted.promise.then(async () => await fetch(...args))
     await accept(await asked(Array.from('ab', fileOf), { network: 'honest' }), 'v')
     accepted.resolve()
-    await vi.waitFor(() => expect(bench.posted).toHaveLength(1), 10_000)
+    await vi.waitFor(() => expect(bench.posted).toHaveLength(1))
     await sent('c', { network: 'honest' })
     expect(waiting).toEqual([])
   })

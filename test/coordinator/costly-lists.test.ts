@@ -69,7 +69,7 @@ async function restsAfter(
   const open = vi.spyOn(bench.io.blobs, 'open')
   const rests: Rest[] = []
   vi.mocked(rest).mockImplementation(async ms => {
-    await vi.waitFor(() => expect(came).toBe(keys.length), { timeout: 30_000 })
+    await vi.waitFor(() => expect(came).toBe(keys.length))
     // what can begin meanwhile has done so
     await setImmediate()
     rests.push({ ms, read: open.mock.calls.length })
@@ -81,7 +81,7 @@ async function restsAfter(
     inbox.receive({ peer, messages: [{ reveal }] })
   }
   const shown = () => bench.posted.filter(({ kind }) => kind !== 'reveal-coming')
-  await vi.waitFor(() => expect(shown()).toHaveLength(keys.length), { timeout: 30_000 })
+  await vi.waitFor(() => expect(shown()).toHaveLength(keys.length))
   return rests
 }
 

@@ -58,7 +58,7 @@ it('who follows a log reads it a few times a second, however often something is 
     logs.add({ jobId: record.id, chunk: 0, epoch: 1 }, 'worker', 'stdout', text)
     await written
   }
-  await vi.waitFor(() => expect(texts).toEqual(printed), 10_000)
+  await vi.waitFor(() => expect(texts).toEqual(printed))
   expect(read.mock.calls.length).toBeLessThan(3 + (performance.now() - begun) / 100)
   end.abort()
   await following

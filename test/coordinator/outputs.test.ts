@@ -49,7 +49,7 @@ it('has the long lists of results of one user in memory one by one, while short 
     job.record.spec = { ...job.record.spec, assembler: { builtin: 'passthrough' } }
     steps.push(assembleJob(bench.io, job, stop.signal).catch(() => undefined))
   }
-  await vi.waitUntil(() => reading >= 2, 20_000)
+  await vi.waitUntil(() => reading >= 2)
   await delay(200)
   stop.abort()
   await Promise.all(steps)

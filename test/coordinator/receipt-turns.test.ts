@@ -23,7 +23,7 @@ it.each([
   const runner = new EffectRunner(bench.io)
   await runner.run({ sends: [], effects: ids.map(jobId => ({ kind: 'make-receipt', jobId })) } as unknown as Turn)
   bench.io.state.jobs.delete('j-removed')
-  await vi.waitUntil(() => bench.posted.length >= 6, 20_000)
+  await vi.waitUntil(() => bench.posted.length >= 6)
   await runner.close()
   expect(atOnce).toBe(most + 1)
   expect(bench.posted).toHaveLength(6)

@@ -17,7 +17,7 @@ it('has one long list of a user in memory while a server is slow, and little bes
   const openPlace = async ({ id }: { readonly id: string }) => {
     const write = async (): Promise<void> => {
       begun.add(id)
-      await vi.waitUntil(() => stop.signal.aborted, 20_000)
+      await vi.waitUntil(() => stop.signal.aborted)
     }
     return { name: id, store: { write } as unknown as RemoteStore }
   }
@@ -33,7 +33,7 @@ it('has one long list of a user in memory while a server is slow, and little bes
   const steps = Promise.allSettled(
     jobs.map(async job => await deliverOutputs({ ...bench.io, openPlace }, job, stop.signal))
   )
-  await vi.waitUntil(() => begun.size >= 2, 20_000)
+  await vi.waitUntil(() => begun.size >= 2)
   await delay(100)
   const [taken, running] = [heapBytes() - before, [...begun].sort()]
   stop.abort()
@@ -55,7 +55,7 @@ it.each([
     const begun: number[] = []
     const write: RemoteStore['write'] = async (_path, _data, size) => {
       begun.push(size)
-      await vi.waitUntil(() => stop.signal.aborted, 20_000)
+      await vi.waitUntil(() => stop.signal.aborted)
     }
     const openPlace = async () => ({ name: 'slow', store: { write } as RemoteStore })
     const steps = []
@@ -66,7 +66,7 @@ it.each([
       await bench.io.store.batch([OUTPUTS.put(`j-${i}`, files)])
       steps.push(deliverOutputs({ ...bench.io, openPlace }, job, stop.signal).catch(() => undefined))
     }
-    await vi.waitUntil(() => begun.includes(1) && begun.length >= most + 4, 20_000)
+    await vi.waitUntil(() => begun.includes(1) && begun.length >= most + 4)
     const count = begun.filter(bytes => bytes === size).length
     stop.abort()
     await Promise.all(steps)
@@ -101,7 +101,7 @@ it('has few long lists of input of one user in memory while a server is slow, an
     const list: Bucket['list'] = async function* () {
       yield Array.from({ length }, (_, i) => ({ key: String(i), size: 1, version: 'a'.repeat(1000) }))
       listed.push(length)
-      await vi.waitUntil(() => stop.signal.aborted, 20_000)
+      await vi.waitUntil(() => stop.signal.aborted)
     }
     const bucket = { list, refusalOf: _ => undefined } as Bucket
     const store = bucketStore({ kind: 's3', bucket: 'b', path: '', region: 'r' }, bucket)
@@ -110,7 +110,7 @@ it('has few long lists of input of one user in memory while a server is slow, an
     const io = { ...bench.io, openPlace: async () => ({ name: 'slow', store }) }
     steps.push(fetchInput(io, job, stop.signal).catch(() => undefined))
   }
-  await vi.waitUntil(() => listed.length >= 3, 20_000)
+  await vi.waitUntil(() => listed.length >= 3)
   await delay(200)
   const found = [...listed].sort((a, b) => a - b)
   stop.abort()

@@ -40,7 +40,7 @@ it.each([
     inbox.receive({ peer, messages: [{ reveal }] })
   }
   const lastOf = (name: string) => bench.posted.findLast(event => 'peer' in event && event.peer === name)?.kind
-  await vi.waitFor(() => expect(workers.map(lastOf)).toEqual(['reveal-lost', 'message']), { timeout: 30_000 })
+  await vi.waitFor(() => expect(workers.map(lastOf)).toEqual(['reveal-lost', 'message']))
 })
 
 it('what a host has undecided in the job of a member keeps none of its results from other users', async () => {
@@ -61,7 +61,7 @@ it('what a host has undecided in the job of a member keeps none of its results f
     inbox.receive({ peer: 'honest', messages: [{ reveal }] })
   }
   const ends = () => bench.posted.map(({ kind }) => kind).filter(kind => kind !== 'reveal-coming')
-  await vi.waitFor(() => expect(ends()).toHaveLength(2), { timeout: 30_000 })
+  await vi.waitFor(() => expect(ends()).toHaveLength(2))
   expect(ends()).toEqual(['reveal-lost', 'message'])
 })
 
@@ -85,7 +85,7 @@ it('undecided files are counted again only when so many have come that a host ma
     inbox.receive({ peer: 'worker', messages: [{ reveal }] })
   }
   const taken = () => bench.posted.filter(({ kind }) => kind === 'message')
-  await vi.waitFor(() => expect(taken()).toHaveLength(20), { timeout: 30_000 })
+  await vi.waitFor(() => expect(taken()).toHaveLength(20))
   expect(counts).toHaveBeenCalledTimes(2)
 })
 
@@ -105,7 +105,7 @@ it('named workers have room for a long list when strangers have taken all, and n
       const attempt = { jobId: JOB, chunk, epoch: 0 }
       const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files, attestation: bytes }
       new RevealInbox(bench.io).receive({ peer: worker, messages: [{ reveal }] })
-      await vi.waitFor(() => expect(bench.posted.at(-1)?.kind).not.toBe('reveal-coming'), { timeout: 30_000 })
+      await vi.waitFor(() => expect(bench.posted.at(-1)?.kind).not.toBe('reveal-coming'))
       if (bench.posted.at(-1)?.kind === 'reveal-lost') return taken
       const shown: Attempt = { ...LEASE, worker, trusted, epoch: 0, state: 'REVEALED', result }
       job.chunks[chunk] = { ...newChunk(chunk, FILE, 2), attempts: [shown] }
@@ -133,7 +133,7 @@ it('a worker that shows other bytes under the hash of a file does not keep it be
   const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files, attestation: bytes }
   vi.spyOn(bench.io.images, 'list').mockImplementationOnce(async () => {
     new RevealInbox(bench.io).receive({ peer: 'liar', messages: [{ reveal }] })
-    await vi.waitFor(() => expect(bench.posted.at(-1)?.kind).toBe('message'), { timeout: 30_000 })
+    await vi.waitFor(() => expect(bench.posted.at(-1)?.kind).toBe('message'))
     return []
   })
   const { signal } = new AbortController()

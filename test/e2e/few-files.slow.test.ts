@@ -24,7 +24,7 @@ it.runIf(process.platform === 'linux')(
       return once(socket, 'connect').catch(() => undefined)
     }
     for (let i = 0; i < 300; i++) await sit()
-    await vi.waitFor(() => expect(coordinator.log()).toContain('short of files'), 20_000)
+    await vi.waitFor(() => expect(coordinator.log()).toContain('short of files'))
 
     const worker = await startNode('worker', workerDir, ['--peer', address])
     onTestFinished(async () => await worker.stop())

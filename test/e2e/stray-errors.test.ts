@@ -9,7 +9,7 @@ it('a node outlives what a library throws where nothing catches it, and says so'
   const node = await startNode('coordinator', `${dir}/data`, [], { NODE_OPTIONS: `--import=${dir}/library.mjs` })
   onTestFinished(async () => await node.stop())
   node.process.kill('SIGUSR2')
-  await vi.waitFor(() => expect(node.log()).toMatch(/outlives.*at once[^]*outlives.*later/), 20_000)
+  await vi.waitFor(() => expect(node.log()).toMatch(/outlives.*at once[^]*outlives.*later/))
   expect((await (await Api.of(node.dataDir)).request('GET', '/v1/computing/status')).status).toBe(200)
 })
 
@@ -19,6 +19,6 @@ it('what a library prints goes through the log, whose rate is bounded', async ()
   // the library for S3 prints an address that it cannot read, twice for each request
   const dataSource = { dataSourceDescriptor: 's3', params: { bucketName: 'xn--a' } }
   await (await Api.of(node.dataDir)).request('POST', '/v1/computing/datasource/test', { dataSource })
-  await vi.waitFor(() => expect(node.log()).toContain('Failed to construct URL'), 20_000)
+  await vi.waitFor(() => expect(node.log()).toContain('Failed to construct URL'))
   expect(node.log()).toContain('"msg":"Failed to construct URL')
 })

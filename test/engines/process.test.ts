@@ -95,11 +95,11 @@ describe('an engine in a process of its own', () => {
     const node = spawn('sh', ['-c', `"$0" "$1" $$ 1e9 1e9 & echo $!; wait`, process.execPath, PROGRAM])
     onTestFinished(() => void node.kill('SIGKILL'))
     const pid = Number(String(await once(node.stdout, 'data')))
-    await vi.waitFor(() => expect(readFileSync(`/proc/${pid}/cmdline`, 'utf8')).toContain('main.js\0'), 20_000)
+    await vi.waitFor(() => expect(readFileSync(`/proc/${pid}/cmdline`, 'utf8')).toContain('main.js\0'))
     const mark = processMark(pid) ?? ''
     expect(isAlive(mark)).toBe(true)
     node.kill('SIGKILL')
-    await vi.waitFor(() => expect(isAlive(mark)).toBe(false), 20_000)
+    await vi.waitFor(() => expect(isAlive(mark)).toBe(false))
   })
 })
 

@@ -119,7 +119,7 @@ it('an engine hears the end of an archive that broke, as Docker keeps for a day 
   const source: typeof imagePart = async part =>
     part === image.config ? await imagePart(part) : await Promise.reject(new Error('its sender has left'))
   await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow(/has left/)
-  await vi.waitFor(() => expect(engine.endedEarly).toBe(1), { timeout: 30_000 })
+  await vi.waitFor(() => expect(engine.endedEarly).toBe(1))
 })
 
 it('a layer that is longer at its second reading adds no files to the archive, which an engine would load', async () => {
@@ -135,7 +135,7 @@ it('a layer that is longer at its second reading adds no files to the archive, w
     part === image.config || readings++ === 0 ? await imagePart(part) : Readable.from(pieces)
   engine.answersAtOnce = true
   await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow('could not be fetched')
-  await vi.waitUntil(() => engine.endedEarly + engine.loads.length, { timeout: 30_000 })
+  await vi.waitUntil(() => engine.endedEarly + engine.loads.length)
   expect(engine.loads).toHaveLength(0)
 })
 

@@ -48,7 +48,7 @@ describe.runIf(process.platform === 'linux')('an app that may hold up an execve'
       ending.abort()
       await ran
     })
-    await vi.waitFor(() => expect(toldMs).toBeGreaterThan(500), 30_000)
+    await vi.waitFor(() => expect(toldMs).toBeGreaterThan(500))
     expect(ownMs() - beforeMs).toBeGreaterThanOrEqual(toldMs)
     const read = vi.mocked(readFileSync).mock.calls.map(([path]) => path)
     expect(read).toContain(`/proc/${process.pid}/stat`)
@@ -61,7 +61,7 @@ describe.runIf(process.platform === 'linux')('an app that may hold up an execve'
     onTestFinished(() => void engine.stdin.end())
     const Pid = Number(String(await once(engine.stdout, 'data')))
     await killProcesses({ id, inspect: () => Promise.resolve({ State: { Pid } }) } as unknown as Docker.Container)
-    await vi.waitFor(() => expect(engine.exitCode).toBe(0), 30_000)
+    await vi.waitFor(() => expect(engine.exitCode).toBe(0))
     expect(vi.mocked(readFileSync).mock.calls.map(([path]) => path)).not.toContain(`/proc/${Pid}/stat`)
   })
 

@@ -32,7 +32,7 @@ const partOf = (bytes: Buffer) => ({ sha256: createHash('sha256').update(bytes).
 /** Resolves when nothing holds any of it. */
 async function allFree(): Promise<void> {
   const takeAll = (keep: (characters: number) => void): Promise<void> => Promise.resolve(keep(20 * MIB - 128))
-  await vi.waitFor(async () => await withNameMemory(new AbortController().signal, takeAll), 10_000)
+  await vi.waitFor(async () => await withNameMemory(new AbortController().signal, takeAll))
 }
 
 beforeEach(allFree)
@@ -86,7 +86,7 @@ it.each([
     return await this.build(dir, signal)
   })
   const large = load(store, 'one host', namesOf(360))
-  await vi.waitFor(() => expect(build).toHaveBeenCalled(), 20_000)
+  await vi.waitFor(() => expect(build).toHaveBeenCalled())
   await load(store, 'another', namesOf(180))
   goOn()
   await expect(large).rejects.toThrow('more files than this machine has memory for')

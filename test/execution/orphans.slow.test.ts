@@ -39,7 +39,7 @@ describe.skipIf(process.platform !== 'linux').each(isolations)('runners under is
       parent.kill('SIGKILL')
       await gone
     }
-    await vi.waitUntil(() => processes(mark).length === 0, { timeout: 5000 })
+    await vi.waitUntil(() => processes(mark).length === 0)
   })
 
   it.each(['wasm-runner', 'python-runner'] as const)('wait for a task without asking for it: %s', async kind => {
@@ -84,13 +84,13 @@ describe.runIf(hasGroups && isolations.length > 1)('a paused program whose node 
     try {
       const pid = await vi.waitUntil(() => processes(mark)[0], 60_000)
       node.stdin.write('pause')
-      await vi.waitUntil(() => isFrozen(pid), 30_000)
+      await vi.waitUntil(() => isFrozen(pid))
     } finally {
       node.kill('SIGKILL')
       await gone
     }
     await (await createHostExecutor({ isolation: 'namespaces', slots: 1 })).close()
-    await vi.waitUntil(() => processes(mark).length === 0, 10_000)
+    await vi.waitUntil(() => processes(mark).length === 0)
   })
 })
 
@@ -123,7 +123,7 @@ describe.skipIf(process.platform !== 'linux')('containers of an engine', () => {
       killed.kill('SIGKILL')
       const all = 'GET /containers/json?all=1&filters={"label":["nightshift.process=mark"]}'
       const one = ['GET /containers/c0ffee/json', 'DELETE /containers/c0ffee?force=1&v=1']
-      await vi.waitFor(() => expect(asked).toEqual([all, ...one]), 10_000)
+      await vi.waitFor(() => expect(asked).toEqual([all, ...one]))
     } finally {
       engine.close()
       await rm(dir, { recursive: true })

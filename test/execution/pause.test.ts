@@ -271,7 +271,7 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
       return true
     })
     await executor.selfTest(new AbortController().signal)
-    await vi.waitFor(() => expect(runners('wasm-runner')).toEqual([]), { timeout: 5000 })
+    await vi.waitFor(() => expect(runners('wasm-runner')).toEqual([]))
   })
 
   it('stand still in a pause while the input of the next is on its way', async () => {
@@ -283,10 +283,10 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
       input: { directory: 'TASK_DIR', files: [{ path: 'data.bin', size: 1, content }] }
     })
     const ended = executor.run(task, { signal: stop.signal, gate, collect: async () => undefined })
-    await vi.waitFor(() => expect(content).toHaveBeenCalled(), 30_000)
+    await vi.waitFor(() => expect(content).toHaveBeenCalled())
     for (const isOpen of [false, true]) {
       gate.turn(isOpen)
-      await vi.waitFor(() => expect(stopped()).toBe(isOpen ? 0 : 1), 10_000)
+      await vi.waitFor(() => expect(stopped()).toBe(isOpen ? 0 : 1))
     }
     stop.abort()
     expect(await ended).toMatchObject({ code: 'CANCELLED', usage: { wallMs: 0 } })
@@ -299,7 +299,7 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
         const large = wasmTask(Buffer.alloc(150 * MIB, app))
         expect((await runTask(executor, large)).outcome).toMatchObject({ code: 'ENTRYPOINT_INVALID' })
       }
-      await vi.waitFor(() => expect(runners('wasm-runner')).toHaveLength(1), { timeout: 5000 })
+      await vi.waitFor(() => expect(runners('wasm-runner')).toHaveLength(1))
     } finally {
       await executor.close()
     }
@@ -311,7 +311,7 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
     const executor = await createWasmExecutor({ slots: 1 })
     onTestFinished(async () => await executor.close())
     for (let i = 0; i < 3; i++) await executor.expectTask?.(`app ${i}`)
-    await vi.waitFor(() => expect(runners('wasm-runner')).toHaveLength(1), 20_000)
+    await vi.waitFor(() => expect(runners('wasm-runner')).toHaveLength(1))
     const early = runners('wasm-runner')
     await executor.selfTest(new AbortController().signal)
     expect(runners('wasm-runner')).toEqual(early)
@@ -337,7 +337,7 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
     const executor = await createPythonWasmExecutor({ cacheDir, slots: 4 })
     onTestFinished(async () => await executor.close())
     for (let i = 0; i < 3; i++) await executor.expectTask?.(`app ${i}`)
-    await vi.waitFor(() => expect(interpreters()).toHaveLength(1), 20_000)
+    await vi.waitFor(() => expect(interpreters()).toHaveLength(1))
   })
 })
 
@@ -355,7 +355,7 @@ describe('an executor that rests', () => {
       expect(started()).toHaveLength(2)
       lent = 1
       await executor.setResting?.(false)
-      await vi.waitFor(() => expect(started()).toHaveLength(1), 30_000)
+      await vi.waitFor(() => expect(started()).toHaveLength(1))
     },
     120_000
   )

@@ -154,7 +154,7 @@ describe('a container that is held', () => {
     const { ended } = run(container, () => lent)
     await until(() => container.isStarted)
     lent = 0.5
-    await vi.waitFor(() => expect(container.asked).toEqual(['0.5 cores']), 10_000)
+    await vi.waitFor(() => expect(container.asked).toEqual(['0.5 cores']))
     container.exits(0)
     await ended
   })
@@ -168,7 +168,7 @@ describe('a container that is held', () => {
     await until(() => container.isStarted)
     for (const cores of [1, 0.5]) {
       lent = cores
-      await vi.waitFor(() => expect(container.asked).toContain(`${cores} cores`), 5000)
+      await vi.waitFor(() => expect(container.asked).toContain(`${cores} cores`))
     }
     container.exits(0)
     await ended
@@ -182,7 +182,7 @@ describe('a container that is held', () => {
     await until(() => container.isStarted)
     for (const cores of [4, 1.8, 1.5]) {
       lent = cores
-      await vi.waitFor(() => expect(update).toHaveBeenCalledWith({ NanoCpus: cores * 1e9 }), 10_000)
+      await vi.waitFor(() => expect(update).toHaveBeenCalledWith({ NanoCpus: cores * 1e9 }))
     }
     expect((await ended).stopped).toMatchObject({ code: 'CANCELLED' })
   })

@@ -93,7 +93,7 @@ test.runIf(process.platform === 'linux')('deleted files count although others ha
   const app = spawn('/bin/sh', ['-c', DELETES], { cwd })
   onTestFinished(() => void app.kill('SIGKILL'))
   const root = (): Promise<number> => Promise.resolve(app.pid ?? 0)
-  await vi.waitFor(async () => expect(await deleted.areTooMany(root)).toBe(true), 15_000)
+  await vi.waitFor(async () => expect(await deleted.areTooMany(root)).toBe(true))
 })
 
 test('a look at open files that took long is followed by a longer rest', async () => {

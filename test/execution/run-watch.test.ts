@@ -36,11 +36,11 @@ test('a program that goes on computing in a pause is ended, and one that only fi
   onTestFinished(() => watch.end())
   for (const moreMs of [5000, 6000]) {
     limitCores.mockClear()
-    await vi.waitFor(() => expect(limitCores.mock.calls.length).toBeGreaterThan(4), 10_000)
+    await vi.waitFor(() => expect(limitCores.mock.calls.length).toBeGreaterThan(4))
     expect(watch.stopped).toBeUndefined()
     program.cpuMs += moreMs
   }
-  await vi.waitFor(() => expect(watch.stopped).toMatchObject({ code: 'CANCELLED' }), 5000)
+  await vi.waitFor(() => expect(watch.stopped).toMatchObject({ code: 'CANCELLED' }))
 })
 
 // only root can mount one
@@ -68,7 +68,7 @@ test('programs whose folders keep a look waiting leave the node threads for its 
     vi.useRealTimers()
   })
   // a look of an earlier test may still be on its way
-  await vi.waitFor(() => expect(check).toHaveBeenCalledTimes(2), 30_000)
+  await vi.waitFor(() => expect(check).toHaveBeenCalledTimes(2))
   await vi.advanceTimersByTimeAsync(150)
   expect(check).toHaveBeenCalledTimes(2)
 })

@@ -104,7 +104,7 @@ memory = mmap.mmap(-1, 2 ** 35, mmap.MAP_PRIVATE, mmap.PROT_READ)
 memory[::2 ** 21]
 time.sleep(60)`
     const runner = startShell(`exec /usr/bin/python3 -c '${script}'`)
-    await vi.waitFor(() => expect(runner.residentBytes()).toBeGreaterThan(64 * 2 ** 20), 5000)
+    await vi.waitFor(() => expect(runner.residentBytes()).toBeGreaterThan(64 * 2 ** 20))
   })
 
   it('has no more of a small file kept than its bytes', async () => {
@@ -189,7 +189,7 @@ it.runIf(process.platform === 'linux')('no more of its input is read for a runne
     { path: 'later', size: 1, content: later }
   ]
   const sent = runner.send(taskMessage(pythonTask('', { input: { directory: 'TASK_DIR', files } })))
-  await vi.waitUntil(() => large.mock.calls.length > 0, 5000)
+  await vi.waitUntil(() => large.mock.calls.length > 0)
   runner.kill()
   await sent
   expect(later).not.toHaveBeenCalled()

@@ -62,7 +62,7 @@ describe('a connection that is lost again and again', () => {
     expect(broken).toMatchObject({ addresses: [address], peer: coordinator.transport.self })
     link.retarget(Number(/\/tcp\/(\d+)/.exec(coordinator.address)?.[1]))
     await until(() => worker.ups.length === 1)
-    await until(() => worker.transport.unreached().length === 1, 15_000)
+    await until(() => worker.transport.unreached().length === 1)
   })
 
   it('is told of as one of another version when this is why it ended', async () => {

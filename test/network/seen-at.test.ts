@@ -11,7 +11,7 @@ it('a node that listens nowhere hears from a peer where that sees it', async () 
     Object.assign(detail, { remoteAddr: multiaddr(`/ip4/11.22.33.44/tcp/1/p2p/${detail.remotePeer.toString()}`) })
   })
   const { transport } = await startNode({ listen: [], peers: node.getMultiaddrs().map(String) })
-  await vi.waitFor(() => expect(transport.seenAt()).toEqual(['11.22.33.44']), 15_000)
+  await vi.waitFor(() => expect(transport.seenAt()).toEqual(['11.22.33.44']))
 })
 
 it('lists where connected peers see a node: one public address of each site, and the most named first', () => {

@@ -57,7 +57,7 @@ it('a peer that says farewell again and again is charged for each time', async (
   const cost = watchCost()
   await stranger.node.services.ping.ping(a.node.getMultiaddrs())
   carrier(stranger).maConn.send(Buffer.alloc(FAREWELLS * 12, frameHead(0, 0, FRAME.farewell)))
-  await until(() => cost() > FAREWELLS * 100, 5000)
+  await until(() => cost() > FAREWELLS * 100)
 })
 
 it('a node answers no short frame with room, also where the peer never agrees on its stream', async () => {

@@ -22,7 +22,7 @@ test('traffic is kept again after a write of it has failed, as on a full disk', 
     log,
     post: () => undefined
   })
-  await vi.waitUntil(() => log.warn.mock.calls.length > 0, 5000)
+  await vi.waitUntil(() => log.warn.mock.calls.length > 0)
   await rmdir(obstacle)
   await watch.close()
   expect(await readFile(join(dataDir, 'traffic.json'), 'utf8')).toContain(',1234]')
@@ -48,9 +48,9 @@ test('the disk is measured before its minute is over when more was written than 
   const dataDir = await folder()
   await writeOwnerSettings(ownerFile(dataDir), { diskGib: 0.1 })
   const diskBytes = await watchedDisk(dataDir, 100_000_000)
-  await vi.waitUntil(() => diskBytes() > 0, 20_000)
+  await vi.waitUntil(() => diskBytes() > 0)
   await writeFile(join(dataDir, 'result'), randomBytes(40_000_000), { flush: true })
-  await vi.waitFor(() => expect(diskBytes()).toBeGreaterThan(110_000_000), 20_000)
+  await vi.waitFor(() => expect(diskBytes()).toBeGreaterThan(110_000_000))
 })
 
 test('what the disk loses counts while its measuring is drawn out', async () => {
@@ -62,5 +62,5 @@ test('what the disk loses counts while its measuring is drawn out', async () => 
   onTestFinished(() => void vi.restoreAllMocks())
   const diskBytes = await watchedDisk(dataDir, 0)
   free.mockResolvedValue(80e9)
-  await vi.waitFor(() => expect(diskBytes()).toBe(21e9), 20_000)
+  await vi.waitFor(() => expect(diskBytes()).toBe(21e9))
 })

@@ -34,13 +34,13 @@ it('messages go with their webhook, also while those of another one wait for a s
     await webhooks.close()
     await store.close()
   })
-  await vi.waitFor(() => expect(unanswered).toHaveLength(4), 10_000)
+  await vi.waitFor(() => expect(unanswered).toHaveLength(4))
   const before = heapBytes()
   await webhooks.remove('eve', 'b')
   expect(before - heapBytes()).toBeGreaterThan(15 * MIB)
 
   for (const response of unanswered.splice(0)) response.end()
-  await vi.waitFor(() => expect(unanswered).toHaveLength(2), 10_000)
+  await vi.waitFor(() => expect(unanswered).toHaveLength(2))
 })
 
 it('schedules the next attempt after Retry-After', async () => {
@@ -83,7 +83,7 @@ it('few long messages wait for a webhook: they outlast their jobs, and each star
     await webhooks.close()
     await store.close()
   })
-  await vi.waitFor(() => expect(allNoted).toHaveBeenCalled(), 20_000)
+  await vi.waitFor(() => expect(allNoted).toHaveBeenCalled())
   const waiting: number[] = []
   for await (const { seq } of DELIVERIES.values(store)) waiting.push(seq)
   expect(waiting).toEqual([1, 2])

@@ -176,7 +176,7 @@ it('other work runs between pieces that are costly for TLS, on whichever connect
     createTlsServer({ key: pem, cert: pem }, socket => served.push(socket.on('error', () => undefined)))
   )
   const sockets = Array.from({ length: AT_ONCE }, () => trusting(port))
-  await vi.waitFor(() => expect(served).toHaveLength(AT_ONCE), 30_000)
+  await vi.waitFor(() => expect(served).toHaveLength(AT_ONCE))
   const turn = countTurns()
   const turns = sockets.map(
     async socket =>

@@ -57,7 +57,7 @@ it('a host cannot have a worker store and delete the inputs of any number of lea
     ({ lease: { attempt: { jobId: JOB, chunk: 0, epoch: 1 }, spec: input, input: { ...input }, price: 0n } }) as Message
   for (let frames = 1; frames <= 4; frames++) {
     inbox.receive({ peer: 'c', messages: Array.from({ length: 1000 }, unpaid) })
-    await vi.waitFor(() => expect(posted).toBe(frames * 1000), { timeout: 15_000 })
+    await vi.waitFor(() => expect(posted).toBe(frames * 1000))
   }
   expect([put.mock.calls.length, deleted]).toEqual([2000, 2000])
   // a lease that is taken later ends that
