@@ -77,6 +77,7 @@ export class Bench {
         introductions: () => [],
         unreached: () => [],
         secrets: () => Promise.resolve({}),
+        dialCommands: () => Promise.reject(new Error('no command jobs here')),
         send: () => true,
         sendBehind: () => Promise.resolve(true),
         disconnect: () => undefined,

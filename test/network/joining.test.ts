@@ -64,7 +64,7 @@ describe('a machine with a code', () => {
           coordinator: {
             addresses: () => node.transport.addresses(),
             addOwnMachine: async (peer, name) => {
-              added.push([peer, name])
+              added.push([peer, name ?? ''])
             }
           },
           networkKey

@@ -38,7 +38,8 @@ it('assembles finished chunks again with another assembler and parameters, and k
   })) as { id: string }
   const failed = await api.waitFor(id, ended, 100_000)
   expect(failed.error).toMatchObject({ code: 'NS_E_ENGINE_FAILED', remedy: expect.stringContaining('--param') })
-  const retry = async (body: object) => (await api.request('POST', `/v1/computing/jobs/${id}/retry`, body)).body
+  const retry = async (body: object) =>
+    (await api.request('POST', `/v1/computing/jobs/${id}/retry`, body)).body as Record<string, any>
   expect((await retry({ params: { assembler: { nope: 1 } } })).error.code).toBe('NS_E_PARAMS_INVALID')
   expect((await retry({ assembler: 'nope' })).error.code).toBe('NS_E_BLOCK_UNKNOWN')
   await retry({ assembler: 'concat', params: { assembler: { file: 'b.txt', output: 'all.txt' } } })

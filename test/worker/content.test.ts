@@ -76,6 +76,7 @@ class Worker {
         introductions: () => [],
         unreached: () => [],
         secrets: () => Promise.resolve({}),
+        dialCommands: () => Promise.reject(new Error('no command jobs here')),
         send: () => true,
         sendBehind: () => Promise.resolve(true),
         fetch: () => Promise.resolve(),
