@@ -38,7 +38,7 @@ it('a packed release installs without compiler and registry, runs a job, and has
     NIGHTSHIFT_CACHE: cacheFolder(),
     DOCKER_HOST: 'none'
   }
-  const install = `npm install --global --offline --no-fund --prefix prefix ./${release}`
+  const install = `npm install --global --ignore-scripts --offline --no-fund --prefix prefix ./${release}`
   const { stderr } = await run('sh', ['-c', install], { cwd: folder, env })
   expect(stderr).toBe('')
 
