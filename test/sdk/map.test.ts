@@ -76,6 +76,19 @@ describe('committing', () => {
     expect(tree()).toEqual({ out: '1\n2\n', out_2: '1\n2\n3\n', out_3: '1\n2\n3\n4\n' })
   })
 
+  it.each([
+    ['echo $1 >$out; echo ok >done$1', 1],
+    ['mkdir $out; touch $out/$(seq -s " $out/" 200); echo $1 >$out/z; echo ok >done$1', 1],
+    ['touch $out', 1],
+    ['touch $out; ln -s gone $out.link; echo ok >done$1', 0],
+    ['echo $1 >$out; mv $out done$1', 0]
+  ])('reports data left in a temporary directory once: %s', async (script, count) => {
+    // /tmp is not private while other tests have mounts below it
+    const prefix = `/var/tmp/discarded-${process.pid}-`
+    const { map } = await project({ 's.sh': `out=${prefix}$1; ${script}` }, { command: 'sh s.sh {}', values: [1, 2] })
+    expect(await map()).toMatchObject({ succeeded: 2, notices: Array(count).fill(expect.stringContaining(prefix)) })
+  })
+
   it('joins appends in input order', async () => {
     const command = '[ {} != 1 ] || sleep 0.2; printf {} >>new; sh log.sh {}'
     const { map, tree } = await project({ log: '0', 'log.sh': 'printf $1 >>log' }, { command, values: numbers(6) })

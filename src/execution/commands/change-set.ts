@@ -41,6 +41,15 @@ export class ChangeSet {
     this.#add({ kind: 'remove', path: this.#relative(path) })
   }
 
+  /**
+   * Reports a path left in a temporary directory; call it after all changes are recorded. Entries without data, such as
+   * locks and sockets, count only if the command names them or has no other effect.
+   */
+  discard(path: string, stats: Stats | undefined): void {
+    const hasData = stats?.isFile() === true && stats.size > 0
+    if (hasData || this.changes.length === 0 || this.#argv.some(word => word.includes(path))) this.discarded.push(path)
+  }
+
   /** @param before a directory only if `after` is one */
   async record(absolute: string, after: Version, before: Version | undefined): Promise<void> {
     const { file, stats } = after

@@ -98,7 +98,6 @@ export class OverlayView implements View {
       const upper = `${this.#dir}/${id}/upper`
       if (role === 'temporary') {
         mount.dirty = listNames(upper)
-        for (const name of mount.dirty) listDiscarded(join(upper, name), join(target, name), changes.discarded)
         // for a project that is itself in /tmp, a write to "../results" is hardly meant to be temporary
         for (const path of mount.dirty.map(name => join(target, name)))
           if (isWithin(this.cwd, [path]))
@@ -110,6 +109,9 @@ export class OverlayView implements View {
         mount.dirty = await readUpperLayer({ target, upper, isOpaque, ...lower }, changes)
       }
     }
+    for (const { id, target, role, dirty } of this.#mounts)
+      if (role === 'temporary')
+        for (const name of dirty) listDiscarded(`${this.#dir}/${id}/upper/${name}`, join(target, name), changes)
   }
 
   /** Layers get short relative names: they need no escaping, and still resolve once the slot's directory is hidden. */
@@ -167,8 +169,9 @@ function planMounts(layout: ViewLayout): { readonly mounts: Mount[]; readonly sh
   return { mounts: mounts.sort((a, b) => a.target.length - b.target.length), shared }
 }
 
-function listDiscarded(file: string, path: string, found: string[]): void {
-  if (found.length >= MAX_DISCARDED) return
-  if (lstatIfExists(file)?.isDirectory() !== true) found.push(path)
-  else for (const name of listNamesIfReadable(file)) listDiscarded(join(file, name), join(path, name), found)
+function listDiscarded(file: string, path: string, changes: ChangeSet): void {
+  if (changes.discarded.length >= MAX_DISCARDED) return
+  const stats = lstatIfExists(file)
+  if (stats?.isDirectory() !== true) changes.discard(path, stats)
+  else for (const name of listNamesIfReadable(file)) listDiscarded(join(file, name), join(path, name), changes)
 }

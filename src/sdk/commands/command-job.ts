@@ -148,10 +148,7 @@ export class CommandJob<C extends FilledCommand> {
     this.#decoders.delete(seq)
     const { journal, notices } = this.#session.context
     for (const note of result.notes ?? []) notices.line(note)
-    // Beside other results, unnamed files in the temporary directory are scratch files.
-    for (const path of result.discarded ?? [])
-      if (result.changes.length === 0 || task.command.words.some(word => word.includes(path)))
-        notices.file('discarded', path)
+    for (const path of result.discarded ?? []) notices.file('discarded', path)
     const ending: Ending = {
       exitCode: failure?.code === 'TIMEOUT' ? TIMED_OUT : result.exitCode,
       problem: failure === undefined ? undefined : `${failure.message}; ${failure.remedy}`,
