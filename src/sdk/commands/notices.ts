@@ -11,7 +11,7 @@ const TEXTS = {
     `several commands wrote ${files}: each version is kept, with a number; {#} in a name tells them apart`,
   unseen: (files: string) =>
     `another machine wrote ${files} anew, as it was not sent there (--basefile sends a file); ` +
-    'a previous version that was not a result is kept as .old',
+    'the previous version is kept as .old',
   joined: (files: string) => `several commands appended to ${files}: joined in input order`,
   notRemoved: (files: string) => `did not remove ${files}, which has content that the removing command did not see`,
   undeclared: (files: string) =>

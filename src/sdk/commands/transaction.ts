@@ -201,7 +201,7 @@ export class FileTransaction {
       if (!mayReplace) this.#notice('conflict', path)
       if (!isSequential || origin !== 'own') return await this.#install(withNumber(path, seq), staged)
       backup = mayReplace ? undefined : withNumber(path, rival)
-    } else if (isUnseen && !this.#isResult(path, current)) backup = await this.#backup(path, 'unseen')
+    } else if (isUnseen) backup = await this.#backup(path, 'unseen')
     else if (current !== undefined && this.#needsBackup(path, current)) {
       if (!overwrite && (origin === 'untrusted' || (origin === 'isolated' && isHidden(this.#root.display(path))))) {
         this.#notice('keptBeside', path)

@@ -65,6 +65,12 @@ describe.each(['laptop', 'desktop'])('on %s', machine => {
     expect([host, seen]).toEqual([machine, machine === 'laptop' ? '1' : '0'])
   })
 
+  it('loses no earlier result by appending to an ignored file', async () => {
+    const script = `echo 'log*' >.gitignore; echo 'echo $1 >>log' >append.sh
+      for i in 1 2 3; do nightshift map --overwrite sh append.sh ::: $i; done; sort log*`
+    expect(await machines.output(script, { cwd: `ignored-${machine}` })).toBe('1\n2\n3\n')
+  })
+
   for (const { script, only, message } of LINES)
     it.concurrent(`${script}`, async () => {
       const { stderr, ...actual } = await runWith('nightshift map --overwrite', script)
