@@ -21,18 +21,31 @@ let results: readonly ChunkResult[] = []
 /** files in the job's output that no accepted result has */
 let planted: readonly FileRef[] = []
 let trustsOthers = true
+/** of the job, as the coordinator reports it */
+let trust = 'open'
+let submissions = 0
+let refusesEvents = false
 const before = process.cwd()
 
-const server = createServer(({ url = '' }, response) => {
-  if (contents.get(url.slice(-64)) !== 'gone') response.end(answerTo(url))
+const server = createServer(({ method, url = '' }, response) => {
+  if (method === 'POST' && url.endsWith('/jobs')) submissions++
+  if (refusesEvents && url.endsWith('/events'))
+    response.writeHead(400).end(JSON.stringify({ error: { code: 'NS_E_USAGE', message: 'refused' } }))
+  else if (contents.get(url.slice(-64)) !== 'gone') response.end(answerTo(url))
   else response.writeHead(404).end(JSON.stringify({ error: { code: 'NS_E_BLOB_MISSING', message: 'it is gone' } }))
 })
 
 function answerTo(url: string): string {
-  const run = { id: 'j-aaaaaaaaaaaaaaaa', state: 'COMPLETED', chunks: { active: 0, done: 1 } }
+  const run = {
+    id: 'j-aaaaaaaaaaaaaaaa',
+    state: 'COMPLETED',
+    chunks: { active: 0, done: 1 },
+    verification: { trust, checks: { revoked: 0 } }
+  }
   const last = url.slice(url.lastIndexOf('/') + 1)
   const counted = new Map(results.map(({ chunk, files }) => [String(chunk), files]))
   if (url.includes('/content/')) return contents.get(last) ?? ''
+  if (last.startsWith('logs')) return `${JSON.stringify({ chunk: 1, epoch: 1, stream: 'stdout', text: 'live\n' })}\n`
   if (last === 'events') return `data: ${JSON.stringify(run)}\n\n`
   if (last === 'chunk-results')
     return (planted.length > 0 ? [] : results).map(result => `${JSON.stringify(result)}\n`).join('')
@@ -56,6 +69,9 @@ beforeEach(async () => {
 })
 afterEach(() => {
   planted = []
+  trust = 'open'
+  submissions = 0
+  refusesEvents = false
   process.chdir(before)
   vi.unstubAllEnvs()
   server.closeAllConnections()
@@ -235,4 +251,34 @@ it("rejects a chunk's directory in the output if another worker wrote into it", 
   planted = result(0, { lie: 'lie' }).files.slice(-1)
   const { exitCode, files } = await map([result(0, { 'a.gz': 'a' }), result(1, { 'b.gz': 'b' })])
   expect([exitCode, files]).toEqual([3, { 'b.gz': 'b' }])
+})
+
+it.each([
+  ['private', 'live\n'],
+  ['verified', ''],
+  ['open', '']
+])('with --trust %s the unverified live log prints %j', async (level, shown) => {
+  trust = level
+  const printed = captureStdout()
+  const { exitCode } = await map([result(0, {})], '--trust', level, '--line-buffer')
+  expect([exitCode, printed()]).toEqual([3, shown])
+})
+
+it.each([
+  ['local', { 'json.py': 'code' }],
+  ['remote', { 'from-others/json.py': 'code' }]
+])('a job begun locally and resumed on a %s coordinator gives %j', async (where, tree) => {
+  const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
+  const here = await folder()
+  await writeEndpoint(here, { url, token: 'token' })
+  hear('stderr', () => undefined)
+  const run = async (...options: readonly string[]): Promise<number> =>
+    await runCommand(['node', 'nightshift', 'map', '--isolated', ...options, '--', 'pack', ':::', 'a'])
+  results = []
+  refusesEvents = true
+  expect(await run('--data', here)).toBe(2)
+  refusesEvents = false
+  results = [result(0, { 'json.py': 'code' })]
+  expect(await run('--resume', ...(where === 'local' ? ['--data', here] : []))).toBe(0)
+  expect([submissions, treeOf('.')]).toEqual([1, tree])
 })
