@@ -77,6 +77,5 @@ it.runIf(process.platform === 'linux')(
       process.stdout.write(String(sockets.filter(socket => !socket.destroyed).length))`
     const line = 'ulimit -n 1024; exec "$0" --import tsx --input-type=module -e "$1"'
     expect(execFileSync('sh', ['-c', line, process.execPath, program], { encoding: 'utf8' })).toBe('128')
-  },
-  60_000
+  }
 )

@@ -21,32 +21,28 @@ it.each([
   ['be shut out', 0.99, 'PATCH', '/users/eve', { disabled: true }, 401],
   ['lose her role', 0.99, 'PATCH', '/users/eve', { role: 'member' }, 403],
   ['lose her key', 0.49, 'POST', '/api_keys/ID/revoke', {}, 401]
-])(
-  'a user who keeps the disk full can still %s',
-  async (_, shareLeft, method, path, change, refusal) => {
-    const { api, coordinator, close } = await localNetwork(0)
-    onTestFinished(async () => {
-      delete disk.free
-      await close()
-    })
-    await api.call('POST', '/v1/auth/users', { id: 'eve', role: 'admin' })
-    const key = await api.call('POST', '/v1/auth/api_key', { name: 'a', userId: 'eve' })
-    const { apiKey, id } = key as { apiKey: string; id: string }
-    const post = async (to: string, body: object): Promise<number> => {
-      const request = { method: 'POST', headers: { authorization: apiKey, 'content-type': 'application/json' } }
-      return (await fetch(`${coordinator.apiUrl}/v1${to}`, { ...request, body: JSON.stringify(body) })).status
-    }
-    // a short record would still find room where content does not
-    const contactInfo = Object.fromEntries(Array.from('abcde', name => [name, 'a'.repeat(1000)]))
-    expect(await post('/auth/user', { contactInfo })).toBe(200)
-    disk.free = shareLeft * RESERVE_BYTES
-    expect(await post('/dev/templates', { id: 'a', app: 'a', notes: 'a'.repeat(CHECKED_BYTES) })).toBe(507)
+])('a user who keeps the disk full can still %s', async (_, shareLeft, method, path, change, refusal) => {
+  const { api, coordinator, close } = await localNetwork(0)
+  onTestFinished(async () => {
+    delete disk.free
+    await close()
+  })
+  await api.call('POST', '/v1/auth/users', { id: 'eve', role: 'admin' })
+  const key = await api.call('POST', '/v1/auth/api_key', { name: 'a', userId: 'eve' })
+  const { apiKey, id } = key as { apiKey: string; id: string }
+  const post = async (to: string, body: object): Promise<number> => {
+    const request = { method: 'POST', headers: { authorization: apiKey, 'content-type': 'application/json' } }
+    return (await fetch(`${coordinator.apiUrl}/v1${to}`, { ...request, body: JSON.stringify(body) })).status
+  }
+  // a short record would still find room where content does not
+  const contactInfo = Object.fromEntries(Array.from('abcde', name => [name, 'a'.repeat(1000)]))
+  expect(await post('/auth/user', { contactInfo })).toBe(200)
+  disk.free = shareLeft * RESERVE_BYTES
+  expect(await post('/dev/templates', { id: 'a', app: 'a', notes: 'a'.repeat(CHECKED_BYTES) })).toBe(507)
 
-    await api.call(method, `/v1/auth${path.replace('ID', id)}`, change)
-    expect(await post('/computing/join-codes', {})).toBe(refusal)
-  },
-  60_000
-)
+  await api.call(method, `/v1/auth${path.replace('ID', id)}`, change)
+  expect(await post('/computing/join-codes', {})).toBe(refusal)
+})
 
 it('a token that is signed out on a full disk works no more', async () => {
   const { api, close } = await localNetwork(0)

@@ -66,8 +66,7 @@ it.each([
     wait.meanwhile = async () => (await api.call('POST', `/v1/auth/api_keys/${key.id}/revoke`, {})) as unknown
     await expect(api.as(key.apiKey).call('POST', path, await body())).rejects.toThrow('while it waited')
     expect(await stateOf(api)).toEqual(before)
-  },
-  60_000
+  }
 )
 
 it('the import of an image ends with its key, also when all has come: a small archive can take minutes', async () => {

@@ -57,6 +57,5 @@ it.each(['a new job', 'a draft', 'a failed job'])(
       return await post(`/${ID}/retry`, { app: 'slow' })
     }
     await expect(start()).rejects.toThrow('while it waited')
-  },
-  60_000
+  }
 )

@@ -39,17 +39,13 @@ it('a template in an archive takes no room for each time that it has a name', as
 it.each([
   ['draft', false],
   ['job', true]
-])(
-  'a %s takes no room for all numbers below one that is a name in it',
-  async (_, run) => {
-    const { api, close } = await localNetwork(0)
-    onTestFinished(close)
-    const numbers = { 1000: 0, 2000: 0, 3200: 0 }
-    await api.call('POST', '/v1/dev/apps', await archiveOf({ ...MANIFEST, ...numbers, platform_config: numbers }))
-    const place = { ...numbers, dataSourceDescriptor: 'bypass', params: numbers }
-    const job = { app: 'a', run, config: { ...numbers, budget: '0' }, dataSource: place, dataDestination: place }
-    const create = async (): Promise<unknown> => await api.call('POST', '/v1/computing/jobs', job)
-    expect(await bytesOfEach(100, create)).toBeLessThan(45_000)
-  },
-  120_000
-)
+])('a %s takes no room for all numbers below one that is a name in it', async (_, run) => {
+  const { api, close } = await localNetwork(0)
+  onTestFinished(close)
+  const numbers = { 1000: 0, 2000: 0, 3200: 0 }
+  await api.call('POST', '/v1/dev/apps', await archiveOf({ ...MANIFEST, ...numbers, platform_config: numbers }))
+  const place = { ...numbers, dataSourceDescriptor: 'bypass', params: numbers }
+  const job = { app: 'a', run, config: { ...numbers, budget: '0' }, dataSource: place, dataDestination: place }
+  const create = async (): Promise<unknown> => await api.call('POST', '/v1/computing/jobs', job)
+  expect(await bytesOfEach(100, create)).toBeLessThan(45_000)
+})

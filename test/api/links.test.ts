@@ -36,8 +36,7 @@ it.each([
     const sendTo = async (link: string): Promise<number> => (await fetch(link, { method: 'PUT', body: 'a' })).status
     expect(await sendTo(await linkOf(keys[second]))).toBe(200)
     expect(await sendTo(old)).toBe(401)
-  },
-  60_000
+  }
 )
 
 it("an administrator who makes a job is not given a member's that runs under its id", async () => {
@@ -79,6 +78,5 @@ it.each([
 
     await network.api.call(method, `/v1/auth${path.replace('ID', key.id)}`, change)
     await vi.waitUntil(() => held.destroyed)
-  },
-  60_000
+  }
 )

@@ -246,16 +246,12 @@ describe('the port of the API', () => {
     for (const socket of [known, ...open]) socket.destroy()
   })
 
-  it.skipIf(process.env['NIGHTSHIFT_TEST_FULL'] !== '1')(
-    'ends a request whose body stops in the middle',
-    async () => {
-      const socket = connect(Number(url.port), '127.0.0.1').resume()
-      const head = ['POST /v1/auth/access_token HTTP/1.1', 'Host: localhost', 'Content-Type: application/json']
-      socket.write(`${head.join('\r\n')}\r\nContent-Length: 100\r\n\r\n{"apiKey":`)
-      await once(socket, 'close')
-    },
-    90_000
-  )
+  it.skipIf(process.env['NIGHTSHIFT_TEST_FULL'] !== '1')('ends a request whose body stops in the middle', async () => {
+    const socket = connect(Number(url.port), '127.0.0.1').resume()
+    const head = ['POST /v1/auth/access_token HTTP/1.1', 'Host: localhost', 'Content-Type: application/json']
+    socket.write(`${head.join('\r\n')}\r\nContent-Length: 100\r\n\r\n{"apiKey":`)
+    await once(socket, 'close')
+  })
 
   it('answers a path that cannot be read in the same shape', async () => {
     const response = await fetch(`${url.origin}/v1/computing/jobs/%zz`)

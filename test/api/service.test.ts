@@ -160,7 +160,7 @@ describe('the published API', () => {
     const zip = Buffer.from(await (await fetch(archive)).arrayBuffer())
     expect(zip.toString('latin1')).toMatch(/^PK.*upper\.txt/s)
     expect((await fetch(archive.replace(id, 'j-aaaaaaaaaaaaaaaa'))).status).toBe(401)
-  }, 180_000)
+  })
 
   it('runs a job from a file to a result in a few lines of a program', async () => {
     const nightshift = await connect({ url: network.coordinator.apiUrl, key: client.token })
@@ -187,7 +187,7 @@ describe('the published API', () => {
       remedy: expect.any(String) as string
     })
     await expect(nightshift.run({ app: 'nothing@1.0' })).rejects.toMatchObject({ code: 'NS_E_BLOCK_UNKNOWN' })
-  }, 180_000)
+  })
 
   it('makes one job of a request that is sent twice, and tells what it did not understand', async () => {
     // nobody can take its id before, who knows the user and guesses the key

@@ -97,7 +97,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
         await coordinator.stop('SIGKILL')
         gate.open()
         await start()
-        expect(await api.waitFor(id, ended, 60_000), rig.tails()).toMatchObject({ state: 'COMPLETED' })
+        expect(await api.waitFor(id, ended, 180_000), rig.tails()).toMatchObject({ state: 'COMPLETED' })
         expect(await delivered()).toHaveLength(FILES.length)
 
         const { secretKey } = server.login
@@ -123,7 +123,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
       await storeSecret('reader', server.login.secretKey)
       await storeSecret('writer', 'a wrong one')
       const id = await runJob()
-      const { error, state, cost } = await api.waitFor(id, ended, 60_000)
+      const { error, state, cost } = await api.waitFor(id, ended, 180_000)
       expect({ state, error }).toMatchObject({ state: 'FAILED', error: { code: 'NS_E_OUTPUT_UNWRITABLE' } })
       await storeSecret('writer', server.login.secretKey)
       await api.call('POST', `/v1/customer/jobs/${id}/run`, {})

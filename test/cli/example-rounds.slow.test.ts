@@ -17,4 +17,4 @@ it("no link in a team's folder for results has a file of this user carried to th
   const options = { out, input: join(dir, 'README.md'), output: 'table' as const }
   await symlink('example', join(dir, 'input'))
   await expect(runAndCheck(example, options)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-}, 180_000)
+})

@@ -164,8 +164,7 @@ describe('runs of the same chunk', () => {
       } finally {
         await sandbox.close()
       }
-    },
-    60_000
+    }
   )
 
   it('are made of the example before an app is pushed, which is refused when they differ', async () => {
@@ -181,17 +180,13 @@ describe('runs of the same chunk', () => {
     await testExample(await block(`${OUT}.write('x')`))
   })
 
-  it.runIf(FULL)(
-    'use the parameters of the example',
-    async () => {
-      const made = await block(
-        "import json\nassert json.loads(os.environ['APP_PARAMS']) == {'n': " +
-          "3}\nassert open(os.environ['TASK_DIR'] + '/data.bin').read() == 'abc'",
-        {},
-        { 'example/params.json': '{"n": 3}' }
-      )
-      await testExample(made)
-    },
-    60_000
-  )
+  it.runIf(FULL)('use the parameters of the example', async () => {
+    const made = await block(
+      "import json\nassert json.loads(os.environ['APP_PARAMS']) == {'n': " +
+        "3}\nassert open(os.environ['TASK_DIR'] + '/data.bin').read() == 'abc'",
+      {},
+      { 'example/params.json': '{"n": 3}' }
+    )
+    await testExample(made)
+  })
 })

@@ -174,18 +174,14 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     [['install', 'worker', '--colour', 'red'], 'would not start'],
     [['install', 'worker', '--peer', '127.0.0.1:4001'], 'would not start'],
     [['install', '--memory-max', 'lots', 'worker'], 'a share like 90%']
-  ])(
-    'refuses %j before anything is installed',
-    async (args, why) => {
-      const dir = await folder()
-      expect(await nightshift({ XDG_CONFIG_HOME: dir }, ...args)).toMatchObject({
-        code: 2,
-        stderr: expect.stringContaining(why)
-      })
-      expect(existsSync(join(dir, 'systemd'))).toBe(false)
-    },
-    120_000
-  )
+  ])('refuses %j before anything is installed', async (args, why) => {
+    const dir = await folder()
+    expect(await nightshift({ XDG_CONFIG_HOME: dir }, ...args)).toMatchObject({
+      code: 2,
+      stderr: expect.stringContaining(why)
+    })
+    expect(existsSync(join(dir, 'systemd'))).toBe(false)
+  })
 
   it('refuses with a reason where the user has no systemd session', async () => {
     const dir = await folder()

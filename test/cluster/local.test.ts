@@ -31,7 +31,7 @@ describe('a cluster whose coordinator was killed', () => {
     await writeFile(join(dir, 'not-isolated'), '')
     await expect(clusterUp({ dir, workers: 1, liars: 0, slow: 0 })).rejects.toMatchObject({ code: 'NS_E_CLUSTER' })
     expect(await readFile(join(dataDir, 'state', 'CURRENT'), 'utf8')).toBe('books')
-  }, 60_000)
+  })
 })
 
 it.runIf(process.platform === 'linux')(

@@ -22,40 +22,36 @@ it.each([
   ['unsandboxed-copy', 'directory'],
   ['unsandboxed-copy', 'snapshot'],
   ['overlay', 'snapshot']
-] as const)(
-  'the view "%s" of a %s gives what bash gives',
-  async (viewKind, source) => {
-    const [cwd, dir] = [createFixture(fresh()), fresh()]
-    const env = { PATH: '/usr/bin:/bin' }
-    const spec = { name: 'test', cwd, env }
-    const list = (paths: string[]) => listEntries(paths, { cwd, hidden: [], isRecursive: false })
-    const snapshot = source === 'snapshot' ? new StagingArea(join(dir, 'snapshot')) : undefined
-    await snapshot?.update(list(SNAPSHOT))
-    const layout = {
-      ...jobDirectories(spec, env, [dir]),
-      imported: [],
-      snapshot,
-      network: false,
-      seesCommits: false,
-      niceness: 0
-    }
-    const slot = new Slot({ spec, env, layout, dir, viewKind, notify: message => expect.fail(message) })
-    onTestFinished(async () => await slot.close())
-    for (const [i, line] of LINES.entries()) {
-      const outcome = await slot.run({
-        argv: ['bash', '-c', line],
-        env: {},
-        stdin: undefined,
-        inputs: { paths: NAMED, entries: snapshot === undefined ? [] : list(NAMED) },
-        content: new ResultContent(dir),
-        signal: new AbortController().signal,
-        gate: { isOpen: true, onChange: () => () => undefined },
-        memory: { reservedMiB: 512, isLimit: false, usedMiB: 0 },
-        pool: new MemoryPool(() => 512),
-        onOutput: () => undefined
-      })
-      expect(outcome !== 'rerun' && applyResult(line, outcome, dir, fresh())).toEqual(expected[i])
-    }
-  },
-  120_000
-)
+] as const)('the view "%s" of a %s gives what bash gives', async (viewKind, source) => {
+  const [cwd, dir] = [createFixture(fresh()), fresh()]
+  const env = { PATH: '/usr/bin:/bin' }
+  const spec = { name: 'test', cwd, env }
+  const list = (paths: string[]) => listEntries(paths, { cwd, hidden: [], isRecursive: false })
+  const snapshot = source === 'snapshot' ? new StagingArea(join(dir, 'snapshot')) : undefined
+  await snapshot?.update(list(SNAPSHOT))
+  const layout = {
+    ...jobDirectories(spec, env, [dir]),
+    imported: [],
+    snapshot,
+    network: false,
+    seesCommits: false,
+    niceness: 0
+  }
+  const slot = new Slot({ spec, env, layout, dir, viewKind, notify: message => expect.fail(message) })
+  onTestFinished(async () => await slot.close())
+  for (const [i, line] of LINES.entries()) {
+    const outcome = await slot.run({
+      argv: ['bash', '-c', line],
+      env: {},
+      stdin: undefined,
+      inputs: { paths: NAMED, entries: snapshot === undefined ? [] : list(NAMED) },
+      content: new ResultContent(dir),
+      signal: new AbortController().signal,
+      gate: { isOpen: true, onChange: () => () => undefined },
+      memory: { reservedMiB: 512, isLimit: false, usedMiB: 0 },
+      pool: new MemoryPool(() => 512),
+      onOutput: () => undefined
+    })
+    expect(outcome !== 'rerun' && applyResult(line, outcome, dir, fresh())).toEqual(expected[i])
+  }
+})

@@ -94,7 +94,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
   })
 
   // a minute of work, which an engine does not change
-  it.runIf(FULL || (SLOW && !HAS_ENGINE))('a million tiny files are stopped while they are made', async () => {
+  it.runIf(FULL)('a million tiny files are stopped while they are made', async () => {
     await fails(
       'i=0; while true; do echo x > /results/$i || exit 5; i=$((i+1)); done',
       'OUTPUT_EXCEEDED',

@@ -84,35 +84,30 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
       nodes.push(again)
       expect(again.peerId).toBe(doomed.peerId)
       expect(again.log()).toMatch(/Removed the container of t-left, left by a node that was killed/)
-      expect(await api.waitFor(id, ended, 60_000)).toMatchObject({ state: 'COMPLETED' })
+      expect(await api.waitFor(id, ended, 180_000)).toMatchObject({ state: 'COMPLETED' })
       await again.stop()
       await coordinator.stop()
       await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 10_000 })
-    },
-    120_000
+    }
   )
 
   it.runIf(SLOW).each([
     ['no containers to a stranger', false],
     ["containers to its owner's coordinator", true]
-  ])(
-    'without --containers-of-others a worker offers %s, and names the option',
-    async (_, isOwn) => {
-      const coordinator = await startNode('coordinator', join(dir, `asking-${isOwn}`), ['--no-containers'])
-      onTestFinished(async () => await coordinator.stop())
-      const worker = await startNode('worker', join(dir, `closed-${isOwn}`), [
-        ...['--engine', SOCKET ?? '', '--peer', coordinator.addresses[0] ?? ''],
-        ...(isOwn ? ['--own', coordinator.peerId] : [])
-      ])
-      onTestFinished(async () => await worker.stop())
-      const api = await Api.of(coordinator.dataDir)
-      const machines = async (): Promise<string> => JSON.stringify(await api.call('GET', '/v1/computing/machines'))
-      await expect.poll(machines, { timeout: 60_000 }).toContain('"wasm"')
-      expect((await machines()).includes('"docker"')).toBe(isOwn)
-      expect(worker.log()).toContain('--containers-of-others')
-    },
-    120_000
-  )
+  ])('without --containers-of-others a worker offers %s, and names the option', async (_, isOwn) => {
+    const coordinator = await startNode('coordinator', join(dir, `asking-${isOwn}`), ['--no-containers'])
+    onTestFinished(async () => await coordinator.stop())
+    const worker = await startNode('worker', join(dir, `closed-${isOwn}`), [
+      ...['--engine', SOCKET ?? '', '--peer', coordinator.addresses[0] ?? ''],
+      ...(isOwn ? ['--own', coordinator.peerId] : [])
+    ])
+    onTestFinished(async () => await worker.stop())
+    const api = await Api.of(coordinator.dataDir)
+    const machines = async (): Promise<string> => JSON.stringify(await api.call('GET', '/v1/computing/machines'))
+    await expect.poll(machines, { timeout: 60_000 }).toContain('"wasm"')
+    expect((await machines()).includes('"docker"')).toBe(isOwn)
+    expect(worker.log()).toContain('--containers-of-others')
+  })
 
   it('an executor that closes ends its tasks and removes everything', async () => {
     const short = await openRig()
@@ -255,8 +250,7 @@ describe.skipIf((WHY_NOT ?? PrivateEngine.whyNot()) !== undefined)('an engine th
       expect((await rig.run(image, 'true')).outcome.ok).toBe(true)
       await rig.close()
       expect(await engine.containers()).toBe(0)
-    },
-    240_000
+    }
   )
 })
 

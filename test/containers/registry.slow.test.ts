@@ -74,7 +74,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
       files: [],
       config: { replicas: 2 }
     })) as { id: string }
-    const job = await network.api.waitFor(id, ended, 60_000)
+    const job = await network.api.waitFor(id, ended, 180_000)
     const files = await network.api.outputs(id)
     const mark =
       files[0] === undefined

@@ -49,6 +49,5 @@ it.skipIf(WHY_NOT !== undefined || NO_PYTHON !== undefined)(
     } finally {
       await rig.close()
     }
-  },
-  120_000
+  }
 )

@@ -11,6 +11,5 @@ it.skipIf(WHY_NOT !== undefined)(
     onTestFinished(rig.close)
     const image = makeImage([await busyboxLayer()])
     expect((await rig.run(image, OPENS)).log).toBe('end\n')
-  },
-  120_000
+  }
 )

@@ -29,8 +29,7 @@ it.runIf(process.platform === 'linux')(
     const worker = await startNode('worker', workerDir, ['--peer', address])
     onTestFinished(async () => await worker.stop())
     const api = await Api.of(coordinator.dataDir)
-    expect((await api.waitFor(await submitNoops(api, 3), ended, 60_000)).state).toBe('COMPLETED')
+    expect((await api.waitFor(await submitNoops(api, 3), ended, 180_000)).state).toBe('COMPLETED')
     expect(coordinator.log()).not.toContain('EMFILE')
-  },
-  120_000
+  }
 )

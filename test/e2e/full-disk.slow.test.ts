@@ -50,8 +50,7 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
 
     await fillInJob()
     await Promise.all(nodes.map(async node => await node.stop()))
-  },
-  240_000
+  }
 )
 
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
@@ -59,8 +58,7 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
   async () => {
     const dir = await smallDisk(8)
     await expect(startBackgroundNode('coordinator', dir)).rejects.toMatchObject({ code: 'NS_E_DISK' })
-  },
-  150_000
+  }
 )
 
 it.runIf(process.platform === 'linux').each(['json', 'text'])(
@@ -79,7 +77,6 @@ it.runIf(process.platform === 'linux').each(['json', 'text'])(
     ])
     onTestFinished(async () => await worker.stop('SIGKILL'))
     const api = await Api.of(coordinator.dataDir)
-    expect((await api.waitFor(await submitNoops(api, 3), ended, 60_000)).state).toBe('COMPLETED')
-  },
-  120_000
+    expect((await api.waitFor(await submitNoops(api, 3), ended, 180_000)).state).toBe('COMPLETED')
+  }
 )

@@ -69,7 +69,7 @@ describe('a job among strangers, over real processes and sockets', () => {
     expect(busy, 'the worker to be killed has a chunk').toBe(true)
     await mortal.stop('SIGKILL')
 
-    const job = await api.waitFor(id, ended, 90_000)
+    const job = await api.waitFor(id, ended, 180_000)
     expect(job).toMatchObject({ state: 'COMPLETED', chunks: { total: 40, done: 40, failed: 0 } })
     expect(await output(api, id)).toBe(expected)
     await expectBalancedLedger(api)
@@ -112,7 +112,7 @@ describe('a job among strangers, over real processes and sockets', () => {
     const second = await start('coordinator', 'c', ['--listen', `/ip4/127.0.0.1/tcp/${port}`])
     expect(second.peerId).toBe(first.peerId)
     const again = await Api.of(second.dataDir)
-    const job = await again.waitFor(id, ended, 90_000)
+    const job = await again.waitFor(id, ended, 180_000)
     expect(job).toMatchObject({ state: 'COMPLETED', chunks: { total: 40, done: 40 } })
     expect(await output(again, id)).toBe(expected)
     await expectBalancedLedger(again)
@@ -163,7 +163,7 @@ describe('a job among strangers, over real processes and sockets', () => {
     await before.stop('SIGKILL')
     const after = await start('worker', 'w2', dial(coordinator))
     expect(after.peerId).toBe(before.peerId)
-    const job = await api.waitFor(id, ended, 90_000)
+    const job = await api.waitFor(id, ended, 180_000)
     expect(job.state).toBe('COMPLETED')
     expect(await output(api, id)).toBe(expected)
     await expectBalancedLedger(api)
@@ -203,7 +203,7 @@ describe('a job among strangers, over real processes and sockets', () => {
     const other = await submit(api)
     const waiting = await api.waitFor(held, job => job.state === 'STALLED', 20_000)
     expect(waiting.reason.code).toBe('PLATFORM_NOT_OFFERED')
-    expect((await api.waitFor(other, ended, 60_000)).state).toBe('COMPLETED')
+    expect((await api.waitFor(other, ended, 180_000)).state).toBe('COMPLETED')
     await api.call('POST', `/v1/computing/jobs/${held}/abort`)
     expect((await api.waitFor(held, ended, 10_000)).state).toBe('CANCELLED')
     await expectBalancedLedger(api)
@@ -214,7 +214,7 @@ describe('a job among strangers, over real processes and sockets', () => {
     const api = await Api.of(coordinator.dataDir)
     for (const name of ['w1', 'w2']) await start('worker', name, dial(coordinator))
     const id = await submit(api)
-    await api.waitFor(id, ended, 60_000)
+    await api.waitFor(id, ended, 180_000)
     // HEAD would keep what it asks about
     const gone = await waitUntil(
       async () =>

@@ -120,6 +120,5 @@ it.skipIf(process.platform !== 'linux')(
     await loadIdentity(join(used.data, 'coordinator'))
     expect(await used.run('up')).toContain('open to strangers')
     await used.run('down')
-  },
-  120_000
+  }
 )

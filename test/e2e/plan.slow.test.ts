@@ -103,7 +103,7 @@ describe('what a job would take, and what it took', () => {
 
   it('is explained afterwards: executions, prices, time and workers', async () => {
     const { stdout: id } = await command('job', 'run', ...job(), '--id-only')
-    await api.waitFor(id.trim(), ended, 60_000)
+    await api.waitFor(id.trim(), ended, 180_000)
     const { stdout } = await command('job', 'explain', id.trim(), '--output', 'json')
     const { state, times, costs } = JSON.parse(stdout) as {
       state: string

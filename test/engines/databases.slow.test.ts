@@ -6,7 +6,7 @@ import type { Files } from './support.ts'
 let sandbox: Sandbox
 beforeAll(async () => {
   sandbox = await Sandbox.open()
-}, 60_000)
+})
 afterAll(async () => {
   await sandbox.close()
 })

@@ -11,7 +11,7 @@ import { Sandbox } from './sandboxed.ts'
 let sandbox: Sandbox
 beforeAll(async () => {
   sandbox = await Sandbox.open()
-}, 60_000)
+})
 afterAll(async () => {
   await sandbox.close()
 })
@@ -50,7 +50,7 @@ it('pictures are the same again, cut into tiles and joined, whatever their size'
     ),
     { numRuns: 2 }
   )
-}, 120_000)
+})
 
 it('a mosaic of enlarged tiles is as much larger', async () => {
   const cut = await sandbox.partition('tiles', { 'a.png': await picture(100, 70) }, { size: 64, overlap: 8 })

@@ -201,25 +201,21 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
     }
   })
 
-  it.runIf(FULL)(
-    'replaces a damaged snapshot and leaves no parts',
-    async () => {
-      const dir = scratch()
-      try {
-        const first = await createPythonWasmExecutor({ cacheDir: dir, slots: 1 })
-        await first.selfTest(new AbortController().signal)
-        await first.close()
-        const name = (await readdir(dir)).find(file => file.endsWith('.snapshot')) ?? ''
-        await writeFile(join(dir, name), 'damaged')
-        await writeFile(join(dir, `${name}.left.part`), 'left')
-        const second = await createPythonWasmExecutor({ cacheDir: dir, slots: 1 })
-        await second.selfTest(new AbortController().signal)
-        await second.close()
-        expect((await readdir(dir)).filter(file => !file.endsWith('.sha256'))).toEqual([name])
-      } finally {
-        await rm(dir, { recursive: true, force: true })
-      }
-    },
-    60_000
-  )
+  it.runIf(FULL)('replaces a damaged snapshot and leaves no parts', async () => {
+    const dir = scratch()
+    try {
+      const first = await createPythonWasmExecutor({ cacheDir: dir, slots: 1 })
+      await first.selfTest(new AbortController().signal)
+      await first.close()
+      const name = (await readdir(dir)).find(file => file.endsWith('.snapshot')) ?? ''
+      await writeFile(join(dir, name), 'damaged')
+      await writeFile(join(dir, `${name}.left.part`), 'left')
+      const second = await createPythonWasmExecutor({ cacheDir: dir, slots: 1 })
+      await second.selfTest(new AbortController().signal)
+      await second.close()
+      expect((await readdir(dir)).filter(file => !file.endsWith('.sha256'))).toEqual([name])
+    } finally {
+      await rm(dir, { recursive: true, force: true })
+    }
+  })
 })

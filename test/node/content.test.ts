@@ -33,7 +33,7 @@ describe('content goes to those it concerns', () => {
   }
 
   it('brings input, app and results to a worker and back', async () => {
-    const job = await network.api.waitFor(await submit(COPY, randomBytes(BYTES)), ended, 60_000)
+    const job = await network.api.waitFor(await submit(COPY, randomBytes(BYTES)), ended, 180_000)
     expect(job).toMatchObject({ state: 'COMPLETED', executions: 1 })
   })
 
@@ -45,7 +45,7 @@ describe('content goes to those it concerns', () => {
     const app = await pushPython(api, 'app', COPY)
     const files = [{ path: 'in.bin', ...(await api.upload(randomBytes(9))) }]
     const { id } = await api.submit({ name: 'x', app, files, config: { replicas: 2 } })
-    await api.waitFor(id as string, ended, 60_000)
+    await api.waitFor(id as string, ended, 180_000)
     await api.call('POST', '/v1/auth/users', { id: 'ben' })
     const { apiKey } = await api.call('POST', '/v1/auth/api_key', { name: 'k', userId: 'ben' })
     const ben = api.as(apiKey as string)

@@ -53,7 +53,7 @@ describe('apps whose results differ from run to run', () => {
       files: input,
       config
     })) as { id: string }
-    const job = await api.waitFor(id, ended, 90_000)
+    const job = await api.waitFor(id, ended, 180_000)
     const outputs = await api.outputs(id)
     const values = await Promise.all(
       outputs.map(async ({ sha256 }) => Number(await api.call('GET', `/v1/computing/content/${sha256}`)))

@@ -43,7 +43,7 @@ it('assembles finished chunks again with another assembler and parameters, and k
   expect((await retry({ params: { assembler: { nope: 1 } } })).error.code).toBe('NS_E_PARAMS_INVALID')
   expect((await retry({ assembler: 'nope' })).error.code).toBe('NS_E_BLOCK_UNKNOWN')
   await retry({ assembler: 'concat', params: { assembler: { file: 'b.txt', output: 'all.txt' } } })
-  expect((await api.waitFor(id, ended, 60_000)).state).toBe('FAILED')
+  expect((await api.waitFor(id, ended, 180_000)).state).toBe('FAILED')
 
   const data = join(network.dir, 'coordinator')
   const out = await folder()

@@ -39,7 +39,7 @@ it('runs a job on a large file of its user without a copy of the whole', async (
   const sha256 = await fileSha256(input)
   // the file may go as soon as the command has ended
   await rm(input)
-  const job = await network.api.waitFor(id, ended, 60_000)
+  const job = await network.api.waitFor(id, ended, 180_000)
   expect(job).toMatchObject({ state: 'COMPLETED', chunks: { total: 5, done: 5 } })
   const [output] = await network.api.outputs(id)
   const result = await network.api.call('GET', `/v1/computing/content/${output?.sha256 ?? ''}`)

@@ -40,4 +40,4 @@ it('keeps a long list of output files in short records, which go with their job'
   expect(Math.max(...(await records()).map(text => text.length))).toBeLessThan(400_000)
   await api.call('DELETE', `/v1/computing/jobs/${id}`)
   await vi.waitFor(async () => expect(await records()).toHaveLength(0), { timeout: 30_000, interval: 500 })
-}, 180_000)
+})

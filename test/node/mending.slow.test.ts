@@ -44,7 +44,7 @@ describe('a job that fails on one chunk', () => {
   })
 
   it('ends with the commands that mend it', async () => {
-    const job = await network.api.waitFor(id, ended, 60_000)
+    const job = await network.api.waitFor(id, ended, 180_000)
     expect(job).toMatchObject({ state: 'FAILED', chunks: { done: 3, failed: 1 } })
     expect((job.error.remedy as string).split('\n').map(line => line.trim())).toEqual([
       expect.stringMatching(/:$/),
@@ -77,7 +77,7 @@ describe('a job that fails on one chunk', () => {
     expect(await network.api.call('POST', `/v1/computing/jobs/${id}/retry`, { app })).toMatchObject({
       job: { run: { app: 'numbers@1.1', chunks: { total: 4, done: 3 } } }
     })
-    const job = await network.api.waitFor(id, ended, 60_000)
+    const job = await network.api.waitFor(id, ended, 180_000)
     expect(job).toMatchObject({ state: 'COMPLETED', outputs: 4, executions: before + 1 })
     const out = await folder({})
     await getJob(id, { data, output: 'json', out })

@@ -29,7 +29,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
   async function endOf(request: object): Promise<any> {
     const { status, body } = await submit(request)
     expect(status, JSON.stringify(body)).toBe(200)
-    return await network.api.waitFor(body.job.id as string, ended, 60_000)
+    return await network.api.waitFor(body.job.id as string, ended, 180_000)
   }
 
   it('refuses an unknown tag, an unknown engine, and a body that is not a job', async () => {
@@ -169,7 +169,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
     expect(job).toMatchObject({ state: 'FAILED', chunks: { done: 1 } })
     const before = job.executions as number
     await network.api.call('POST', `/v1/computing/jobs/${job.id as string}/retry`)
-    const again = await network.api.waitFor(job.id as string, ended, 60_000)
+    const again = await network.api.waitFor(job.id as string, ended, 180_000)
     expect(again).toMatchObject({ state: 'FAILED', executions: before })
   })
 

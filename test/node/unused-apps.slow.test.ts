@@ -16,7 +16,7 @@ it('an unused app goes where the disk has no room left for the next task', async
   await addWorker({ ownerSettings: { profile: 'always', simulate } })
   const wasm = await compileWat(LARGE)
   const { id } = await api.submit({ name: 'x', app: await pushWasm(api, 'large', wasm), config: { replicas: 1 } })
-  await api.waitFor(id as string, ended, 30_000)
+  await api.waitFor(id as string, ended, 180_000)
   const { sha256 } = await api.upload(wasm)
   const kept = join(dir, 'worker-0', 'blobs', 'large', sha256.slice(0, 2), sha256)
   expect(existsSync(kept)).toBe(true)

@@ -34,14 +34,10 @@ describe('whole networks under faults and attacks', () => {
     FULL ? 600_000 : 120_000
   )
 
-  it.runIf(FULL)(
-    'keeps what was broken once',
-    async () => {
-      for (const seed of FOUND)
-        expect((await runSeed(seed)).violation, `npm run sim -- --seed ${seed} --trace`).toBeUndefined()
-    },
-    120_000
-  )
+  it.runIf(FULL)('keeps what was broken once', async () => {
+    for (const seed of FOUND)
+      expect((await runSeed(seed)).violation, `npm run sim -- --seed ${seed} --trace`).toBeUndefined()
+  })
 
   it('strikes no honest worker that crashed, or stood against a coalition in a job that is content with little', async () => {
     for (const seed of [137, 436])

@@ -36,7 +36,7 @@ it('asks by the connections of the coordinator, which check addresses and end wh
   const dial = vi.spyOn(connections.httpAgent, 'createConnection')
   await (await storeAt(endpoint, connections)).list(deadline(10_000))
   expect(dial).toHaveBeenCalledOnce()
-}, 20_000)
+})
 
 it('lists in short pages: the library takes many seconds for a full one of long names', async () => {
   const pages: number[] = []
@@ -52,4 +52,4 @@ it('lists in short pages: the library takes many seconds for a full one of long 
   })
   expect(await (await storeAt(endpoint, connections)).list(deadline(10_000))).toHaveLength(1200)
   expect(pages).toEqual([500, 500, 200])
-}, 20_000)
+})

@@ -45,7 +45,7 @@ it('names whose servers are silent keep no other from being looked up, and check
   // the system would keep each of them in its one line, long after its caller has gone
   expect(asked).toEqual(['silent.example'])
   expect(await isInner).toBe(true)
-}, 20_000)
+})
 
 it('takes a few addresses of a name that has thousands: to check and try all would stop the node', async () => {
   silenceSystem()
@@ -58,4 +58,4 @@ it('takes a few addresses of a name that has thousands: to check and try all wou
   expect(ofSystem.at(-1)?.family).toBe(6)
   void addressesOfName('silent.example').catch(() => undefined)
   expect((await addressesOfName('many.example')).length).toBe(8)
-}, 20_000)
+})

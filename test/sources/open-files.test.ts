@@ -45,6 +45,5 @@ it.runIf(process.platform === 'linux')(
     const line = 'ulimit -n 1024; exec "$0" --import tsx --input-type=module -e "$1"'
     const said = execFileSync('sh', ['-c', line, process.execPath, program], { encoding: 'utf8' })
     expect(JSON.parse(said)).toEqual([Array(3).fill('too many'), Array(3).fill('ECONNREFUSED')])
-  },
-  60_000
+  }
 )

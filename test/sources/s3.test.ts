@@ -257,7 +257,7 @@ it('a request fails that is answered with a change of protocol, which no signal 
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
   await expect(store.list(deadline(2000))).rejects.toThrow(/another protocol/)
   await expect(store.write('a', streamOf(Buffer.from('a')), 1, deadline(2000))).rejects.toThrow(/another protocol/)
-}, 10_000)
+})
 
 it('a write that was stopped leaves nothing in memory, however many connections its service holds', async () => {
   let held = 0
@@ -274,25 +274,21 @@ it('a write that was stopped leaves nothing in memory, however many connections 
   stop.abort()
   await expect(written).rejects.toThrow()
   await vi.waitFor(() => expect(requests()).toBe(32), 2000)
-}, 30_000)
+})
 
-it.each([403, 200])(
-  'keeps nothing of refusals with status %i, whose codes the library would collect',
-  async status => {
-    let count = 0
-    const { connections, endpoint } = await startService((_, response) => {
-      const code = `<Code><![CDATA[made up for ${status}, number ${count++}#Code]]></Code>`
-      response.writeHead(status).end(`<Error>${code}${`<!--€${LONG}-->`.repeat(4)}</Error>`)
-    })
-    const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-    const refused = async (): Promise<void> => await expect(store.list(deadline(20_000))).rejects.toThrow()
-    await refused()
-    const before = heapBytes()
-    while (count < 20) await refused()
-    expect(heapBytes() - before).toBeLessThan(4 * 2 ** 20)
-  },
-  60_000
-)
+it.each([403, 200])('keeps nothing of refusals with status %i, whose codes the library would collect', async status => {
+  let count = 0
+  const { connections, endpoint } = await startService((_, response) => {
+    const code = `<Code><![CDATA[made up for ${status}, number ${count++}#Code]]></Code>`
+    response.writeHead(status).end(`<Error>${code}${`<!--€${LONG}-->`.repeat(4)}</Error>`)
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  const refused = async (): Promise<void> => await expect(store.list(deadline(20_000))).rejects.toThrow()
+  await refused()
+  const before = heapBytes()
+  while (count < 20) await refused()
+  expect(heapBytes() - before).toBeLessThan(4 * 2 ** 20)
+})
 
 it.each([
   [404, '<Code>NoSuchBucket</Code>', 'there is no such bucket'],

@@ -12,6 +12,5 @@ it.each(['store', 'mirror', 'blobs', 'compacted database'])(
     const line = 'ulimit -n 256; exec "$0" --import tsx "$@"'
     const { stdout } = await promisify(execFile)('sh', ['-c', line, process.execPath, PROGRAM, what, await folder({})])
     expect(stdout).toMatch(/no more files can be opened.*wait[^]*go on[^]*\nlost: 0\n$/)
-  },
-  60_000
+  }
 )

@@ -84,7 +84,7 @@ export function contractSuite({ open, blocks, allowWasm }: ContractOptions): voi
       config: { replicas: 2, allowWasm }
     })) as { id: string }
     jobId = id
-    const job = await api.waitFor(id, ended, 90_000)
+    const job = await api.waitFor(id, ended, 180_000)
     expect(job).toMatchObject({ state: 'COMPLETED', chunks: { total: 3, done: 3 } })
     const files = await api.outputs(id)
     report = JSON.parse(

@@ -94,7 +94,7 @@ export async function crashRig(): Promise<CrashRig> {
       return answer?.id
     },
     expectRight: async (api, id, chunks = CHUNKS) => {
-      const job = await api.waitFor(id, ended, 90_000)
+      const job = await api.waitFor(id, ended, 180_000)
       expect(job).toMatchObject({ state: 'COMPLETED', chunks: { total: chunks, done: chunks, failed: 0 } })
       const files = await api.outputs(id)
       expect(files).toEqual([

@@ -17,13 +17,13 @@ beforeAll(async () => {
   folder = await CommandFolder.make()
   const up = await folder.run(['cluster', 'up', '--workers', '2'])
   expect(up.code, up.stderr).toBe(0)
-}, 180_000)
+})
 afterAll(async () => {
   server.closeAllConnections()
   server.close()
   await folder.run(['cluster', 'down', '--yes'])
   await folder.remove()
-}, 60_000)
+})
 
 it('resumes a verified job that ended while the client was dead', async () => {
   const line = 'sleep 6; echo $1 | tee über-$1; [ $1 != 2 ]'
