@@ -121,7 +121,6 @@ async function runRounds(example: Example, dir: string, options: RunOptions): Pr
         isStep: options.input === undefined || round < count
       })
       if (end.exitCode !== EXIT.done || round === count) return end
-      // workers get the copy, and the result may be in a team's folder
       for (const [from, to] of Object.entries(carry))
         await writeFile(join(folder, to), fileBytes(join(options.out, from)))
     }
