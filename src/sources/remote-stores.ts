@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { type Backoff, backoff } from '../util/backoff.ts'
 import { retryAfterMs } from '../util/http/retry-after.ts'
+import { openHttp } from './http.ts'
 import type { Place } from './locations.ts'
 import type { Connections } from './network-guard.ts'
 
@@ -35,7 +36,7 @@ export async function openRemoteStore(place: Place, connections: Connections): P
     case 's3':
       return (await import('./s3.ts')).openS3(place, connections)
     case 'http':
-      return (await import('./http.ts')).openHttp(place, connections)
+      return openHttp(place, connections)
     case 'gcs':
       return (await import('./google-storage.ts')).openGoogleStorage(place, connections)
     case 'azure':
