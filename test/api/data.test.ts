@@ -27,7 +27,10 @@ it('has the output lists of few jobs of a user in memory, however many are asked
   server.addHook('onRequest', async request => {
     request.user = { id: 'eve', name: '', email: '', role: 'member', createdAt: 0 }
   })
-  const jobList = { get: (_: unknown, id: string) => ({ order: { id }, job: coordinator.jobs.get(id) }) }
+  const jobList = {
+    get: (_: unknown, id: string) => ({ order: { id }, job: coordinator.jobs.get(id) }),
+    refuseCommandJob: (_: string) => {}
+  }
   dataRoutes(routesAbout('data', server), { coordinator, jobList, key: new ServiceKey(Buffer.alloc(32)) } as Service)
   const url = await server.listen({ host: '127.0.0.1', port: 0 })
   const ask = async (id: string): Promise<unknown> => await (await fetch(`${url}/jobs/${id}/results`)).json()

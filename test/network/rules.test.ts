@@ -225,7 +225,7 @@ describe('dialer', () => {
       node,
       clock: { now: () => 0 },
       random: { fraction: () => 0 },
-      log: { debug() {}, info() {}, warn() {}, error() {} } as never
+      log: { debug() {}, info() {}, warn() {}, error() {} }
     })
     const seen = { id: peerIdFromString(a.transport.self), multiaddrs: [multiaddr(a.address)] }
     dialer.start([])

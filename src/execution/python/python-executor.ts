@@ -32,7 +32,7 @@ export async function createPythonWasmExecutor(options: PythonExecutorOptions): 
   return new PythonExecutor(options, options.isolation ?? (await detectIsolation()))
 }
 
-/** Copies its input; see test/execution/python-contract.test.ts for what a task may expect. */
+/** Copies its input; see test/execution/python-contract.slow.test.ts for what a task may expect. */
 const SELF_TEST_PROGRAM =
   'import os\nopen(os.environ["TASK_RESULTS_DIR"] + "/copy", ' +
   '"wb").write(open(os.environ["TASK_DIR"] + "/data.bin", "rb").read())\n'
