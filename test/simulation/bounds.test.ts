@@ -138,7 +138,8 @@ describe('strangers with new keys', () => {
         peer: 'x',
         message: { refusal: { reason: { code: 'NOT_AGREED', text: '' }, seen: seen(i) } }
       })
-    expect(verify.mock.calls.length).toBe(1)
+    // one invalid signature, tried in today's format and in that of the first release
+    expect(verify.mock.calls.length).toBe(2)
   })
 })
 
