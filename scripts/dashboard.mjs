@@ -1,7 +1,7 @@
 // Builds the web page into dist/dashboard, unless that was done since its last change: every test run builds.
 import { createHash } from 'node:crypto'
 import { mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import { promisify } from 'node:util'
 import { brotliCompress, constants, gzip } from 'node:zlib'
 
@@ -17,7 +17,7 @@ export async function buildDashboard(root, dist) {
   const note = join(dist, 'dashboard.json')
   const hash = await hashOf(root)
   const last = await readFile(note, 'utf8').then(JSON.parse, () => undefined)
-  if (last?.hash === hash) return last.packages
+  if (last?.hash === hash) return last.packages.map(path => join(root, path))
   // two packages of the size of this program: loaded only when they are needed
   const [{ build }, { default: react }] = await Promise.all([import('vite'), import('@vitejs/plugin-react')])
   const outDir = join(dist, 'dashboard.new')
@@ -33,7 +33,7 @@ export async function buildDashboard(root, dist) {
   )
   await compress(join(outDir, 'assets'))
   await replace(join(dist, 'dashboard'), outDir)
-  await writeFile(note, JSON.stringify({ hash, packages }))
+  await writeFile(note, JSON.stringify({ hash, packages: packages.map(path => relative(root, path)) }))
   return packages
 }
 
