@@ -45,7 +45,7 @@ export function imageTools(frontend: Frontend) {
    * @throws NS_E_ISOLATION when the user does not trust its folder
    */
   async function makeImage(name: string, recipe: Recipe, signal: AbortSignal): Promise<BuiltImage> {
-    // such a folder is listed even to see whether the image is made, and a stranger's may have no end
+    // such a folder is listed even to see whether the image is made, and an untrusted one may be unbounded
     if (recipe.models.some(({ folder }) => folder !== undefined)) await frontend.approveBuild(recipe.dir, 'image')
     const steps = frontend.steps()
     const builder = new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell })
@@ -110,7 +110,7 @@ export async function recipeOf(dir: string, container: string | undefined): Prom
   })
 }
 
-/** Only under the app's own name for it: a stranger's block, unpacked there, could take the name of any other image. */
+/** Only under the app's own name for it: an untrusted block, unpacked there, could take the name of any other image. */
 async function recipeOfApp(dir: string, container: string): Promise<Recipe | undefined> {
   const app = await readBlock(dir).catch(() => undefined)
   return app?.block.manifest.platform_config.container === container ? await readRecipe(dir) : undefined

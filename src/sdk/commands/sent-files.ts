@@ -69,7 +69,7 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
   await checkHardLinks(files.map(file => file.hostPath))
 }
 
-/** One like `.env` or `.secrets` may have come with the folder of a stranger, and got a key of its user since. */
+/** One like `.env` or `.secrets` may have come with an untrusted directory, and got a key of its user since. */
 async function hiddenLinksIn(folder: string): Promise<readonly { readonly name: string; readonly target: string }[]> {
   const entries = await readdir(folder, { withFileTypes: true }).catch(() => [])
   const found: { name: string; target: string }[] = []
@@ -83,7 +83,7 @@ async function hiddenLinksIn(folder: string): Promise<readonly { readonly name: 
 
 /**
  * Checks the files of commands that get the network without their user's word. The script may have come with the folder
- * of a stranger, and with it a link to a key, under any word of the command.
+ * of an untrusted author, and with it a symlink to a key, under any word of the command.
  * @throws NS_E_USAGE for a link that leads away, or to something hidden, and for a file that an address has chosen
  */
 export async function checkForNetwork(files: readonly NamedFile[]): Promise<void> {
