@@ -333,10 +333,15 @@ async function cutInSandbox(
   run: Omit<EngineRun, 'input' | 'collect'>,
   onChunk: EngineRun['collect']
 ): Promise<unknown> {
+  const { source } = run.spec
+  const files =
+    source.length === 0 && 'manifest' in run.engine
+      ? bypassSource().map(({ path, size }) => ({ path, size, content: new Uint8Array() }))
+      : await blobInputs(source, io.blobs)
   let cuts: unknown
   await runEngine(io, 'partitioner', {
     ...run,
-    input: { directory: 'SOURCE_DIR', files: await blobInputs(run.spec.source, io.blobs) },
+    input: { directory: 'SOURCE_DIR', files },
     collect: async file => {
       if ('manifest' in run.engine || file.path !== CUTS_FILE) await onChunk(file)
       else if (file.size <= MOST_CUTS_BYTES) cuts = await jsonOf(file.data)
