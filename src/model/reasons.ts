@@ -103,6 +103,7 @@ export const REASON_CODES = [
   'WRONG_RESULT',
   'BAD_REVEAL',
   'NO_AGREEMENT',
+  'NOT_DETERMINISTIC',
   'REVOKED'
 ] as const
 
