@@ -49,6 +49,7 @@ const chunks = (await Promise.all(builds.map(build))).flat()
 const codeCache = await writeCodeCache(dist, chunks)
 const pageModules = await buildDashboard(root, dist)
 await copyPages()
+await copyFile(join(root, 'src/blocks/nightshift_warm.py'), join(dist, 'static/nightshift_warm.py'))
 await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
 await chmod(join(dist, 'cli/main.js'), 0o755)
 await removeOld(

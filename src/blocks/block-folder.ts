@@ -5,6 +5,7 @@ import { buffer } from 'node:stream/consumers'
 import { type Block, type BlockKind, checkResultChecker, type Manifest, type Template } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
+import { comparePaths } from '../model/paths.ts'
 import type { InputFile } from '../model/task.ts'
 import { canonicalText } from '../protocol/signed-document.ts'
 import { checkLink, type FolderFile, folderFiles } from '../util/files/folder-files.ts'
@@ -13,6 +14,7 @@ import { readJsonObject } from './json-file.ts'
 import { readManifest } from './manifest.ts'
 import { checkSchema } from './params.ts'
 import { readBlockTemplate } from './template.ts'
+import { WARM_HELPER_PATH, warmHelperFor } from './warm-helper.ts'
 
 /** A block on disk. */
 export interface BlockFolder {
@@ -56,6 +58,12 @@ export async function readBlock(named: string, kind?: BlockKind): Promise<BlockF
   const hostPaths = new Map(listing.map(file => [file.path, file.hostPath]))
   // checks would look at one, and the block would have the hash of the other too
   if (hostPaths.size < listing.length) throw invalid(app, 'two files have the same name, in different spellings')
+  const helper = await warmHelperFor(manifest, files)
+  if (helper !== undefined) {
+    hostPaths.set(helper.path, WARM_HELPER_PATH)
+    files.push(helper)
+    files.sort((a, b) => comparePaths(a.path, b.path))
+  }
   return {
     block: {
       manifest,

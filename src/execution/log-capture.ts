@@ -4,12 +4,16 @@ import type { LogStream, TaskIo, TaskLogs } from '../model/task.ts'
 /** Time between two pieces of output that is not kept, milliseconds. */
 const SLOW_MS = 10
 
-/** Keeps what an app prints, up to `limit` bytes of each stream, and passes it on as it comes. */
+/** Without a limit, only this much of each stream is kept, and the app is slowed after each such amount. */
+const WINDOW_BYTES = 256 * 1024
+
+/** Passes on what an app prints and keeps it, up to `limit` bytes of each stream. A warm process has no limit. */
 export class LogCapture {
   readonly #limit: number
   readonly #onLog: TaskIo['onLog']
   readonly #streams = { stdout: new LogText(), stderr: new LogText() }
   #truncated = false
+  #bytesSincePause = 0
 
   constructor(limit: number, onLog: TaskIo['onLog']) {
     this.#limit = limit
@@ -21,7 +25,9 @@ export class LogCapture {
     const kept = bytes.subarray(0, this.#limit - log.bytes)
     if (kept.byteLength < bytes.byteLength) this.#truncated = true
     if (kept.byteLength === 0) return
-    const text = log.append(kept)
+    const text = log.decode(kept)
+    if (this.#limit === Infinity) this.#bytesSincePause += kept.byteLength
+    if (this.#limit < Infinity || log.bytes <= WINDOW_BYTES) log.text += text
     if (text !== '') this.#onLog?.(stream, text)
   }
 
@@ -30,7 +36,8 @@ export class LogCapture {
    * of the processor than the app may use.
    */
   slowDown(from: Readable): void {
-    if (!this.#truncated) return
+    if (!this.#truncated && this.#bytesSincePause < WINDOW_BYTES) return
+    this.#bytesSincePause = 0
     from.pause()
     setTimeout(() => from.resume(), SLOW_MS)
   }
@@ -45,11 +52,9 @@ class LogText {
   text = ''
   #decoder: TextDecoder | undefined
 
-  append(bytes: Uint8Array): string {
+  decode(bytes: Uint8Array): string {
     this.bytes += bytes.byteLength
     this.#decoder ??= new TextDecoder()
-    const text = this.#decoder.decode(bytes, { stream: true })
-    this.text += text
-    return text
+    return this.#decoder.decode(bytes, { stream: true })
   }
 }

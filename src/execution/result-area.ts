@@ -17,7 +17,7 @@ import {
 const MIB = 1024 * 1024
 
 /** Folders and whatever else an app may make beside its result files. */
-const EXTRA_ENTRIES = 4096
+export const EXTRA_ENTRIES = 4096
 
 /**
  * `disk` says that the node's disk has no space to spare, and `hidden` that the app keeps the node from measuring the
@@ -187,7 +187,10 @@ export async function collectResults(
       await collect({
         path,
         size: stat.size,
-        data: stat.size === 0 ? nothing() : handle.createReadStream({ highWaterMark: READ_BYTES, autoClose: false })
+        data:
+          stat.size === 0
+            ? nothing()
+            : handle.createReadStream({ highWaterMark: READ_BYTES, autoClose: false, end: stat.size - 1 })
       })
     } finally {
       await handle.close()

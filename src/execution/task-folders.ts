@@ -64,6 +64,12 @@ export async function taskFolders(
     await placeFiles(join(dir, 'input'), task.input.files, options)
     const { inputDir, outputDir, extraFolders, env } = taskLayout(task)
     for (const { name, files } of extraFolders) await placeFiles(join(dir, name), files, options)
+    const detach = await task.attach?.({
+      input: join(dir, 'input'),
+      output: area.path,
+      extra: name => join(dir, name),
+      addInput: async file => await placeFile(join(dir, 'input', file.path), file, options.share)
+    })
     return {
       area,
       mounts: [
@@ -73,7 +79,7 @@ export async function taskFolders(
         ...extraFolders.map(({ name, target }) => ({ host: join(dir, name), target, writable: false }))
       ],
       env: { USER_CACHE_DIR: '/cache/user', SHARED_CACHE_DIR: '/cache/shared', ...env },
-      remove
+      remove: detach === undefined ? remove : async () => await detach().finally(remove)
     }
   } catch (error) {
     await remove()

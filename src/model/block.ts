@@ -55,6 +55,8 @@ export const ManifestSchema = Type.Object(
         secrets: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
         network: Type.Optional(NetworkSchema),
         allow_wasm: Type.Optional(Type.Boolean()),
+        /** one process may handle many chunks */
+        warm: Type.Optional(Type.Boolean()),
         runtime: Type.Optional(Type.String({ maxLength: 64 })),
         /** on platform host: programs that the machine must have */
         programs: Type.Optional(Type.Array(ToolName, { maxItems: LIMITS.tools })),
@@ -99,6 +101,10 @@ export interface Block {
 /** Ids of the secrets that a block is given when it runs. */
 export function secretsOf({ manifest }: Pick<Block, 'manifest'>): readonly string[] {
   return manifest.platform_config.secrets ?? []
+}
+
+export function isWarmApp({ type, platform_config }: Manifest): boolean {
+  return type === 'app' && platform_config.warm === true
 }
 
 /** What a block could send to its maker, and by what way, in words for its user. */

@@ -72,7 +72,22 @@ export interface Task {
   readonly container?: ContainerTask
   /** only on platform host */
   readonly host?: HostTask
+  /** it may share a process with other chunks of its job; see `WarmPool` */
+  readonly isWarm?: boolean
+  /** On host and docker: called when its directories exist. What it returns is awaited before they are removed. */
+  readonly attach?: (dirs: SandboxDirs) => Promise<() => Promise<void>>
 }
+
+/** Host paths of the directories that a sandbox mounts. */
+export interface SandboxDirs {
+  readonly input: string
+  readonly output: string
+  readonly extra: (variable: string) => string
+  readonly addInput: (file: InputFile) => Promise<void>
+}
+
+/** Reads what a running sandbox has used since its start. */
+export type UsageProbe = () => Promise<{ cpuMs: number; peakBytes: number; oomKilled: boolean }>
 
 /** What a task needs of the machine whose own programs it calls. */
 export interface HostTask extends ToolNeeds {
@@ -118,6 +133,8 @@ export interface TaskIo {
   readonly cores?: () => number
   /** told of the processor time that it takes, as no sandbox quite holds it to its cores */
   readonly onCpu?: (ms: number) => void
+  /** on host and docker: called when the sandbox has started */
+  readonly onStart?: (probe: UsageProbe) => void
   /** called with new output, up to `limits.logBytes` for each stream */
   readonly onLog?: (stream: LogStream, text: string) => void
   /** called once for each result file, ordered by path, after the app exited with 0 */

@@ -44,6 +44,8 @@ export interface LeasedTask {
   readonly charged: string
   /** the coordinator believes this worker: the result goes there without a commitment before */
   readonly showAtOnce?: true
+  /** the coordinator allows a warm process */
+  readonly warm?: true
 }
 
 export interface QueuedAttempt extends LeasedTask {
@@ -66,7 +68,7 @@ export interface StartedAttempt extends LeasedTask {
 export type ContentWait = 'moment' | 'late'
 
 /** It has a result, which is kept until the coordinator pays or rejects it. An accepted one waits for its receipt. */
-export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'announced' | 'app' | 'showAtOnce'> {
+export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'announced' | 'app' | 'showAtOnce' | 'warm'> {
   /** pay for the time it took; once it is accepted, what the coordinator owes for it */
   price: bigint
   state: 'COMMITTED' | 'REVEALED' | 'ACCEPTED'

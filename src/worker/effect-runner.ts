@@ -171,6 +171,7 @@ export class WorkerEffectRunner {
     for (const { abort } of this.#tasks.values())
       abort.abort(new NightshiftError('NS_E_ABORTED', 'the worker is shutting down'))
     await this.#tasksDone()
+    await this.#services.runner.close()
   }
 
   async #tasksDone(): Promise<void> {

@@ -55,6 +55,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       announced: announcedNeeds(state, peer, id.jobId),
       ...(bid === undefined ? {} : { app: bid.announce.appName }),
       charged,
+      ...(lease.warm === true ? { warm: true } : {}),
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),
       state: 'QUEUED'
     })

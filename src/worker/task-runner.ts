@@ -1,4 +1,5 @@
 import { blobInputs, blockEnvironment } from '../blocks/task-files.ts'
+import { WarmPool } from '../execution/warm/warm-pool.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { type FileRef, resultHash } from '../model/files.ts'
 import type { ImagePart } from '../model/machine.ts'
@@ -75,6 +76,7 @@ interface ReadyTask extends JobBundle {
 export class TaskRunner {
   readonly #services: TaskServices
   readonly #bundles: JobBundles
+  readonly #pool: WarmPool
   /** the latest of each task, by its key */
   readonly #passes = new Map<string, Pick<Pass, 'withdraw'>>()
   /** of hosts, to wait for an image */
@@ -83,6 +85,8 @@ export class TaskRunner {
 
   constructor(services: TaskServices) {
     this.#services = services
+    const { admission } = services
+    this.#pool = new WarmPool({ slots: admission.slots, memoryMiB: () => admission.warmMemoryMiB })
     this.#bundles = new JobBundles(services.blobs, services.bounds, {
       fetch: async (owner, coordinator, ref, signal) => await this.#fetch(owner, coordinator, ref, signal),
       release: owner => {
@@ -96,6 +100,11 @@ export class TaskRunner {
   /** To be called when the owner lends less: apps that no task uses may be in the way. */
   makeRoom(): void {
     this.#bundles.forgetUnused()
+  }
+
+  /** Stops the warm processes. */
+  async close(): Promise<void> {
+    await this.#pool.close()
   }
 
   /** Gives a task back that still waits for its content or for a slot. */
@@ -148,6 +157,11 @@ export class TaskRunner {
       content.came()
       this.#passes.delete(key)
     }
+  }
+
+  /** An app from someone else's coordinator must not outlive its task. */
+  #isWarm({ warm, coordinator }: LeasedTask): boolean {
+    return warm === true && this.#services.isOwn(coordinator)
   }
 
   async #secretsOf({ coordinator, id }: LeasedTask, { spec }: JobBundle, signal: AbortSignal): Promise<Variables> {
@@ -228,7 +242,7 @@ export class TaskRunner {
     const { gpus = 0 } = container ?? {}
     const hasGpus = (typeof gpus === 'number' ? gpus : gpus.length) > 0
     const memoryMiB = Math.max(LEAST_MEMORY_MIB, limits.memoryMiB)
-    const pass = admission.enter({ platform, memoryMiB, cores, hasGpus }, signal)
+    const pass = admission.enter({ platform, memoryMiB, cores, hasGpus, isWarm: this.#isWarm(ready.task) }, signal)
     this.#passes.set(ready.key, pass)
     try {
       await opened(pass.gate, pass.givesUp)
@@ -259,7 +273,8 @@ export class TaskRunner {
       async (stream, text, until) =>
         await transport.sendBehind(task.coordinator, { log: { attempt: task.id, stream, text } }, until)
     )
-    const running = executor.run(
+    const running = this.#pool.run(
+      executor,
       {
         id: taskId(task.id),
         kind: 'app',
@@ -282,6 +297,7 @@ export class TaskRunner {
           APP_PARAMS: spec.params
         },
         limits,
+        isWarm: this.#isWarm(task),
         ...surroundingsOf(spec, isOwn(task.coordinator))
       },
       {

@@ -1,6 +1,7 @@
 import { readdir, realpath } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
 import type { BlockFolder } from '../../blocks/block-folder.ts'
+import { WARM_HELPER_PATH } from '../../blocks/warm-helper.ts'
 import { isHiddenInApp } from '../../model/app-files.ts'
 import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -113,7 +114,10 @@ export async function sentBlock(
   // only those that go, or a key that stays would count as meant under its second name
   const paths = (isWhole ? folder.block.files : files).map(file => hostPathIn(folder, file))
   // also on own machines: its code can put the file into a result that goes to its maker
-  await checkHardLinks([...parts.map(part => join(folder.dir, part)), ...paths])
+  await checkHardLinks([
+    ...parts.map(part => join(folder.dir, part)),
+    ...paths.filter(path => path !== WARM_HELPER_PATH)
+  ])
   if (isWhole) return { sent: folder, leftOut: [] }
   // loaded here, as commands that send no block need this file too
   const { blockHash } = await import('../../blocks/block-folder.ts')
@@ -139,6 +143,7 @@ async function shownByLink(folder: BlockFolder, parts: readonly string[], leftOu
 /** By its name, or by that of the file to which a link leads. */
 export async function isHiddenInBlock(folder: BlockFolder, file: FileRef): Promise<boolean> {
   if (isHiddenInApp(file.path)) return true
+  if (hostPathIn(folder, file) === WARM_HELPER_PATH) return false
   return isHiddenInApp(relative(await realpath(join(folder.dir, 'app')), await realpath(hostPathIn(folder, file))))
 }
 

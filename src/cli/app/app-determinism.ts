@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { sandboxFile } from '../../blocks/block-folder.ts'
 import { likelyCause } from '../../blocks/differences.ts'
 import { check, compare, type Opinion, type RunChecker } from '../../blocks/result-checker.ts'
-import { CHECKER_EXIT, type Manifest, resultCheckerOf } from '../../model/block.ts'
+import { CHECKER_EXIT, isWarmApp, type Manifest, resultCheckerOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { TaskOutcome } from '../../model/task.ts'
@@ -56,7 +56,9 @@ export async function runRepeatedly(
     for (let i = 0; i < times; i++) {
       if (i > 0 && i === times - 1) await delay(CLOCK_MS, undefined, { signal })
       const dir = join(scratch, String(i))
-      const result = await sandbox.run({ ...(i === 0 ? given : quiet), out: dir }, signal)
+      // the last of several runs is cold, so that warm and cold results are compared
+      const isWarm = isWarmApp(manifest) && (i === 0 || i < times - 1)
+      const result = await sandbox.run({ ...(i === 0 ? given : quiet), out: dir, isWarm }, signal)
       first ??= result
       if (!result.outcome.ok) return { first, failure: result.outcome, problems: [] }
       runs.push({ dir, files: await withHashes(dir, result.files) })

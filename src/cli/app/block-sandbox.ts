@@ -9,6 +9,7 @@ import { createContainerExecutor, NO_CONTAINERS } from '../../execution/containe
 import { openEmbeddedExecutor } from '../../execution/executors.ts'
 import { choosePlatform } from '../../execution/platform-choice.ts'
 import { detectIsolation } from '../../execution/sandbox/isolation.ts'
+import { WarmPool } from '../../execution/warm/warm-pool.ts'
 import { readHardware } from '../../hardware/hardware.ts'
 import { ImageLibrary } from '../../images/library.ts'
 import type { Block, BlockKind, Platform } from '../../model/block.ts'
@@ -47,6 +48,8 @@ export interface SandboxRun {
   /** another script of the block instead of its entrypoint, and more folders it can read */
   readonly entrypoint?: string
   readonly extraInputs?: Task['extraInputs']
+  /** reuse the process of the previous warm run */
+  readonly isWarm?: boolean
   readonly onLog?: (stream: LogStream, text: string) => void
 }
 
@@ -120,7 +123,8 @@ interface RunnerOptions {
   readonly dir?: string
 }
 
-interface BlockRun extends Pick<SandboxRun, 'input' | 'entrypoint' | 'extraInputs' | 'onLog'>, Pick<TaskIo, 'collect'> {
+interface BlockRun
+  extends Pick<SandboxRun, 'input' | 'entrypoint' | 'extraInputs' | 'onLog' | 'isWarm'>, Pick<TaskIo, 'collect'> {
   readonly chunk: Omit<EnvironmentInput, 'kind'>
 }
 
@@ -143,8 +147,10 @@ export async function openBlockRunner(
 ): Promise<BlockRunner> {
   const kind = block.manifest.type
   const { executor, container, imagePart, close } = await openExecutor(block, platform, allowProcessIsolation, dir)
+  const pool = new WarmPool({ slots: 1, memoryMiB: () => Infinity })
   const run: BlockRunner['run'] = async (given, signal = new AbortController().signal) =>
-    await executor.run(
+    await pool.run(
+      executor,
       {
         id: given.chunk.taskId,
         kind,
@@ -156,6 +162,7 @@ export async function openBlockRunner(
         output: FOLDERS[kind].output,
         env: blockEnvironment({ ...given.chunk, kind }),
         extraInputs: given.extraInputs,
+        isWarm: given.isWarm,
         limits,
         ...(platform === 'docker' ? { container } : surroundingsOf(block, {}))
       },

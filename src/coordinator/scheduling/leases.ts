@@ -1,3 +1,4 @@
+import { isWarmApp } from '../../model/block.ts'
 import { createHash } from 'node:crypto'
 import { escrowAccount, holdIdOf, peerAccount } from '../../ledger/accounts.ts'
 import { bestOfThree, total } from '../../market/auction.ts'
@@ -314,6 +315,7 @@ export function lease(
       ...agreed,
       chunkSeed: chunkSeed(job.record.seed, chunk.index),
       lotHash: lotHash(lotOf(job.record.seed, id)),
+      ...(own && trusted && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
       ...(attempt.showsAtOnce === true ? { showAtOnce: true } : {})
     }
   })

@@ -39,6 +39,7 @@ interface RunBounds {
   /** most that it may use at the moment */
   readonly cores: () => number
   readonly onCpu?: TaskIo['onCpu']
+  readonly onStart?: TaskIo['onStart']
   /** those with which it was made, perhaps long before it has got a slot */
   readonly madeCores: number
 }
@@ -74,6 +75,11 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
       return output
     })
     watch = new RunWatch(bounds, running)
+    bounds.onStart?.(async () => {
+      running.lookAtMemory()
+      await running.readUsage()
+      return { ...running.peak, oomKilled: await running.ranOutOfMemory }
+    })
     // a short one has ended before the watch looks
     void running.readUsage()
     const fenced = running.fence()

@@ -194,6 +194,7 @@ export class DirectContainers {
           cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
           onCpu: io.onCpu,
           niceness: niceness(),
+          onStart: io.onStart,
           gate: io.gate,
           spentMs
         })

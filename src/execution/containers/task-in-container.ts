@@ -153,6 +153,7 @@ class ContainerRun {
                 fence: isFenced(container) ? workspace.egress?.fence : undefined,
                 logs: this.#logs,
                 signal,
+                onStart: io.onStart,
                 gate: io.gate,
                 spentMs,
                 cores: () => this.#cores(),

@@ -211,6 +211,7 @@ class MachineExecutor implements Executor {
       groups: this.#groups,
       cores: () => Math.min(Math.max(host.cores ?? 0, cores / slots), cores, io.cores?.() ?? cores),
       niceness: niceness?.() ?? 0,
+      onStart: io.onStart,
       gate: io.gate
     })
     return (

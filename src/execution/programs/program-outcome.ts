@@ -84,6 +84,10 @@ function endFailure(
   if (diskFreeMiB < DISK_LOW_MIB) return diskFull(diskFreeMiB)
   if (exitCode === SIGXFSZ)
     return appFailure('OUTPUT_EXCEEDED', 'wrote a single file larger than everything it may write', exitCode)
+  return exitFailure(exitCode, logs)
+}
+
+export function exitFailure(exitCode: number, logs: TaskLogs): Failure {
   const last = lastLine(logs.stderr)
   const how = exitCode === SIGKILL ? 'was killed (exit code 137)' : `exited with code ${exitCode}`
   return appFailure('EXIT_NONZERO', `${how}${last === '' ? '' : `: ${last}`}`, exitCode)

@@ -53,6 +53,7 @@ interface ProgramBounds {
   readonly cores: () => number
   /** told only where it has a control group */
   readonly onCpu?: TaskIo['onCpu']
+  readonly onStart?: TaskIo['onStart']
   /** scheduling priority, 0 to 19 */
   readonly niceness: number
 }
@@ -131,6 +132,7 @@ async function runIn(
   feed(insidePipe, inside)
   stepBack(child.pid, niceness)
   const watch = new RunWatch(bounds, program)
+  bounds.onStart?.(async () => await program.used())
   const uncount = program.tellsCpu && child.pid !== undefined ? countAsTold(child.pid, program) : undefined
   // what it left running would keep its output open
   child.once('exit', () => {
@@ -307,7 +309,7 @@ class RunningProgram implements Watched {
     if (this.first !== undefined) await (this.#ending ??= endAllProcesses(this.first))
   }
 
-  /** What the program used, once it has ended. */
+  /** What the program has used so far. */
   async used(): Promise<GroupUsage & { readonly oomKilled: boolean }> {
     if (this.#group === undefined) return { ...this.#peak, oomKilled: false }
     return { ...(await this.#readUsage(this.#group)), oomKilled: await this.#group.ranOutOfMemory() }

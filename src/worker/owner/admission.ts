@@ -44,6 +44,8 @@ interface Needs {
   /** default: its part of those that are lent */
   readonly cores?: number | undefined
   readonly hasGpus?: boolean
+  /** its memory is that of a warm process */
+  readonly isWarm?: boolean
   /** Set for the owner's commands: the slots that one takes, possibly a fraction. It outlasts any pause. */
   readonly slots?: number
 }
@@ -130,6 +132,16 @@ export class Admission {
   /** Share of the time in which tasks run at the moment. */
   get runShare(): number {
     return this.#partTime.share
+  }
+
+  get slots(): number {
+    return this.#slots
+  }
+
+  /** Lent memory that other tasks leave for warm processes, busy or idle. */
+  get warmMemoryMiB(): number {
+    const others = [...this.#entries].filter(({ hadSlot, needs }) => hadSlot && needs?.isWarm !== true)
+    return this.#admitted.suspended ? 0 : this.#admitted.memoryMiB - memoryOf(others)
   }
 
   /** @param signal ends the task too, for no reason of the owner's */
