@@ -14,6 +14,7 @@ from presidio_anonymizer import AnonymizerEngine
 from presidio_anonymizer.entities import OperatorConfig
 
 from names import NameRecognizer
+from nightshift_warm import serve
 
 KINDS = ["PERSON", "PHONE_NUMBER", "EMAIL_ADDRESS", "CREDIT_CARD", "IP_ADDRESS", "IBAN_CODE", "LOCATION", "US_SSN"]
 params = json.loads(os.environ["APP_PARAMS"])
@@ -31,11 +32,16 @@ analyzer.registry.add_recognizer(NameRecognizer("/model"))
 anonymizer = AnonymizerEngine()
 operators = {kind: OperatorConfig("custom", {"lambda": token(kind)}) for kind in KINDS}
 
-with open(os.path.join(os.environ["TASK_DIR"], "data.bin"), newline="", encoding="utf-8") as source, \
-        open(os.path.join(os.environ["TASK_RESULTS_DIR"], "rows.csv"), "w", newline="", encoding="utf-8") as target:
-    rows = csv.DictReader(source)
-    table = csv.DictWriter(target, rows.fieldnames)
-    table.writeheader()
-    for row in rows:
-        found = analyzer.analyze(row[column], language="en", entities=KINDS, score_threshold=threshold)
-        table.writerow({**row, column: anonymizer.anonymize(row[column], found, operators).text})
+
+def handle_chunk() -> None:
+    with open(os.path.join(os.environ["TASK_DIR"], "data.bin"), newline="", encoding="utf-8") as source, \
+            open(os.path.join(os.environ["TASK_RESULTS_DIR"], "rows.csv"), "w", newline="", encoding="utf-8") as target:
+        rows = csv.DictReader(source)
+        table = csv.DictWriter(target, rows.fieldnames)
+        table.writeheader()
+        for row in rows:
+            found = analyzer.analyze(row[column], language="en", entities=KINDS, score_threshold=threshold)
+            table.writerow({**row, column: anonymizer.anonymize(row[column], found, operators).text})
+
+
+serve(handle_chunk)

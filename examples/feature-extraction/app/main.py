@@ -6,6 +6,8 @@ import numpy as np
 import onnxruntime
 from tokenizers import Tokenizer
 
+from nightshift_warm import serve
+
 MODEL = "/models/Xenova/all-MiniLM-L6-v2"
 BATCH = 32
 
@@ -28,11 +30,15 @@ def vectors_of(texts):
     return sums / np.linalg.norm(sums, axis=1, keepdims=True)
 
 
-with open(os.path.join(os.environ["TASK_DIR"], "data.bin"), encoding="utf-8") as chunk:
-    texts = chunk.read().splitlines()
-with open(os.path.join(os.environ["TASK_RESULTS_DIR"], "vectors.jsonl"), "w", encoding="utf-8") as file:
-    for start in range(0, len(texts), BATCH):
-        batch = texts[start : start + BATCH]
-        for text, vector in zip(batch, vectors_of(batch)):
-            file.write(json.dumps({"text": text, "vector": [round(float(number), 4) for number in vector]}, ensure_ascii=False) + "\n")
-print(len(texts), "texts")
+def handle_chunk() -> None:
+    with open(os.path.join(os.environ["TASK_DIR"], "data.bin"), encoding="utf-8") as chunk:
+        texts = chunk.read().splitlines()
+    with open(os.path.join(os.environ["TASK_RESULTS_DIR"], "vectors.jsonl"), "w", encoding="utf-8") as file:
+        for start in range(0, len(texts), BATCH):
+            batch = texts[start : start + BATCH]
+            for text, vector in zip(batch, vectors_of(batch)):
+                file.write(json.dumps({"text": text, "vector": [round(float(number), 4) for number in vector]}, ensure_ascii=False) + "\n")
+    print(len(texts), "texts")
+
+
+serve(handle_chunk)

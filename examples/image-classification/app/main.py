@@ -9,6 +9,8 @@ import numpy as np
 import onnxruntime
 from PIL import Image, ImageOps
 
+from nightshift_warm import serve
+
 SIDE = 224
 # the colours that the model was trained with
 MEAN, SPREAD = np.array([0.485, 0.456, 0.406], np.float32), np.array([0.229, 0.224, 0.225], np.float32)
@@ -28,18 +30,22 @@ def middle(image):
     return np.asarray(image.crop((x, y, x + side, y + side)).resize((SIDE, SIDE), Image.BICUBIC), np.float32)
 
 
-with zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch, \
-        open(os.path.join(os.environ["TASK_RESULTS_DIR"], "labels.csv"), "w", newline="", encoding="utf-8") as file:
-    table = csv.writer(file)
-    table.writerow(["picture", "label", "score", "problem"])
-    for name in sorted(batch.namelist()):
-        try:
-            image = middle(ImageOps.exif_transpose(Image.open(io.BytesIO(batch.read(name)))))
-        except OSError as error:  # one broken picture does not cost the others
-            # without the place in memory, which differs from run to run
-            table.writerow([name, "", "", str(error).split(" <")[0]])
-            continue
-        pixels = (image / 255 - MEAN) / SPREAD
-        scores = session.run(None, {"input": pixels.transpose(2, 0, 1)[None]})[0][0]
-        for index in scores.argsort()[::-1][:top]:
-            table.writerow([name, labels[index], f"{scores[index]:.2f}", ""])
+def handle_chunk() -> None:
+    with zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch, \
+            open(os.path.join(os.environ["TASK_RESULTS_DIR"], "labels.csv"), "w", newline="", encoding="utf-8") as file:
+        table = csv.writer(file)
+        table.writerow(["picture", "label", "score", "problem"])
+        for name in sorted(batch.namelist()):
+            try:
+                image = middle(ImageOps.exif_transpose(Image.open(io.BytesIO(batch.read(name)))))
+            except OSError as error:  # one broken picture does not cost the others
+                # without the place in memory, which differs from run to run
+                table.writerow([name, "", "", str(error).split(" <")[0]])
+                continue
+            pixels = (image / 255 - MEAN) / SPREAD
+            scores = session.run(None, {"input": pixels.transpose(2, 0, 1)[None]})[0][0]
+            for index in scores.argsort()[::-1][:top]:
+                table.writerow([name, labels[index], f"{scores[index]:.2f}", ""])
+
+
+serve(handle_chunk)

@@ -8,6 +8,8 @@ import numpy as np
 import onnxruntime
 from PIL import Image, ImageOps
 
+from nightshift_warm import serve
+
 SCALE = 4
 # piece by piece, so that a large picture takes little memory; each piece sees what is around it
 PIECE, AROUND = 192, 8
@@ -30,18 +32,22 @@ def enlarged(image):
     return Image.fromarray(large)
 
 
-with zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch:
-    for name in batch.namelist():
-        target = pathlib.Path(os.environ["TASK_RESULTS_DIR"], name)
-        target.parent.mkdir(parents=True, exist_ok=True)
-        try:
-            # upright, as a camera notes how it was held
-            image = ImageOps.exif_transpose(Image.open(io.BytesIO(batch.read(name)))).convert("RGB")
-        except OSError as error:  # one broken picture does not cost the others
-            # without the place in memory, which differs from run to run
-            problem = str(error).split(" <")[0]
-            pathlib.Path(f"{target}.problem.txt").write_text(f"{name}: {problem}\n", encoding="utf-8")
-            continue
-        large = enlarged(image)
-        large.save(target.with_suffix(".png"))
-        print(name, image.size, "->", large.size)
+def handle_chunk() -> None:
+    with zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch:
+        for name in batch.namelist():
+            target = pathlib.Path(os.environ["TASK_RESULTS_DIR"], name)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            try:
+                # upright, as a camera notes how it was held
+                image = ImageOps.exif_transpose(Image.open(io.BytesIO(batch.read(name)))).convert("RGB")
+            except OSError as error:  # one broken picture does not cost the others
+                # without the place in memory, which differs from run to run
+                problem = str(error).split(" <")[0]
+                pathlib.Path(f"{target}.problem.txt").write_text(f"{name}: {problem}\n", encoding="utf-8")
+                continue
+            large = enlarged(image)
+            large.save(target.with_suffix(".png"))
+            print(name, image.size, "->", large.size)
+
+
+serve(handle_chunk)

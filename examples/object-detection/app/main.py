@@ -9,6 +9,8 @@ import numpy as np
 import onnxruntime
 from PIL import Image, ImageDraw, ImageFont, ImageOps
 
+from nightshift_warm import serve
+
 # what the model was trained with: the shorter and the longer side, colours, numbers that say a place
 SHORT, LONG = 800, 1333
 MEAN, SPREAD = np.array([0.485, 0.456, 0.406], np.float32), np.array([0.229, 0.224, 0.225], np.float32)
@@ -50,24 +52,29 @@ with open("/model/labels.txt", encoding="utf-8") as file:
     labels = file.read().splitlines()
 font = ImageFont.load_default(24)
 
-with zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch:
-    for name in batch.namelist():
-        target = results / name
-        target.parent.mkdir(parents=True, exist_ok=True)
-        try:
-            # upright, as a camera notes how it was held
-            image = ImageOps.exif_transpose(Image.open(io.BytesIO(batch.read(name)))).convert("RGB")
-        except OSError as error:  # one broken picture does not cost the others
-            # without the place in memory, which differs from run to run
-            problem = str(error).split(" <")[0]
-            pathlib.Path(f"{target}.problem.txt").write_text(f"{name}: {problem}\n", encoding="utf-8")
-            continue
-        objects = objects_in(image)
-        target.with_suffix(".json").write_text(json.dumps(objects), encoding="utf-8")
-        drawing = ImageDraw.Draw(image)
-        for found in objects:
-            x, y = found["box"][:2]
-            drawing.rectangle(found["box"], outline="red", width=4)
-            drawing.text((x + 8, y + 4), f"{found['label']} {found['score']}", "red", font)
-        image.save(target.with_suffix(".jpg"))
-        print(name, [found["label"] for found in objects])
+
+def handle_chunk() -> None:
+    with zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch:
+        for name in batch.namelist():
+            target = results / name
+            target.parent.mkdir(parents=True, exist_ok=True)
+            try:
+                # upright, as a camera notes how it was held
+                image = ImageOps.exif_transpose(Image.open(io.BytesIO(batch.read(name)))).convert("RGB")
+            except OSError as error:  # one broken picture does not cost the others
+                # without the place in memory, which differs from run to run
+                problem = str(error).split(" <")[0]
+                pathlib.Path(f"{target}.problem.txt").write_text(f"{name}: {problem}\n", encoding="utf-8")
+                continue
+            objects = objects_in(image)
+            target.with_suffix(".json").write_text(json.dumps(objects), encoding="utf-8")
+            drawing = ImageDraw.Draw(image)
+            for found in objects:
+                x, y = found["box"][:2]
+                drawing.rectangle(found["box"], outline="red", width=4)
+                drawing.text((x + 8, y + 4), f"{found['label']} {found['score']}", "red", font)
+            image.save(target.with_suffix(".jpg"))
+            print(name, [found["label"] for found in objects])
+
+
+serve(handle_chunk)

@@ -8,6 +8,8 @@ import zipfile
 import numpy as np
 from faster_whisper import WhisperModel, decode_audio
 
+from nightshift_warm import serve
+
 # samples a second, and the longest piece in seconds: a long recording at once takes gigabytes of memory
 RATE, LONGEST = 16_000, 300
 language = json.loads(os.environ["APP_PARAMS"]).get("language")
@@ -44,18 +46,22 @@ def clock(seconds):
     return f"{thousandths // 3600000:02}:{thousandths // 60000 % 60:02}:{thousandths // 1000 % 60:02},{thousandths % 1000:03}"
 
 
-with zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch:
-    for name in batch.namelist():
-        target = results / name
-        target.parent.mkdir(parents=True, exist_ok=True)
-        try:
-            sound = decode_audio(io.BytesIO(batch.read(name)), RATE)
-        except (OSError, ValueError, IndexError) as error:  # one broken file does not cost the others
-            pathlib.Path(f"{target}.problem.txt").write_text(f"{name} is no recording that can be read: {error}\n", encoding="utf-8")
-            continue
-        said = list(heard(sound))
-        target.with_suffix(".txt").write_text("".join(f"{text}\n" for *_, text in said), encoding="utf-8")
-        target.with_suffix(".srt").write_text(
-            "\n".join(f"{i}\n{clock(start)} --> {clock(end)}\n{text}\n" for i, (start, end, text) in enumerate(said, 1)), encoding="utf-8"
-        )
-        print(f"{name}: {len(sound) / RATE:.1f} s")
+def handle_chunk() -> None:
+    with zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch:
+        for name in batch.namelist():
+            target = results / name
+            target.parent.mkdir(parents=True, exist_ok=True)
+            try:
+                sound = decode_audio(io.BytesIO(batch.read(name)), RATE)
+            except (OSError, ValueError, IndexError) as error:  # one broken file does not cost the others
+                pathlib.Path(f"{target}.problem.txt").write_text(f"{name} is no recording that can be read: {error}\n", encoding="utf-8")
+                continue
+            said = list(heard(sound))
+            target.with_suffix(".txt").write_text("".join(f"{text}\n" for *_, text in said), encoding="utf-8")
+            target.with_suffix(".srt").write_text(
+                "\n".join(f"{i}\n{clock(start)} --> {clock(end)}\n{text}\n" for i, (start, end, text) in enumerate(said, 1)), encoding="utf-8"
+            )
+            print(f"{name}: {len(sound) / RATE:.1f} s")
+
+
+serve(handle_chunk)
