@@ -4,12 +4,13 @@ import { attemptsIn } from './attempt.ts'
 import { setState } from './job-end.ts'
 import { canAfford } from './payment/agreements.ts'
 import { noFundsReason } from './payment/funds.ts'
+import { lastingFirst, reportedObstacles } from './reported-obstacles.ts'
 import { pendingChunks } from './scheduling/auction.ts'
 import { changeClass } from './scheduling/class-changes.ts'
 import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } from './scheduling/comparability.ts'
 import { waitsForCredit } from './scheduling/credit.ts'
 import { decisiveClasses } from './scheduling/decisive-classes.ts'
-import { awardedWorkers, canBeTaken, mayRun, obstacles, whyClosed } from './scheduling/eligibility.ts'
+import { awardedWorkers, canBeTaken, mayRun, whyClosed } from './scheduling/eligibility.ts'
 import { MANY_LEFT_OUT, restsOnFew } from './scheduling/left-out.ts'
 import { HOSTS_MISSING, hostsAreMissing } from './scheduling/missing-hosts.ts'
 import { mayCheck, waitsForMoney } from './scheduling/checkers.ts'
@@ -115,11 +116,11 @@ function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
       'NO_WORKERS',
       'no worker is connected: start one with "nightshift worker --peer <address>" or "nightshift cluster up"'
     )
-  const blocked = connected.map(worker => ({ worker, why: obstacles(state, job, worker, now) }))
+  const blocked = connected.map(worker => ({ worker, why: reportedObstacles(state, job, worker, now) }))
   const fitting = blocked.filter(({ why }) => why.length === 0).map(({ worker }) => worker)
   if (fitting.length === 0) {
     const obstaclesOfAll = blocked.flatMap(({ why }) => why)
-    return noneFits(job, obstaclesOfAll)
+    return noneFits(job, obstaclesOfAll, connected)
   }
   const tooFew = tooFewToAgree(state, job, fitting, now)
   if (tooFew !== undefined) return tooFew
@@ -265,17 +266,22 @@ const SAME_FOR_ALL: readonly (readonly [ReasonCode, string])[] = [
   ['LEASES_EXPIRED', 'wait, connect other workers, or see to these: they take leases and come to no result']
 ]
 
+const CONTAINER_OPT_IN =
+  'a worker that is not yours runs containers only with --containers-of-others, as a hostile one can freeze its ' +
+  'machine; "nightshift status" there says what is missing'
+
 /** What to say of platforms for which there is more to say than their name. */
 const NOT_OFFERED: Readonly<Record<string, string>> = {
   host: 'none of your machines runs its own programs for jobs: "nightshift doctor" on one of them says what it lacks',
   docker:
-    'no connected worker offers platform docker (an app on a stock python image ' +
-    'that needs only the standard library also runs with --allow-wasm)'
+    `no connected worker offers platform docker: ${CONTAINER_OPT_IN} ` +
+    '(an app on a stock python image that needs only the standard library also runs with --allow-wasm)'
 }
 
-function noneFits(job: Job, why: readonly Reason[]): Reason {
+function noneFits(job: Job, why: readonly Reason[], workers: readonly WorkerView[]): Reason {
   const { platform } = job.needs
-  if (why.some(({ code }) => code === 'PLATFORM_MISSING'))
+  const someLackPlatform = why.some(({ code }) => code === 'PLATFORM_MISSING')
+  if (someLackPlatform && !workers.some(({ offer }) => offer?.platforms.includes(platform) === true))
     return reason('PLATFORM_NOT_OFFERED', NOT_OFFERED[platform] ?? `no connected worker offers platform ${platform}`)
   for (const [code, remedy] of SAME_FOR_ALL) {
     const told = why.filter(entry => entry.code === code)
@@ -283,7 +289,10 @@ function noneFits(job: Job, why: readonly Reason[]): Reason {
       return reason(code, `of ${told.length} connected, none may run this job: ${told[0]?.text ?? ''}; ${remedy}`)
     }
   }
-  const texts = [...new Set(why.map(entry => entry.text))].slice(0, 5)
+  const texts = [...new Set(lastingFirst(why).map(entry => entry.text))].slice(0, 5)
+  if (platform === 'docker' && someLackPlatform) texts.push(CONTAINER_OPT_IN)
+  if (platform === 'docker' && why.some(({ code }) => code === 'NETWORK_REFUSED'))
+    texts.push('a worker gives network access with --egress and a container engine')
   return reason('NO_MATCHING_WORKER', `no connected machine takes it: ${texts.join('; ')}`)
 }
 
@@ -304,7 +313,7 @@ function noBidFits(job: Job): Reason | undefined {
     ? undefined
     : reason(
         ACTED_ON.includes(code) || !REASON_CODES.includes(code) ? 'NO_MATCHING_WORKER' : code,
-        `no bid fits: ${[...new Set(why.map(entry => entry.text))].slice(0, 5).join('; ')}`
+        `no bid fits: ${[...new Set(lastingFirst(why).map(entry => entry.text))].slice(0, 5).join('; ')}`
       )
 }
 

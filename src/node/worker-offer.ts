@@ -24,6 +24,6 @@ export function offeredBy(
     ownerOnly,
     runtimes: containers.features?.runtimes ?? [],
     egress: containers.features?.egress === true,
-    ...(exposure === undefined ? {} : { exposure: exposure.text, isPrivate })
+    ...(exposure === undefined ? {} : { exposure: exposure.text, exposureRemedy: exposure.remedy, isPrivate })
   }
 }

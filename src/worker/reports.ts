@@ -36,6 +36,8 @@ export interface WorkerStatus {
   readonly seen: Conditions
   readonly rules?: OwnerRules
   readonly platforms: readonly string[]
+  /** why it runs containers only for its owner, and how to change that */
+  readonly containersRefused?: { readonly text: string; readonly remedy: string }
   /** the whole machine as it is advertised; `allowance` says how much of it may be used */
   readonly machine: Machine
   /** time until the owner's schedule ends all work, milliseconds; 0 when it does not */
@@ -57,6 +59,7 @@ export interface WorkerStatus {
 export function workerStatus(state: WorkerState, now: number, commands: readonly RunningTask[] = []): WorkerStatus {
   const { owner, coordinators } = state
   const { allowance } = owner
+  const { exposure: text, exposureRemedy: remedy = '' } = state.offered
   const handedOver = [...state.attempts.values()].filter(attempt => attempt.state === 'RUNNING')
   // the sandboxes get the next tasks ahead of time, and begin them when one ends
   const running = handedOver.slice(0, allowance.tasks)
@@ -84,6 +87,7 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
     seen: owner.seen,
     ...(owner.rules === undefined ? {} : { rules: owner.rules }),
     platforms: state.offered.platforms,
+    ...(text === undefined ? {} : { containersRefused: { text, remedy } }),
     machine: state.machine,
     freeFor: freeForMs(state, now),
     running: running

@@ -140,6 +140,8 @@ export interface Offered {
   readonly ownerOnly?: readonly string[]
   /** why containers are for jobs of the owner alone */
   readonly exposure?: string
+  /** what the owner can do about that */
+  readonly exposureRemedy?: string
   /** true in a private network, whose coordinators count as the owner's for that */
   readonly isPrivate?: boolean
 }

@@ -7,6 +7,7 @@ import { NOT_OPENED } from '../../src/execution/containers/exposure.ts'
 import { cancelledFailure, withoutRun } from '../../src/execution/failures.ts'
 import type { BlockKind } from '../../src/model/block.ts'
 import type { Executor } from '../../src/model/task.ts'
+import { rulesOf } from '../../src/worker/owner/settings.ts'
 import { makeImage } from '../containers/support/image.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
@@ -93,3 +94,27 @@ it.each([
     expect(network.ran.get('home') ?? 0).toBe(runs)
   }
 )
+
+it('a waiting job names the missing opt-in before a pause, and the pause once that is all', async () => {
+  const { push, submit } = await openBench()
+  const { spec } = await submit(undefined, await push('app', undefined))
+  const network = new SimulatedNetwork(1, { platforms: [] })
+  network.addWorker('lent', { taskMs: 100 })
+  network.quiet(1000)
+  const offered = { platforms: ['docker'], runtimes: [], egress: false }
+  network.onWorker('lent', { kind: 'offered', offered: { ...offered, exposure: NOT_OPENED.text } })
+  network.onWorker('lent', {
+    kind: 'owner',
+    news: { rules: rulesOf({ profile: 'always' }), command: { kind: 'pause', release: false } }
+  })
+  const job = simulatedJob(ID, { replicas: 1 })
+  network.submit({ ...job, spec: { ...spec, config: job.spec.config } }, 1)
+  network.quiet(10_000)
+  const reason = () => network.coordinator.jobs.get(ID)?.record.reason
+  expect(reason()?.code).toBe('PLATFORM_NOT_OFFERED')
+  expect(reason()?.text).toContain('--containers-of-others')
+  network.onWorker('lent', { kind: 'offered', offered })
+  network.quiet(10_000)
+  expect(reason()?.code).toBe('NO_MATCHING_WORKER')
+  expect(reason()?.text).toContain('node resume')
+})

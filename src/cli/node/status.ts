@@ -25,6 +25,7 @@ import {
   roundedAmount
 } from '../output.ts'
 import { joinLines } from '../machine-lines.ts'
+import { containerNotice } from './worker-news.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -181,7 +182,7 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
   )
   if (price.trouble !== undefined)
     lines.push(`  no bids: ${reasonText(price.trouble.reason)}, ${formatDuration(now - price.trouble.at)} ago`)
-  lines.push(`  limits: ${limitsText(status)}`)
+  lines.push(`  limits: ${limitsText(status)}`, ...containerNotice(status))
   if (status.scheduleChangesAt !== undefined)
     lines.push(`  next change: ${clockText(status.scheduleChangesAt, now)}, by the schedule`)
   return lines

@@ -48,6 +48,13 @@ export class WorkerNews {
   }
 }
 
+/** For the banner and `status`: why containers of other people do not run here. Empty if they do. */
+export function containerNotice({ containersRefused: why }: WorkerStatus): readonly string[] {
+  return why === undefined
+    ? []
+    : [`  runs no containers of other people: ${why.text}`, `    to allow them, ${why.remedy}`]
+}
+
 /** What the worker waits for, or why it does not work. */
 function situationOf({ status, unreached, searches }: WorkerNow): string {
   const { state, reason, coordinators } = status

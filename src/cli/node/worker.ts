@@ -5,6 +5,7 @@ import { faultyWorker, type WorkerFaults } from '../../cluster/chaos/faults.ts'
 import { detectIsolation } from '../../execution/sandbox/isolation.ts'
 import { type LegacyWorkerFlags, withLegacyFlags } from '../../compat/worker-options.ts'
 import { parseByc } from '../../model/bytechip.ts'
+import { errorMessage } from '../../model/errors.ts'
 import { PROFILES } from '../../model/owner-rules.ts'
 import type { WorkerNode } from '../../node/worker-node.ts'
 import type { OwnCluster } from '../../node/own-cluster.ts'
@@ -13,6 +14,7 @@ import { DRAIN_SECONDS } from '../../node/worker-options.ts'
 import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
 import { say } from '../output.ts'
+import { containerConsent } from './container-consent.ts'
 import {
   followParent,
   type NodeCommand,
@@ -25,7 +27,7 @@ import {
   withOwnCluster,
   closeToOthers
 } from './node-command.ts'
-import { WorkerNews } from './worker-news.ts'
+import { containerNotice, WorkerNews } from './worker-news.ts'
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -37,6 +39,7 @@ export function define(command: Command, run: Run): void {
         'open: what the settings say, else desktop'
     ).choices(['desktop', 'always', 'nights', 'local', 'open'])
   )
+    .option('--no-containers-of-others', 'run no containers of strangers and members, and do not ask; remembered')
     .option('--slots <n>', 'tasks at a time; default half of the cores', wholeIn(1, 256))
     .option(
       '--price-level <per-mille>',
@@ -116,12 +119,19 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   const { serveWorker } = await import('../../api/worker.ts')
   // the probe's result is kept, so the wait pays for it
   if (given.waitForParent === true) await Promise.all([waitForParent(), detectIsolation()])
-  const command = await withOwnCluster(given, given.data ?? dataFolder('worker'))
+  const dataDir = given.data ?? dataFolder('worker')
+  const command = await withOwnCluster(given, dataDir)
   if (command.crew !== undefined) return await runCrew(command, command.crew)
-  const node = await serveWorker(withLegacyFlags(workerOptions(command), command))
+  const consent = await containerConsent(command, dataDir)
+  const options = workerOptions({ ...command, containersOfOthers: consent.isGiven })
+  const node = await serveWorker(withLegacyFlags(options, command))
+  await consent.remember?.().catch((error: unknown) => say(`the answer could not be saved: ${errorMessage(error)}`))
+  const notice = containerNotice(node.status())
+  const isOpen = notice.length === 0 && node.platforms.includes('docker')
   reportReady(command, { peerId: node.peerId, addresses: node.addresses() }, [
     `worker ${node.peerId}`,
-    `  runs ${node.platforms.join(' and ')}, ${node.slots} at a time, isolated by ${node.isolation}`
+    `  runs ${node.platforms.join(' and ')}, ${node.slots} at a time, isolated by ${node.isolation}`,
+    ...(isOpen ? ['  runs containers of other people too; --no-containers-of-others turns that off'] : notice)
   ])
   const endNews = speaksText(command) ? tellNews(node, command.mdns || command.dht) : undefined
   await serveUntilStopped(command, {

@@ -5,7 +5,7 @@ import { jobEnded, type JobState } from '../../model/states.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import { roundResultOf } from '../scheduling/auction.ts'
 import { comparesByClass, workerClass } from '../scheduling/comparability.ts'
-import { obstacles } from '../scheduling/eligibility.ts'
+import { reportedObstacles } from '../reported-obstacles.ts'
 import {
   askedPrice,
   calibrationOf,
@@ -103,7 +103,7 @@ export function explainJob(state: CoordinatorState, job: Job, now: number): Expl
 function refusedView(state: CoordinatorState, job: Job, worker: WorkerView, now: number): Explanation['refused'] {
   const { peer, offer } = worker
   const hasAward = job.awards.has(peer)
-  const why = hasAward ? lonely(job, worker) : obstacles(state, job, worker, now)
+  const why = hasAward ? lonely(job, worker) : reportedObstacles(state, job, worker, now)
   const reasons = why.length > 0 ? why : (job.explanations.get(peer) ?? [])
   if (hasAward && reasons.length === 0) return []
   const price = offer === undefined ? undefined : formatByc(askedPrice(state, job, worker))

@@ -4,7 +4,7 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import { auditRate } from '../../verification/worker-reputation.ts'
 import type { ChunkCount } from '../io/partition.ts'
 import { priceCeiling } from '../scheduling/auction.ts'
-import { obstacles } from '../scheduling/eligibility.ts'
+import { reportedObstacles } from '../reported-obstacles.ts'
 import {
   askedPrice,
   calibrationOf,
@@ -178,7 +178,7 @@ function obstaclesAt(
   ceiling: bigint,
   now: number
 ): readonly Reason[] {
-  const why = obstacles(state, job, worker, now)
+  const why = reportedObstacles(state, job, worker, now)
   if (why.length > 0 || price <= ceiling) return why
   return [priceTooHigh(price, ceiling)]
 }
