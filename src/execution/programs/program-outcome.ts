@@ -11,6 +11,7 @@ import {
   lastLine
 } from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
+import { withNetworkHint } from '../network-hint.ts'
 import { collectResults, type ResultArea } from '../result-area.ts'
 
 const MIB = 1024 * 1024
@@ -39,7 +40,12 @@ export async function programOutcome(end: ProgramEnd, around: Surroundings): Pro
   const { limits } = around.task
   const { collect, signal } = around.io
   const logs = around.logs.kept
-  const fail = (failure: Failure): TaskOutcome => ({ ok: false, ...failure, usage: end.usage, logs })
+  const fail = (failure: Failure): TaskOutcome => ({
+    ok: false,
+    ...withNetworkHint(failure, around.task, logs),
+    usage: end.usage,
+    logs
+  })
   // an app can make the look take minutes, and its slot with it
   if (end.stopped !== undefined) return fail(end.stopped)
   const full = await around.area.fullness()

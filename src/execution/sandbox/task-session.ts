@@ -21,6 +21,7 @@ import { type DoneReport, FRAME, FRAME_MAX, INLINE_FILE } from '../runner/messag
 import { ResultStream } from './result-stream.ts'
 import { FrameError, parseDone, parseFile, type TaskMessage } from './runner-frames.ts'
 import type { RunnerExit, RunnerProcess } from './runner-process.ts'
+import { withNetworkHint } from '../network-hint.ts'
 
 /** How often a runner's memory and processor time are measured, milliseconds. */
 const WATCH_MS = 100
@@ -207,7 +208,8 @@ export class TaskSession {
     this.#runner.thaw()
     this.#report = report
     if (this.#results.missing > 0) throw new FrameError('a final report in the middle of a file')
-    this.#failure ??= reportFailure(report, this.task.limits, this.task.entrypoint, this.#logs.kept)
+    const failure = reportFailure(report, this.task.limits, this.task.entrypoint, this.#logs.kept)
+    this.#failure ??= failure && withNetworkHint(failure, this.task, this.#logs.kept)
   }
 
   #openFile(payload: Buffer): void {
