@@ -103,6 +103,14 @@ export function withoutRun(failure: Failure): FailedOutcome {
 
 export function areaFull(what: Full, limits: Limits): Failure {
   if (what === 'disk') return diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2))
+  if (what === 'cache' || what === 'cache-evicted') {
+    const message =
+      `USER_CACHE_DIR was emptied: caches may take ${size(limits.cacheBytes ?? 0)} on this machine, and must be ` +
+      'readable. A worker gives them a quarter of its disk limit: "nightshift config set diskGib N"'
+    return what === 'cache'
+      ? appFailure('OUTPUT_EXCEEDED', message)
+      : { failureClass: 'transport', code: 'DISK_FULL', message }
+  }
   if (what === 'hidden')
     return outputInvalidFailure('wrote into folders that are closed, or deeper than any path can tell')
   return what === 'bytes' ? outputBytesFailure(limits) : outputFilesFailure(limits)

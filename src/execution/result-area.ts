@@ -3,7 +3,7 @@ import { constants } from 'node:fs'
 import { chown, lstat, mkdir, open, opendir, readdir, readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { comparePaths, pathProblem } from '../model/paths.ts'
-import type { Limits, TaskIo } from '../model/task.ts'
+import type { CacheOverflow, Limits, TaskIo } from '../model/task.ts'
 import { isDiskLow } from '../util/files/disk-reserve.ts'
 import { removeFolder } from '../util/files/remove-tree.ts'
 import {
@@ -23,7 +23,7 @@ export const EXTRA_ENTRIES = 4096
  * `disk` says that the node's disk has no space to spare, and `hidden` that the app keeps the node from measuring the
  * area.
  */
-export type Full = 'bytes' | 'files' | 'disk' | 'hidden'
+export type Full = 'bytes' | 'files' | 'disk' | 'hidden' | CacheOverflow
 
 /** The folder to which a task writes its results. Its size is limited. */
 export interface ResultArea {
@@ -48,8 +48,8 @@ export interface Owner {
  * The size at which the kernel cuts off each file of a task, bytes. It is more than its results may have: else a file
  * that was cut off would pass for a whole one, where a script goes on after the program that wrote it.
  */
-export function largestFile({ outputBytes, memoryMiB }: Limits): number {
-  return Math.max(MIB, outputBytes + 1, Math.floor((memoryMiB * MIB) / 2))
+export function largestFile({ outputBytes, memoryMiB, cacheBytes = 0 }: Limits): number {
+  return Math.max(MIB, outputBytes + 1, cacheBytes + MIB, Math.floor((memoryMiB * MIB) / 2))
 }
 
 /** Makes folders for results below one that is there. */
@@ -111,7 +111,7 @@ async function measure(root: string, size: AreaSize, note: (bytes: number) => vo
 }
 
 /** The room that each entry takes as a file. Names need not be text. */
-async function* entriesBelow(root: string): AsyncGenerator<number> {
+export async function* entriesBelow(root: string): AsyncGenerator<number> {
   // in parts: whole paths of all that wait in one deep folder would take half a gigabyte
   const folders: (readonly Buffer[])[] = [[Buffer.from(root)]]
   let top: Buffer | undefined
@@ -148,7 +148,7 @@ function unlessHidden(error: unknown): undefined {
   if (isHidden(error)) throw error
 }
 
-function isHidden(error: unknown): boolean {
+export function isHidden(error: unknown): boolean {
   return ['EACCES', 'ENAMETOOLONG'].includes((error as NodeJS.ErrnoException).code ?? '')
 }
 

@@ -12,7 +12,7 @@ import { fileBytes } from '../util/files/other-users.ts'
 import { removeFolder } from '../util/files/remove-tree.ts'
 import { diskFull, TaskFailure } from './failures.ts'
 import type { ResultArea, ResultAreas } from './result-area.ts'
-import { APP_DIR, taskLayout } from './task-layout.ts'
+import { APP_DIR, SHARED_CACHE_DIR, taskLayout, USER_CACHE_DIR } from './task-layout.ts'
 
 /** A folder of the host, and its path in the sandbox. */
 export interface Mount {
@@ -39,12 +39,14 @@ interface FolderServices {
    * true where nothing keeps a task from changing its input: it gets copies then, because a link leads into the store
    */
   readonly copies?: boolean
+  /** maps the path of a user cache to one that the sandbox's user can follow */
+  readonly cachePath?: (path: string) => string
 }
 
 /** Makes the folders of a task: app, input and extra files to read, and one folder to write. */
 export async function taskFolders(
   task: Task,
-  { inputs, apps, areas, copies }: FolderServices,
+  { inputs, apps, areas, copies, cachePath = path => path }: FolderServices,
   signal: AbortSignal
 ): Promise<TaskFolders> {
   const dir = join(inputs, randomUUID())
@@ -64,6 +66,8 @@ export async function taskFolders(
     await placeFiles(join(dir, 'input'), task.input.files, options)
     const { inputDir, outputDir, extraFolders, env } = taskLayout(task)
     for (const { name, files } of extraFolders) await placeFiles(join(dir, name), files, options)
+    const cache = await task.userCache?.acquire()
+    if (cache !== undefined) undo.push(cache.release)
     const detach = await task.attach?.({
       input: join(dir, 'input'),
       output: area.path,
@@ -71,14 +75,15 @@ export async function taskFolders(
       addInput: async file => await placeFile(join(dir, 'input', file.path), file, options.share)
     })
     return {
-      area,
+      area: { ...area, fullness: async () => (await area.fullness()) ?? (await cache?.overflow()) },
       mounts: [
         { host: app, target: APP_DIR, writable: false },
         { host: join(dir, 'input'), target: inputDir, writable: false },
         { host: area.path, target: outputDir, writable: true },
+        ...(cache === undefined ? [] : [{ host: cachePath(cache.path), target: USER_CACHE_DIR, writable: true }]),
         ...extraFolders.map(({ name, target }) => ({ host: join(dir, name), target, writable: false }))
       ],
-      env: { USER_CACHE_DIR: '/cache/user', SHARED_CACHE_DIR: '/cache/shared', ...env },
+      env: { USER_CACHE_DIR, SHARED_CACHE_DIR, ...env },
       remove: detach === undefined ? remove : async () => await detach().finally(remove)
     }
   } catch (error) {

@@ -4,6 +4,9 @@ import type { InputFile, Task } from '../model/task.ts'
 /** The folder of the bundle in a sandbox, which is also the working directory. */
 export const APP_DIR = '/app'
 
+export const USER_CACHE_DIR = '/cache/user'
+export const SHARED_CACHE_DIR = '/cache/shared'
+
 /** Folders in a sandbox, by the variables that name them. */
 const SANDBOX_DIRS = {
   SOURCE_DIR: '/source',

@@ -25,6 +25,8 @@ export interface Limits {
   readonly outputFiles: number
   /** bytes of stdout and stderr kept, each */
   readonly logBytes: number
+  /** size of a persistent `USER_CACHE_DIR`; set by the node that runs the task */
+  readonly cacheBytes?: number
 }
 
 export interface InputFile {
@@ -68,6 +70,8 @@ export interface Task {
   /** further folders to read, each with a variable of its own */
   readonly extraInputs?: Readonly<Record<string, readonly InputFile[]>>
   readonly limits: Limits
+  /** a persistent `USER_CACHE_DIR`, shared by tasks with the same key; default: a temporary one */
+  readonly userCache?: { readonly key: string; readonly acquire: () => Promise<OpenUserCache> }
   /** only on platform docker */
   readonly container?: ContainerTask
   /** only on platform host */
@@ -76,6 +80,16 @@ export interface Task {
   readonly isWarm?: boolean
   /** On host and docker: called when its directories exist. What it returns is awaited before they are removed. */
   readonly attach?: (dirs: SandboxDirs) => Promise<() => Promise<void>>
+}
+
+/** `cache`: running tasks alone exceeded the quota. `cache-evicted`: older content or other caches had a part in it. */
+export type CacheOverflow = 'cache' | 'cache-evicted'
+
+export interface OpenUserCache {
+  readonly path: string
+  /** To be polled while the task runs, which has to end at an overflow. */
+  readonly overflow: () => Promise<CacheOverflow | undefined>
+  readonly release: () => Promise<void>
 }
 
 /** Host paths of the directories that a sandbox mounts. */

@@ -28,6 +28,7 @@ import {
 import { passesSelfTest } from '../execution/containers/engine-watch.ts'
 import { RouterAddresses } from '../sources/router-addresses.ts'
 import { closeExecutors, openExecutors } from '../execution/executors.ts'
+import { UserCaches } from '../execution/user-caches.ts'
 import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import { readHardware } from '../hardware/hardware.ts'
 import { ImageLibrary } from '../images/library.ts'
@@ -191,6 +192,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
         'the opening balance has no effect after the first start: "nightshift wallet topup AMOUNT" adds money'
       )
     const { hardware, sandboxes } = await machine
+    const caches = opened.add('user caches', await UserCaches.open(dataDir, log))
     const containers = createContainerExecutor(containerOptions, {
       dataDir,
       node: identity.peerId,
@@ -306,6 +308,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       blobs,
       transport: { ...transport, fetch: fetchBeside(transport.fetch, blobs, options.beside ?? []) },
       executors,
+      caches,
       unsandboxedForOwner: options.allowProcessIsolation !== true,
       memoryMiB,
       images,

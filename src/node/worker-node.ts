@@ -9,6 +9,7 @@ import {
 } from '../execution/containers/owner-settings.ts'
 import { EngineWatch, passesSelfTest } from '../execution/containers/engine-watch.ts'
 import { closeExecutors, openExecutors } from '../execution/executors.ts'
+import { UserCaches } from '../execution/user-caches.ts'
 import { readHardware } from '../hardware/hardware.ts'
 import { BASE_CREDIT } from '../ledger/payment-channel.ts'
 import { machineName, type Reachability } from '../model/machine.ts'
@@ -163,6 +164,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     const niceness = (): number => state.owner.rules?.nice ?? 0
     if (isolation === undefined)
       log.warn({}, 'this machine runs container apps only, because it has no sandbox: see "nightshift doctor"')
+    const caches = opened.add('user caches', await UserCaches.open(dataDir, log, () => state.owner.rules?.diskGib))
     const selfTests = new SelfTests()
     const sandboxes =
       isolation === undefined
@@ -261,6 +263,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       given,
       transport: measured,
       executors,
+      caches,
       random: systemRandom,
       log,
       hook,
@@ -314,7 +317,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           dataDir,
           settings,
           traffic: () => transport.traffic() + containers.trafficBytes,
-          containersBytes: () => containers.diskBytes,
+          containersBytes: () => containers.diskBytes + caches.bytes,
           containersCpuMs: () => containers.cpuMs,
           log,
           post: news => {

@@ -34,6 +34,8 @@ export interface LeasedTask {
    * does; see `noteFault` and `creditFor`
    */
   readonly member?: string
+  /** whose persistent cache it gets, see `cacheUserOf` */
+  readonly cacheUser?: string | undefined
   /** it is beyond the credit of its coordinator, see `lendsExtraRun` */
   readonly isExtra?: true
   /** what the job was announced to need: its task may use nothing else */
@@ -68,7 +70,10 @@ export interface StartedAttempt extends LeasedTask {
 export type ContentWait = 'moment' | 'late'
 
 /** It has a result, which is kept until the coordinator pays or rejects it. An accepted one waits for its receipt. */
-export interface FinishedAttempt extends Omit<LeasedTask, 'mostMs' | 'announced' | 'app' | 'showAtOnce' | 'warm'> {
+export interface FinishedAttempt extends Omit<
+  LeasedTask,
+  'mostMs' | 'announced' | 'app' | 'showAtOnce' | 'warm' | 'cacheUser'
+> {
   /** pay for the time it took; once it is accepted, what the coordinator owes for it */
   price: bigint
   state: 'COMMITTED' | 'REVEALED' | 'ACCEPTED'

@@ -16,11 +16,12 @@ export function obstacleTo(state: WorkerState, peer: string, announce: Announce,
   const needs = needsOf(announce)
   const ofMember = announce.member !== undefined || announce.isMembersContainer === true
   return (
-    whyNoNewWork(state) ??
     appDenied(state, announce.appName) ??
     // strangers and members do not learn which programs there are either
     (needs.programs.length + needs.pythonModules.length > 0 ? programsRefused(state, peer, ofMember) : undefined) ??
     ownersOnly(state, peer, needs.platform, ofMember) ??
+    // after the lasting refusals, but before the mismatches, which it can cause
+    whyNoNewWork(state) ??
     mismatches(needs, {
       ...lentMachine(state, peer),
       // what is lent to the owner's coordinator is for the owner's apps, and not for those of its other users
@@ -29,6 +30,15 @@ export function obstacleTo(state: WorkerState, peer: string, announce: Announce,
     toolObstacle(state, needs) ??
     (needs.image === '' ? undefined : imageObstacle(state, peer, needs.image, now))
   )
+}
+
+/**
+ * Identifies a job's user across coordinators. Undefined where nothing may persist: for an untrusted coordinator, and
+ * for a member's app in a job of the owner, which could read or poison the owner's cache.
+ */
+export function cacheUserOf(state: WorkerState, peer: string, announce: Announce): string | undefined {
+  if (!isOwn(state, peer) || announce.isMembersContainer === true) return undefined
+  return announce.member === undefined ? peer : `${peer}/${announce.member}`
 }
 
 /** What a job asks of a machine. */
@@ -46,7 +56,8 @@ function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember
   if (!ofMember && (isPrivate === true || isOwn(state, peer))) return undefined
   return reason(
     'NOT_OWN_MACHINE',
-    `this machine runs containers only for jobs and apps of its owner: ${exposure}; its log says what helps`
+    `this machine runs containers only for jobs and apps of its owner: ${exposure}; ` +
+      'others need --containers-of-others there, and "nightshift status" on it says what is missing'
   )
 }
 

@@ -13,7 +13,7 @@ import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
 import { creditProblem, expectedPay, isNew, isOwn, lendsExtraRun } from './credit.ts'
 import { unfairTo } from './coordinator-fairness.ts'
-import { isNearlyFull, lentDiskMiB, partsOfMachine } from './eligibility.ts'
+import { cacheUserOf, isNearlyFull, lentDiskMiB, partsOfMachine } from './eligibility.ts'
 import { whyNoNewWork } from './owner/allowance.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
@@ -51,6 +51,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       price: lease.price,
       ...(lease.mostMs === undefined ? {} : { mostMs: lease.mostMs }),
       ...(member === undefined ? {} : { member }),
+      cacheUser: bid && cacheUserOf(state, peer, bid.announce),
       ...(isExtra ? { isExtra } : {}),
       announced: announcedNeeds(state, peer, id.jobId),
       ...(bid === undefined ? {} : { app: bid.announce.appName }),

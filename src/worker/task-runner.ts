@@ -1,4 +1,5 @@
 import { blobInputs, blockEnvironment } from '../blocks/task-files.ts'
+import type { UserCaches } from '../execution/user-caches.ts'
 import { WarmPool } from '../execution/warm/warm-pool.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { type FileRef, resultHash } from '../model/files.ts'
@@ -39,6 +40,7 @@ interface TaskServices {
   readonly given: GivenContent
   readonly transport: Pick<Transport, 'fetch' | 'sendBehind' | 'secrets'>
   readonly executors: ReadonlyMap<string, Executor>
+  readonly caches?: Pick<UserCaches, 'forTask'>
   readonly random: Random
   readonly log: Logger
   readonly hook: TaskHook
@@ -297,6 +299,7 @@ export class TaskRunner {
           APP_PARAMS: spec.params
         },
         limits,
+        ...(task.cacheUser === undefined ? {} : this.#services.caches?.forTask(task.cacheUser, { ...spec, limits })),
         isWarm: this.#isWarm(task),
         ...surroundingsOf(spec, isOwn(task.coordinator))
       },

@@ -19,6 +19,8 @@ async function removeLeft(rig: Rig): Promise<void> {
 async function lingering() {
   const rig = await openRig({ slots: 1 })
   const image = makeImage([await busyboxLayer()])
+  // the first task on an image creates and removes a container of its own to list /app
+  await rig.run(image, 'true')
   const ended = Promise.withResolvers<void>()
   vi.spyOn(Docker.Container.prototype, 'remove').mockRejectedValueOnce(refusal)
   const wait = vi
@@ -70,8 +72,10 @@ describe.runIf(WHY_NOT === undefined && HAS_ENGINE)(
         await removeLeft(rig)
         await rig.close()
       })
+      const image = makeImage([await busyboxLayer()])
+      await rig.run(image, 'true')
       vi.spyOn(Docker.Container.prototype, 'remove').mockRejectedValue(refusal)
-      const { outcome } = await rig.run(makeImage([await busyboxLayer()]), 'echo result > /results/file')
+      const { outcome } = await rig.run(image, 'echo result > /results/file')
       expect(outcome).toMatchObject({ ok: false, failureClass: 'node' })
     })
 

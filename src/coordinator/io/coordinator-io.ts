@@ -1,3 +1,4 @@
+import type { UserCaches } from '../../execution/user-caches.ts'
 import type { ImageLibrary } from '../../images/library.ts'
 import type { DataLocation } from '../../model/block.ts'
 import type { BorrowingStore, Clock, JournalArchive, Random, Store } from '../../model/services.ts'
@@ -34,6 +35,7 @@ export interface CoordinatorIo {
   readonly transport: Transport
   /** what this coordinator can run itself, by platform */
   readonly executors: ReadonlyMap<string, Executor>
+  readonly caches?: Pick<UserCaches, 'forTask'>
   /** executors without a sandbox serve only the owner's jobs */
   readonly unsandboxedForOwner?: boolean
   /** most that a block may use here, whatever it asks for */

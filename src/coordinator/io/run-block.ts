@@ -40,7 +40,8 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
     )
   }
   const secrets = secretsOf(block)
-  const user = io.state.jobs.get(run.env.jobId)?.record.user
+  const record = io.state.jobs.get(run.env.jobId)?.record
+  const user = record?.user
   // a job outlasts a restart, and may be why the owner takes such containers no more
   if (user !== undefined) requireSandboxFor(io, user, block)
   const task: Task = {
@@ -62,7 +63,11 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
     ...surroundingsOf(block, run.images)
   }
   const imagePart = (part: ImagePart): Promise<AsyncIterable<Uint8Array>> => Promise.resolve(io.images.part(part))
-  return await runInTurn(executor, user ?? '', task, {
+  // a run that checks an untrusted worker starts with an empty cache, as that worker did
+  const isCheck = manifest.type === 'app' && record?.spec.config.trust !== 'local'
+  const hasCache = user !== undefined && !isCheck && block.isMembersContainer !== true
+  const withCache = hasCache ? { ...task, ...io.caches?.forTask(user, task) } : task
+  return await runInTurn(executor, user ?? '', withCache, {
     signal: run.signal,
     collect: run.collect,
     imagePart,

@@ -4,7 +4,7 @@ import type { ContainerTask, Task } from '../../model/task.ts'
 import { DUMP_BYTES, dumpBytesOfUser, LOCKED_KIB, processorShares } from '../processes.ts'
 import { largestFile } from '../result-area.ts'
 import type { Mount } from '../task-folders.ts'
-import { APP_DIR } from '../task-layout.ts'
+import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
 import type { EngineInfo } from './engine.ts'
 import { withShortPath } from './image-setup.ts'
 import { sandboxFailure, TaskFailure } from '../failures.ts'
@@ -142,8 +142,8 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
       ],
       Tmpfs: {
         '/tmp': `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777`,
-        '/cache/user': `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777`,
-        '/cache/shared': EMPTY_FOLDER,
+        ...(task.userCache === undefined ? { [USER_CACHE_DIR]: `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777` } : {}),
+        [SHARED_CACHE_DIR]: EMPTY_FOLDER,
         [TERMINALS]: EMPTY_FOLDER,
         // Podman shows keys of the machine there, such as those of a subscription with Red Hat
         ...(engine.name === 'podman' ? { '/run/secrets': EMPTY_FOLDER } : {}),

@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process'
 import { chmod, chown, mkdir, readdir, rmdir } from 'node:fs/promises'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import { promisify } from 'node:util'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
@@ -16,9 +16,11 @@ import { detectIsolation } from '../sandbox/isolation.ts'
 import type { Slots } from '../../util/waiting-line.ts'
 import { type AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
+import { type AppOverlay, planAppOverlay } from './app-overlay.ts'
 import { CONTAINER_GROUP, directCommand } from './direct-sandbox.ts'
 import { FolderImageStore } from './folder-image-store.ts'
 import { IMAGES_FOLDER } from './folders.ts'
+import { unpackedAppDir } from './image-app-dir.ts'
 import type { ReadyImage } from './image-store.ts'
 import { TaskImages } from './task-images.ts'
 import type { KernelWatch } from './kernel-watch.ts'
@@ -44,7 +46,7 @@ interface DirectOptions {
 
 interface Start {
   readonly container: ContainerTask
-  readonly folders: TaskFolders
+  readonly folders: TaskFolders & { readonly overlay: AppOverlay }
   readonly command: readonly string[]
   /** see `RunWatch` */
   readonly spentMs: number
@@ -129,7 +131,10 @@ export class DirectContainers {
 
   async runIn(image: ReadyImage, task: Task, io: TaskIo, container: ContainerTask): Promise<TaskOutcome> {
     const inputs = join(this.#shared.path, 'inputs')
-    const folders = await taskFolders(task, { inputs, apps: this.#apps, areas: this.areas }, io.signal)
+    const cachePath = (path: string): string => join(this.#shared.path, relative(this.#options.scratchDir, path))
+    const overlay = await planAppOverlay(task, await unpackedAppDir(image.id), io)
+    const services = { inputs, apps: this.#apps, areas: this.areas, cachePath }
+    const folders = { ...(await taskFolders(task, services, io.signal)), overlay }
     const { slots } = this.#options
     try {
       if (!(await slots.acquire(io.signal))) return withoutRun(cancelledFailure())
@@ -155,7 +160,7 @@ export class DirectContainers {
     task: Task,
     io: TaskIo,
     container: ContainerTask,
-    folders: TaskFolders
+    folders: Start['folders']
   ): Promise<TaskOutcome> {
     let why = ''
     let spentMs = 0

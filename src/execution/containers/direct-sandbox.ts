@@ -12,6 +12,7 @@ import {
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { TaskFolders } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
+import { type AppOverlay, imageAppArgs, overlayMounts } from './app-overlay.ts'
 import { SHM_BYTES, TERMINALS } from './container-spec.ts'
 import type { ReadyImage } from './image-store.ts'
 
@@ -27,7 +28,7 @@ const FILTER = seccompFilter('program')
 
 export interface DirectRun {
   readonly image: ReadyImage
-  readonly folders: Pick<TaskFolders, 'mounts' | 'env'>
+  readonly folders: Pick<TaskFolders, 'mounts' | 'env'> & { readonly overlay: AppOverlay }
   readonly command: readonly string[]
   readonly limits: Limits
   readonly group: ControlGroup | undefined
@@ -41,6 +42,7 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
   const memory = limits.memoryMiB * MIB
   const tmp = Math.max(16 * MIB, Math.min(MAX_TMP_BYTES, Math.floor(memory / 2)))
   const env = { PATH: DEFAULT_PATH, ...image.env, ...folders.env }
+  const mounts = overlayMounts(folders.mounts, folders.overlay)
   const features = await bubblewrapFeatures()
   const memoryFolder = (path: string, bytes: number): readonly string[] => tmpfsArgs(features, path, bytes)
   const [file = '', ...args] = [
@@ -59,8 +61,9 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...image.volumes.flatMap(path => memoryFolder(path, VOLUME_BYTES)),
     ...memoryFolder('/tmp', tmp),
     ...memoryFolder('/cache/user', tmp),
-    ...folders.mounts.flatMap(({ host, target, writable }) => [writable ? '--bind' : '--ro-bind', host, target]),
-    ...['--remount-ro', '/extra', '--chdir', APP_DIR],
+    ...imageAppArgs(image.id, folders.overlay),
+    ...mounts.flatMap(({ host, target, writable }) => [writable ? '--bind' : '--ro-bind', host, target]),
+    ...['--remount-ro', '/extra', '--remount-ro', APP_DIR, '--chdir', APP_DIR],
     ...['--args', '5'],
     ...['--json-status-fd', '3', '--', ...command]
   ]

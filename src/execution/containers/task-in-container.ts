@@ -5,14 +5,17 @@ import { cancelledFailure, collectorFailure, entrypointMissing, type Failure, wi
 import { LogCapture } from '../log-capture.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
 import type { Slots } from '../../util/waiting-line.ts'
-import { taskFolders, type TaskFolders } from '../task-folders.ts'
+import { type Mount, taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
+import { overlayMounts, planAppOverlay } from './app-overlay.ts'
 import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'
+import { containerAppDir } from './image-app-dir.ts'
 import type { ReadyImage } from './image-store.ts'
 import { createContainer, failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
 import type { GpuDevice, GpuPool } from './gpu-pool.ts'
 import type { KernelWatch } from './kernel-watch.ts'
+import { SELF_TEST_CONTAINER } from './self-test.ts'
 import type { Workspace } from './workspace.ts'
 
 /** What all tasks of one machine share. */
@@ -126,9 +129,10 @@ class ContainerRun {
     let why = ''
     let spentMs = 0
     try {
+      const mounts = await this.#mounts()
       for (const command of entryCommands(task.entrypoint)) {
         const madeCores = this.#cores()
-        const create = async (): Promise<Docker.Container> => await this.#create(command, madeCores)
+        const create = async (): Promise<Docker.Container> => await this.#create(command, madeCores, mounts)
         const next = await workspace.store.whileCopied(image, io.signal, create)
         created.push(next)
         await workspace.store.checkAnnotations(image, container.image.reference)
@@ -184,12 +188,32 @@ class ContainerRun {
     }
   }
 
-  async #create(command: readonly string[], cores: number): Promise<Docker.Container> {
+  /** Leaves the image's own files in /app visible. They are listed from a container that is never started. */
+  async #mounts(): Promise<readonly Mount[]> {
+    const { host, task, io, image, container, folders } = this.#input
+    if (container === SELF_TEST_CONTAINER) return folders.mounts
+    const { appDirs, store } = host.workspace
+    const listing = await appDirs.get(
+      image.id,
+      async signal => {
+        const probe = await store.whileCopied(
+          image,
+          signal,
+          async () => await this.#create(['true'], this.#cores(), [])
+        )
+        return await containerAppDir(probe, signal).finally(async () => await this.#remove(probe.id))
+      },
+      io.signal
+    )
+    return overlayMounts(folders.mounts, await planAppOverlay(task, listing, io))
+  }
+
+  async #create(command: readonly string[], cores: number, taskMounts: readonly Mount[]): Promise<Docker.Container> {
     const { host, task, image, container, folders, devices } = this.#input
     const { workspace, labels, init } = host
     if (isFenced(container)) await workspace.egress?.prepare()
     const runtime = host.runtime ?? container.runtime
-    const mounts = [...folders.mounts]
+    const mounts = [...taskMounts]
     if (container.network === 'none') mounts.push({ host: workspace.hosts, target: '/etc/hosts', writable: false })
     if (isFenced(container) && runtime !== undefined && workspace.egress !== undefined)
       mounts.push({ host: workspace.egress.resolver, target: '/etc/resolv.conf', writable: false })

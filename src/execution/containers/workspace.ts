@@ -9,7 +9,8 @@ import { AppFolders, passableFolder } from '../task-folders.ts'
 import { EngineImageStore } from './engine-image-store.ts'
 import { connectEngine, type ContainerEngine, guardContainers, removeLeftovers } from './engine.ts'
 import { type Egress, openEgress } from './egress/egress-network.ts'
-import { IMAGES_FOLDER, RESULTS_FOLDER } from './folders.ts'
+import { IMAGES_FOLDER, RESULTS_FOLDER, USER_CACHES_FOLDER } from './folders.ts'
+import { EngineAppDirs } from './image-app-dir.ts'
 import { NETWORK_FILES } from './image-setup.ts'
 import { SocketLimits } from './socket-limits.ts'
 import { TaskImages } from './task-images.ts'
@@ -17,7 +18,7 @@ import { UsageReader } from './usage.ts'
 import { removeLeftSelfTests } from './self-test.ts'
 
 /**
- * Removes what an earlier process left in the folder of containers, except images. Makes one for results in it.
+ * Removes what an earlier process left in the folder of containers, except images and caches. Makes one for results.
  * @param group the only one that may pass it
  */
 export async function openScratch(dir: string, owner: Owner, group?: number): Promise<ResultAreas> {
@@ -25,7 +26,8 @@ export async function openScratch(dir: string, owner: Owner, group?: number): Pr
   // it may be a link to an open disk, and the list of processes names the folders of tasks
   if (group !== undefined) await chown(dir, -1, group)
   await chmod(dir, group === undefined ? 0o700 : 0o710)
-  for (const name of await readdir(dir)) if (name !== IMAGES_FOLDER) await removeTree(join(dir, name))
+  for (const name of await readdir(dir))
+    if (name !== IMAGES_FOLDER && name !== USER_CACHES_FOLDER) await removeTree(join(dir, name))
   const results = join(dir, RESULTS_FOLDER)
   await passableFolder(results)
   return new ResultAreas(results, owner)
@@ -46,6 +48,7 @@ export interface Workspace {
   readonly store: Pick<EngineImageStore, 'whileCopied' | 'checkAnnotations'>
   readonly areas: ResultAreas
   readonly apps: AppFolders
+  readonly appDirs: EngineAppDirs
   readonly inputs: string
   readonly usage: UsageReader
   readonly sockets: SocketLimits
@@ -111,6 +114,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
     images: await TaskImages.open({ store, rules: options.rules, names: options.imageNames, dir: scratchDir, log }),
     areas,
     apps: containerApps(scratchDir, options.rules),
+    appDirs: new EngineAppDirs(),
     inputs: join(scratchDir, 'inputs'),
     usage: new UsageReader(engine.info),
     sockets: new SocketLimits(engine.info),

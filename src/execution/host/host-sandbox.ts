@@ -13,7 +13,7 @@ import {
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { Mount, TaskFolders } from '../task-folders.ts'
-import { APP_DIR } from '../task-layout.ts'
+import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
 import { type FoundProgram, isWithin, SYSTEM_FOLDERS } from './machine-programs.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
 
@@ -136,6 +136,8 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
       ...PROC_ARGS,
       ...DEV_ARGS,
       ...['--bind', tmp, '/tmp'],
+      // a persistent cache is mounted over this one
+      ...['--bind', tmp, USER_CACHE_DIR, '--dir', SHARED_CACHE_DIR],
       ...tmpfsArgs(await bubblewrapFeatures(), '/dev/shm', memoryMiB * 512 * 1024),
       ...['--remount-ro', '/dev'],
       ...shownAndHidden,
@@ -178,7 +180,8 @@ function environment(programs: readonly FoundProgram[]): Record<string, string> 
 /** Without namespaces a task sees the folders where they are. */
 function asProcess({ folders, tmp, programs, args, prefix }: HostRun): ProgramCommand {
   const [program] = programs
-  const mounts: readonly Mount[] = [...folders.mounts, { host: tmp, target: '/tmp', writable: true }]
+  const temporary = ['/tmp', USER_CACHE_DIR].map(target => ({ host: tmp, target, writable: true }))
+  const mounts: readonly Mount[] = [...folders.mounts, ...temporary]
   const onHost = (path: string): string => {
     const mount = mounts.find(({ target }) => isWithin(path, [target]))
     return mount === undefined ? path : mount.host + path.slice(mount.target.length)
