@@ -1,6 +1,7 @@
 import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
 import type { Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
+import { onChunkIngested, onSourceHashed } from './ingest.ts'
 import { abortJob, completeJob, failJob, onReceiptMade, takeOutputs } from './job-end.ts'
 import { addChunks, advanceJob, findJob, retryJob, startRunning, submitJob, takeInput } from './jobs.ts'
 import { findMoney } from './payment/agreements.ts'
@@ -85,6 +86,12 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'partitioned':
       startRunning(turn, findJob(state, event.jobId), event)
+      break
+    case 'chunk-ingested':
+      onChunkIngested(turn, findJob(state, event.jobId), event.index, event.sha256)
+      break
+    case 'source-hashed':
+      onSourceHashed(turn, findJob(state, event.jobId), event.files)
       break
     case 'step-failed':
       failJob(turn, findJob(state, event.jobId), event.error)

@@ -4,6 +4,7 @@ import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
 import type { Assembly, JobError } from '../model/job.ts'
+import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { AttemptId, FailureClass } from '../model/task.ts'
@@ -31,7 +32,7 @@ export type CoordinatorEvent =
       readonly jobId: string
       readonly run: number
       readonly first: number
-      readonly inputs: readonly BlobRef[]
+      readonly inputs: readonly ChunkRef[]
     }
   | {
       readonly kind: 'partitioned'
@@ -41,6 +42,8 @@ export type CoordinatorEvent =
       readonly usualBytes?: number
       readonly warnings?: readonly string[]
     }
+  | { readonly kind: 'chunk-ingested'; readonly jobId: string; readonly index: number; readonly sha256: string }
+  | { readonly kind: 'source-hashed'; readonly jobId: string; readonly files: readonly FileRef[] }
   | { readonly kind: 'step-failed'; readonly jobId: string; readonly error: JobError }
   | { readonly kind: 'reference-done'; readonly attempt: AttemptId; readonly outcome: ReferenceOutcome }
   | ResultsHeld
@@ -144,6 +147,7 @@ export type ReferenceOutcome =
 export type CoordinatorEffect =
   /** copies the files at the job's data source */
   | { readonly kind: 'fetch-input'; readonly jobId: string }
+  | { readonly kind: 'ingest'; readonly jobId: string }
   | { readonly kind: 'partition'; readonly jobId: string; readonly run: number }
   | { readonly kind: 'run-reference'; readonly attempt: AttemptId }
   | {

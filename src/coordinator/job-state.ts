@@ -2,6 +2,7 @@ import type { BidOutcome, Round } from '../market/auction.ts'
 import type { Verdict } from '../model/block.ts'
 import type { JobChecks, JobError, JobSpec } from '../model/job.ts'
 import type { RequirementsView } from '../model/machine.ts'
+import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { ChunkState, JobState } from '../model/states.ts'
@@ -15,7 +16,7 @@ import type { Award, Awards } from './awards.ts'
 
 export interface Chunk {
   readonly index: number
-  readonly input: BlobRef
+  readonly input: ChunkRef
   /** place of its app among those of the job, see `JobSpec.earlier`; default 0 */
   readonly app?: number
   state: ChunkState
@@ -80,7 +81,7 @@ export interface Lack {
 /** Every chunk begins with these: a job may have a million. */
 const NONE: readonly never[] = []
 
-export function newChunk(index: number, input: BlobRef, quorum: number): Chunk {
+export function newChunk(index: number, input: ChunkRef, quorum: number): Chunk {
   return {
     index,
     input,

@@ -1,7 +1,7 @@
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import type { Assembly } from '../model/job.ts'
-import type { BlobRef } from '../model/services.ts'
+import { type ChunkRef, hasProvisionalKey } from '../model/pending-hash.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { Median } from '../util/median.ts'
 import { TokenBucket } from '../util/token-bucket.ts'
@@ -9,6 +9,7 @@ import { policyOf } from '../verification/worker-reputation.ts'
 import { attemptsIn, isPaid } from './attempt.ts'
 import { Awards } from './awards.ts'
 import type { CoordinatorEvent } from './events.ts'
+import { continueIngest } from './ingest.ts'
 import { adoptApp, appTerms, type MendedApp, mendedSpec } from './job-app.ts'
 import { failJob, setState } from './job-end.ts'
 import { checkFunds } from './payment/funds.ts'
@@ -79,13 +80,13 @@ export function takeInput(turn: Turn, job: Job, files: readonly FileRef[]): void
 export function addChunks(
   turn: Turn,
   job: Job,
-  { run, first, inputs }: { readonly run: number; readonly first: number; readonly inputs: readonly BlobRef[] }
+  { run, first, inputs }: { readonly run: number; readonly first: number; readonly inputs: readonly ChunkRef[] }
 ): void {
   if (job.record.state !== 'PARTITIONING' || run !== job.partitions) return
   for (const [i, input] of inputs.entries()) {
     const before = job.chunks[first + i - 1]?.input
     // chunks that are alike share what names them
-    const same = before !== undefined && before.sha256 === input.sha256 ? before : input
+    const same = input.origin === undefined && before?.sha256 === input.sha256 ? before : input
     const chunk = newChunk(first + i, same, firstQuorum(job))
     job.chunks[chunk.index] = chunk
     turn.saveChunk(job, chunk)
@@ -103,6 +104,7 @@ export function startRunning(
   if (usualBytes !== undefined) job.record.usualBytes = usualBytes
   if (warnings.length > 0) job.record.partitionerWarnings = warnings
   turn.write(TASK_SPECS.put(job.record.id, task))
+  continueIngest(turn, job)
   expectHosts(turn, job)
   setState(turn, job, 'RUNNING')
 }
@@ -113,6 +115,8 @@ export function advanceJob(turn: Turn, job: Job): void {
   if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
   if (record.verified + record.failed < record.chunkCount || job.late.size > 0) return
   if (record.doubted !== undefined) return
+  // the receipt names the input by its hash
+  if (record.spec.source.some(hasProvisionalKey)) return
   if (record.failed > 0 && (!record.spec.config.allowPartial || record.verified === 0)) {
     const failed = job.firstFailed
     failJob(turn, job, {
@@ -173,6 +177,7 @@ export function retryJob(turn: Turn, job: Job, mended?: MendedApp, assembly?: As
   delete job.firstFailed
   setState(turn, job, 'RUNNING')
   indexChunks(job)
+  continueIngest(turn, job)
   advanceJob(turn, job)
 }
 

@@ -35,6 +35,7 @@ import {
   SPENDING,
   TASK_SPECS
 } from './tables.ts'
+import { continueIngest } from './ingest.ts'
 import { learnFromEarlierJobs } from './scheduling/work-left.ts'
 import type { Turn } from './turn.ts'
 import { fetchResult, reviewChunk } from './verification/apply.ts'
@@ -285,6 +286,7 @@ export function continueJob(turn: Turn, job: Job): void {
       learnFromEarlierJobs(turn.state, job)
       countHosts(turn, job)
       restoreBatches(job)
+      continueIngest(turn, job)
       for (const chunk of chunksAt(job, job.active)) continueChunk(turn, job, chunk)
       break
     default:

@@ -67,19 +67,20 @@ export interface BorrowingStore extends DurableBlobStore {
    * Takes a file of this machine as content, without reading it. Only who may write to the folder `lent` of this
    * coordinator can put a file there, which is its own user: no other can name a file to it.
    * @param name in that folder
-   * @param file.changed its time of change when its hash was made
+   * @param file.changed its time of change when it was put there
    * @throws NS_E_BLOB_MISSING when it cannot be read, or is not as it was then
    */
   readonly lend: (name: string, file: BlobRef & { readonly path: string; readonly changed: string }) => Promise<void>
-  /** Takes parts of other content as content. It is copied when somebody needs it, or by `copyParts`. */
-  readonly borrow: (
-    ref: BlobRef,
-    of: string,
-    parts: readonly { readonly start: number; readonly end: number }[]
-  ) => Promise<void>
+  /** Makes a file that was lent under a provisional key available by its hash too. */
+  readonly alias: (key: string, sha256: string) => Promise<void>
+  /**
+   * Where another process can read content; undefined if it has no file that stays.
+   * @throws NS_E_INPUT_UNREADABLE when a lent file has changed
+   */
+  readonly pathOf: (sha256: string) => Promise<string | undefined>
   /** Copies content now if it was not yet. */
   readonly copy: (sha256: string) => Promise<void>
-  /** Copies all borrowed parts while others work, the oldest first: then their owner may change the file. */
+  /** Copies, in the background, the chunks that an earlier release stored as parts of other content. */
   readonly copyParts: () => void
   /** All content that is here, borrowed or not. What comes or goes meanwhile may be missing. */
   readonly hashes: () => AsyncIterable<string>

@@ -2,7 +2,8 @@ import { access, constants, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ByteRange } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import type { BlobRef, BorrowingStore, FileContent, Store } from '../model/services.ts'
+import { hasProvisionalKey } from '../model/pending-hash.ts'
+import type { BorrowingStore, FileContent, Store } from '../model/services.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
 import { fileBytes, openToOthers } from '../util/files/other-users.ts'
 import { privateFolder } from '../util/files/private-folder.ts'
@@ -33,8 +34,6 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   /** the borrowed parts of each content */
   readonly #partsOf = new Map<string, Set<string>>()
   readonly #copies = new Map<string, Promise<void>>()
-  /** parts whose copy has failed */
-  readonly #failed = new WeakSet<Borrowed>()
   readonly #closing = new AbortController()
   #copying: Promise<void> | undefined
 
@@ -108,11 +107,21 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     if (!isHere) await this.#note(sha256, file)
   }
 
-  async borrow({ sha256, size }: BlobRef, of: string, parts: readonly Required<ByteRange>[]): Promise<void> {
-    const earlier = this.#borrowed.get(sha256)
-    // else each job with these bytes would fail, for as long as the failed one is kept
-    const hasFailed = earlier !== undefined && this.#failed.has(earlier)
-    if (hasFailed || !(await this.has(sha256))) await this.#note(sha256, { of, size, parts })
+  async alias(key: string, sha256: string): Promise<void> {
+    const file = this.#borrowed.get(key)
+    if (file !== undefined) await this.#note(sha256, file)
+  }
+
+  async pathOf(sha256: string): Promise<string | undefined> {
+    const file = this.#borrowed.get(sha256)
+    if (file === undefined) {
+      const content = await this.#blobs.content(sha256)
+      return 'hostPath' in content ? content.hostPath : undefined
+    }
+    // under its hash a lent file goes as soon as any job has it copied
+    if (!('name' in file) || !hasProvisionalKey({ sha256 })) return undefined
+    await this.#checkUnchanged(file)
+    return join(this.#options.dir, file.name)
   }
 
   copyParts(): void {
@@ -187,7 +196,6 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
       this.#closing.signal.throwIfAborted()
       // its job has ended meanwhile
       if (!this.#borrowed.has(sha256)) return
-      if ('of' in borrowed) this.#failed.add(borrowed)
       const lost = this.#lost(borrowed, error)
       this.#options.onLost(sha256, lost)
       throw lost
@@ -264,8 +272,10 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
       if (parts?.size === 0) this.#partsOf.delete(borrowed.of)
     }
     await this.#options.store.batch([BORROWED.delete(sha256)])
-    if ('name' in borrowed) await removeFile(join(this.#options.dir, borrowed.name))
+    if (!('name' in borrowed)) return
+    const hasAlias = [...this.#borrowed.values()].some(other => 'name' in other && other.name === borrowed.name)
+    if (!hasAlias) await removeFile(join(this.#options.dir, borrowed.name))
   }
 }
 
-const RUN_AGAIN = 'run the job again, and leave its input as it is until the first results are there'
+const RUN_AGAIN = 'run the job again, and do not write to its input while it runs'

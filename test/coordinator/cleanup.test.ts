@@ -67,15 +67,15 @@ describe('cleaning up after a job', () => {
   })
 
   it('leaves no part of its input that counts as here and cannot be read, and keeps those that others need', async () => {
-    const { blobs, locks } = bench.io
     const input = await bench.put('abc')
     const borrow = async (start: number): Promise<BlobRef> => {
       const ref = { sha256: createHash('sha256').update('abc'.charAt(start)).digest('hex'), size: 1 }
-      await blobs.borrow(ref, input.sha256, [{ start, end: start + 1 }])
+      await bench.borrow(ref, input.sha256, start)
       return ref
     }
     // it was stopped while it was cut, so no chunk of it names them
     const [unneeded, named, asked] = [await borrow(0), await borrow(1), await borrow(2)]
+    const { blobs, locks } = bench.io
     const job = await bench.job('j-old', 'CANCELLED', input)
     await bench.job('j-new', 'RUNNING', named)
     await locks.lock(asked.sha256)

@@ -62,7 +62,7 @@ it('deletes what no record names, as a kill leaves it, and nothing else', async 
   await bench.job('j-failed', 'FAILED', ofFailed)
   await bench.job('j-done', 'COMPLETED')
   await io.store.batch([OUTPUTS.put('j-done', [output])])
-  await io.blobs.borrow({ sha256: textHash('in'), size: 2 }, input.sha256, [{ start: 0, end: 2 }])
+  await bench.borrow({ sha256: textHash('in'), size: 2 }, input.sha256, 0)
   await tidyContent(io, never)
   const left: string[] = []
   for await (const sha256 of io.blobs.hashes()) left.push(sha256)

@@ -12,7 +12,7 @@ import { StepProgress } from '../../src/coordinator/io/step-progress.ts'
 import { newJob } from '../../src/coordinator/jobs.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
 import { type Job, type JobRecord, newChunk } from '../../src/coordinator/job-state.ts'
-import { CHUNKS, RESULTS } from '../../src/coordinator/tables.ts'
+import { BORROWED, CHUNKS, RESULTS } from '../../src/coordinator/tables.ts'
 import { ImageLibrary } from '../../src/images/library.ts'
 import { EMPTY_LEDGER, Ledger } from '../../src/ledger/ledger.ts'
 import type { FileRef } from '../../src/model/files.ts'
@@ -42,7 +42,7 @@ export class Bench {
   readonly io: CoordinatorIo
   readonly #dir: string
   readonly #store: Store
-  readonly #blobs: BorrowedContent
+  #blobs: BorrowedContent
   readonly #stored: OpenBlobStore
   readonly #logs: JobLogs
 
@@ -146,6 +146,15 @@ export class Bench {
     job.chunks.push(chunk)
     await this.#store.batch([CHUNKS.put([id, 0], chunk), RESULTS.put([id, 0], result)])
     return job
+  }
+
+  /** Reopens the content with a chunk that an earlier release stored as a part of other content. */
+  async borrow({ sha256, size }: BlobRef, of: string, start: number): Promise<void> {
+    await this.#blobs.close()
+    await this.#store.batch([BORROWED.put(sha256, { of, size, parts: [{ start, end: start + size }] })])
+    const options = { store: this.#store, dir: lentFolder(this.#dir), onLost: () => undefined }
+    this.#blobs = await BorrowedContent.open(this.#stored, options)
+    Object.assign(this.io, { blobs: this.#blobs })
   }
 
   async put(text: string): Promise<FileRef> {

@@ -3,7 +3,9 @@ import { lchown, link, mkdtemp, readdir, rename, rm, stat, symlink, utimes, writ
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { BORROWED } from '../../src/coordinator/tables.ts'
 import type { NightshiftError } from '../../src/model/errors.ts'
+import { provisionalKey } from '../../src/model/pending-hash.ts'
 import type { BlobRef, Store } from '../../src/model/services.ts'
 import { BorrowedContent } from '../../src/node/borrowed-content.ts'
 import { type OpenBlobStore, openBlobStore } from '../../src/storage/blob-store.ts'
@@ -63,6 +65,13 @@ async function lend(): Promise<BlobRef> {
   return ref
 }
 
+/** Starts on a chunk that an earlier release stored as parts of other content. */
+async function borrow({ sha256, size }: BlobRef, of: string): Promise<void> {
+  await content.close()
+  await store.batch([BORROWED.put(sha256, { of, size, parts: PARTS })])
+  await start()
+}
+
 async function changed(): Promise<string> {
   return String((await stat(path, { bigint: true })).mtimeNs)
 }
@@ -70,7 +79,7 @@ async function changed(): Promise<string> {
 it('reads a lent file where it is, and copies its parts later, also after a restart', async () => {
   const whole = await lend()
   const part = refOf(PART)
-  await content.borrow(part, whole.sha256, PARTS)
+  await borrow(part, whole.sha256)
   expect([await content.size(whole.sha256), await content.size(part.sha256)]).toEqual([whole.size, part.size])
   expect((await bytesOf(content.open(whole.sha256, { start: 5, end: 50_000 }))).equals(BYTES.subarray(5, 50_000))).toBe(
     true
@@ -95,7 +104,7 @@ it('reads a lent file where it is, and copies its parts later, also after a rest
 
 it('leaves nothing of a part that is being copied while it is deleted with its whole', async () => {
   const [whole, part] = [await content.put(BYTES), refOf(PART)]
-  await content.borrow(part, whole.sha256, PARTS)
+  await borrow(part, whole.sha256)
   let deleting: Promise<unknown> | undefined
   const put = stored.put.bind(stored)
   vi.spyOn(stored, 'put').mockImplementationOnce(async (data, options) => {
@@ -111,7 +120,7 @@ it('leaves nothing of a part that is being copied while it is deleted with its w
 it('copies what somebody needs as a file at once, and once', async () => {
   const whole = await lend()
   const part = refOf(PART)
-  await content.borrow(part, whole.sha256, PARTS)
+  await borrow(part, whole.sha256)
   const places = await Promise.all([part, part, whole].map(async ({ sha256 }) => await content.content(sha256)))
   for (const place of places) expect(place).toHaveProperty('hostPath')
   expect((await bytesOf(stored.open(whole.sha256))).equals(BYTES)).toBe(true)
@@ -134,7 +143,7 @@ it.each([false, true])('never gives out a file that was changed in place, its ti
   await utimes(path, then, then)
   const whole = await lend()
   const part = refOf(PART)
-  await content.borrow(part, whole.sha256, PARTS)
+  await borrow(part, whole.sha256)
   await writeFile(path, randomBytes(BYTES.length))
   if (isHidden) await utimes(path, then, then)
   const refusal = {
@@ -146,12 +155,16 @@ it.each([false, true])('never gives out a file that was changed in place, its ti
   expect(await stored.has(part.sha256)).toBe(false)
 })
 
-it('takes a part from the input of a later job, where that of an earlier one did not have it', async () => {
-  const [other, whole, part] = [await content.put(randomBytes(BYTES.length)), await content.put(BYTES), refOf(PART)]
-  await content.borrow(part, other.sha256, PARTS)
-  await expect(content.copy(part.sha256)).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
-  await content.borrow(part, whole.sha256, PARTS)
-  expect((await bytesOf(content.open(part.sha256))).equals(PART)).toBe(true)
+it('keeps a lent file until both its provisional key and its hash are deleted', async () => {
+  const [name, { sha256, size }] = [randomUUID(), refOf(BYTES)]
+  const key = provisionalKey(name)
+  await link(path, join(dir, 'lent', name))
+  await content.lend(name, { sha256: key, size, path, changed: await changed() })
+  await content.alias(key, sha256)
+  await content.delete(key)
+  expect((await bytesOf(content.open(sha256))).equals(BYTES)).toBe(true)
+  await content.delete(sha256)
+  expect(await readdir(join(dir, 'lent'))).toEqual([])
 })
 
 it('takes no file that is not in its folder, or is not as it was when its hash was made', async () => {

@@ -15,8 +15,11 @@ const LEAST_BYTES = 16 * 1024 ** 2
 
 /** A file that has a second name in the folder of a coordinator. */
 interface PlacedFile {
-  /** Has the coordinator take it. False where it cannot, and wants it sent. */
-  readonly give: (client: ApiClient, ref: BlobRef) => Promise<boolean>
+  /**
+   * Has the coordinator take it. Undefined where it cannot, and wants it sent.
+   * @param sha256 without it the coordinator hashes the file later, which earlier releases refuse
+   */
+  readonly give: (client: ApiClient, sha256?: string) => Promise<BlobRef | undefined>
   readonly remove: () => Promise<void>
 }
 
@@ -50,12 +53,12 @@ export async function placeFile(
   const changed = String((await stat(place, { bigint: true })).mtimeNs)
   return {
     remove: async () => await removeFile(place),
-    give: async (client, { sha256, size }) => {
+    give: async (client, sha256) => {
       try {
-        await client.post('/v1/computing/content/lent', { name, path, sha256, size, changed })
-        return true
+        return await client.post<BlobRef>('/v1/computing/content/lent', { name, path, sha256, size, changed })
       } catch (error) {
-        if (error instanceof NightshiftError && error.code === 'NS_E_BLOB_MISSING') return false
+        if (error instanceof NightshiftError && (sha256 === undefined || error.code === 'NS_E_BLOB_MISSING'))
+          return undefined
         throw error
       }
     }

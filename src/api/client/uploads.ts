@@ -17,7 +17,7 @@ export interface UploadCounter {
 
 /**
  * Uploads a file unless the coordinator has it. To see that it is read once, which takes a small part of the time. A
- * coordinator on this machine reads a large file where it is.
+ * coordinator on this machine reads a large file where it is, and hashes it while the job runs.
  */
 export async function uploadFile(
   client: ApiClient,
@@ -28,6 +28,12 @@ export async function uploadFile(
   const lent = await placeFile(client.dataDir, file)
   let isTaken = false
   try {
+    const unhashed = await lent?.give(client)
+    if (unhashed !== undefined) {
+      isTaken = true
+      counter.skip(file.size)
+      return { path: file.path, ...unhashed }
+    }
     // a hash is as good as the file where the coordinator has that
     const sha256 =
       file.hostPath === undefined
@@ -35,7 +41,7 @@ export async function uploadFile(
         : await fileSha256(file.hostPath, signal, openChecked)
     const ref = { path: file.path, size: file.size, sha256 }
     const isThere = await client.hasContent(sha256)
-    isTaken = !isThere && (await lent?.give(client, ref)) === true
+    isTaken = !isThere && (await lent?.give(client, sha256)) !== undefined
     if (isThere || isTaken) {
       counter.skip(file.size)
       return ref

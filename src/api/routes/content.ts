@@ -5,13 +5,14 @@ import type { Service } from '../../service/service.ts'
 import { streams, type Routes } from './common-schemas.ts'
 import { cutOff, keepBodies } from '../server.ts'
 import { LIMITS } from '../../model/limits.ts'
+import { provisionalKey } from '../../model/pending-hash.ts'
 
 const Sha256 = Type.String({ pattern: '^[0-9a-f]{64}$' })
 const ByHash = Type.Object({ sha256: Sha256 })
 const Lent = Type.Object({
   name: Type.String({ pattern: '^[0-9a-f-]{36}$', description: 'in that folder' }),
   path: Type.String({ minLength: 1, maxLength: 4096, description: 'as its owner knows it' }),
-  sha256: Sha256,
+  sha256: Type.Optional({ ...Sha256, description: 'if left out, the answer has a key to name the file by in a job' }),
   size: Type.Integer({ minimum: 1, maximum: LIMITS.inputBytes }),
   changed: Type.String({ pattern: '^[0-9]{1,20}$', description: 'its time of change in nanoseconds' })
 })
@@ -46,9 +47,9 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
         response: Stored
       }
     },
-    async ({ user, body: { name, ...file } }) => {
-      await content.lend(user.id, name, file)
-      return { sha256: file.sha256, size: file.size }
+    async ({ user, body: { name, sha256 = provisionalKey(name), ...file } }) => {
+      await content.lend(user.id, name, { ...file, sha256 })
+      return { sha256, size: file.size }
     }
   )
   server.head(

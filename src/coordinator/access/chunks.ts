@@ -53,12 +53,13 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
   await noteShown(io, record, 'piece', result ?? [])
   // what an ended job has given back may be here for that of another user
   const isTheirs = io.hasAllContent(record.user) || (await isContentOf(io, record.user, chunk.input.sha256))
+  const { sha256, size } = chunk.input
   return {
     jobId: id,
     chunk: index,
     state: chunk.state,
     app: `${name}@${version}`,
-    input: { ...chunk.input, isHere: isTheirs && (await io.blobs.has(chunk.input.sha256)) },
+    input: { sha256, size, isHere: isTheirs && (await io.blobs.has(sha256)) },
     environment: chunkEnvironment(record, index, spec.params.app),
     timeoutMs: appLimits(spec).wallMs,
     allowWasm: spec.config.allowWasm,

@@ -14,6 +14,7 @@ import type { Turn } from '../turn.ts'
 import { assembleJob } from './assemble.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { removeJobContent, tidyContent } from './content/job-content.ts'
+import { ingestJob } from './ingest.ts'
 import { storeReceipt } from './job-receipt.ts'
 import { partitionJob } from './partition.ts'
 import { placeOfEngine } from './run-engine.ts'
@@ -25,7 +26,7 @@ import { fetchResultFiles, readPaidChunks } from './result-files.ts'
  * Steps that the jobs of one user have at a time: each has some of their data in memory, as long as it waits for a slow
  * server or a sandbox. Those of other kinds go on meanwhile.
  */
-const AT_ONCE = { 'fetch-input': 16, deliver: 16, partition: 8, assemble: 8 } as const
+const AT_ONCE = { 'fetch-input': 16, deliver: 16, partition: 8, ingest: 8, assemble: 8 } as const
 
 type Step = (job: Job, signal: AbortSignal) => Promise<void>
 
@@ -111,6 +112,9 @@ export class EffectRunner {
         break
       case 'partition':
         this.#startInTurn(effect, async (job, signal) => await partitionJob(io, job, effect.run, signal))
+        break
+      case 'ingest':
+        this.#startInTurn(effect, async (job, signal) => await ingestJob(io, job, signal))
         break
       case 'assemble':
         this.#startInTurn(effect, async (job, signal) => {

@@ -4,6 +4,7 @@ import { schemaCheck } from '../../blocks/json-file.ts'
 import { JobParams, ManifestSchema, ParamsSchema } from '../../model/block.ts'
 import { FileRefSchema, resultHash } from '../../model/files.ts'
 import type { JobSpec } from '../../model/job.ts'
+import { hasProvisionalKey, UNKNOWN_HASH } from '../../model/pending-hash.ts'
 import type { Signer, Store } from '../../model/services.ts'
 import { ranOf } from '../../model/task.ts'
 import { hex } from '../../util/hex.ts'
@@ -71,7 +72,7 @@ function recipeOf({ spec, usualBytes }: JobRecord): JobRecipe {
     source: {
       files: source.length,
       bytes: source.reduce((sum, { size }) => sum + size, 0),
-      sha256: resultHash({ exitCode: 0, files: source })
+      sha256: source.some(hasProvisionalKey) ? UNKNOWN_HASH : resultHash({ exitCode: 0, files: source })
     },
     usualBytes
   }

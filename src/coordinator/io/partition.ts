@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto'
 import { blobInputs, chunkFiles, noChunks } from '../../blocks/task-files.ts'
 import { builtinEngines } from '../../engines/engines.ts'
 import { partitionerApart } from '../../engines/process/engine-process.ts'
@@ -9,6 +8,7 @@ import type { FileRef } from '../../model/files.ts'
 import type { JobSpec } from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { LIMITS } from '../../model/limits.ts'
+import type { ChunkRef } from '../../model/pending-hash.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { blobSource, bypassSource } from '../../sources/input-files.ts'
 import { Breaks } from '../../util/breaks.ts'
@@ -16,9 +16,11 @@ import { taskOf } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import { CUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { hashedSource, hashJobSource } from './ingest.ts'
 import { requireRoom } from './job-room.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
+import { scanInput } from './scan-input.ts'
 import { takeTurn } from './user-turns.ts'
 
 /** Chunks in one event. */
@@ -26,6 +28,7 @@ const EVENT_CHUNKS = 256
 
 /**
  * Splits a job's input into chunks, posts them as they are stored, and then posts the task that all of them share.
+ * A large input is only scanned for its chunk boundaries here, and copied while the job runs: see ingest.ts.
  * @param run the number of this partitioning: chunks of an earlier one are ignored
  * @throws NS_E_NO_CHUNKS, NS_E_CHUNK_HOLE, NS_E_ENGINE_FAILED and the errors of built-in engines
  */
@@ -36,7 +39,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
     const usualBytes = usualBytesOf(io, record.spec)
     const warnings = new Warnings()
     let count = 0
-    let pending: BlobRef[] = []
+    let pending: ChunkRef[] = []
     const postPending = (): void => {
       requireRoom(io.state, job, count)
       if (pending.length > 0)
@@ -44,7 +47,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
       content.handOn(pending)
       pending = []
     }
-    for await (const chunk of storedChunks(io, job, content, { signal, usualBytes, warn: warnings.warn })) {
+    for await (const chunk of jobChunks(io, job, content, { signal, usualBytes, warn: warnings.warn })) {
       signal.throwIfAborted()
       pending.push(chunk)
       checkCount(++count)
@@ -59,7 +62,6 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
     await io.blobs.sync()
     signal.throwIfAborted()
     io.post({ kind: 'partitioned', jobId: record.id, run, task, usualBytes, warnings: warnings.texts })
-    io.blobs.copyParts()
   } finally {
     content.close()
   }
@@ -104,23 +106,30 @@ export async function countChunks(
   let [count, size] = [0, 0]
   const engine = builtinEngines.partitioner(spec.partitioner.builtin, spec.source)
   if (engine !== undefined && 'program' in engine) {
-    await cutInSandbox(
-      io,
-      { engine, jobId: newJobId(io.random), user, spec, signal, keepsLog: false },
-      async ({ data }) => {
+    const jobId = newJobId(io.random)
+    const content = io.locks.openStep(jobId, io.blobs)
+    try {
+      const source = await hashedSource(io, spec.source, content, signal)
+      const run = { engine, jobId, user, spec: { ...spec, source }, signal, keepsLog: false }
+      await cutInSandbox(io, run, async ({ data }) => {
         for await (const part of data) size += part.length
         checkCount(++count)
-      }
-    )
+      })
+    } finally {
+      io.locks.releaseJob(jobId)
+    }
     return { count, inputBytes: Math.ceil(size / count), exact: true }
   }
   const leave = await takeTurn(io, `plan ${user}`, PLANS_OF_USER, signal)
   try {
     const options = { signal, usualBytes: usualBytesOf(io, spec) }
-    for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, options)) {
-      for await (const part of chunk) size += part.length
-      checkCount(++count)
-    }
+    const scanned = await scanInput(io, { user, spec }, options)
+    if (scanned !== undefined) [count, size] = [scanned.length, sizeOf(scanned)]
+    else
+      for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, options)) {
+        for await (const part of chunk) size += part.length
+        checkCount(++count)
+      }
   } finally {
     leave()
   }
@@ -139,6 +148,18 @@ interface CutOptions {
   readonly signal: AbortSignal
   readonly usualBytes: number
   readonly warn?: Warn
+}
+
+async function* jobChunks(
+  io: CoordinatorIo,
+  job: Job,
+  content: StepContent,
+  options: CutOptions
+): AsyncGenerator<ChunkRef> {
+  const step = io.steps.start(job.record.id, sizeOf(job.record.spec.source))
+  const scanned = await scanInput(io, job.record, { ...options, onProgress: step.add }).finally(step.end)
+  if (scanned === undefined) await hashJobSource(io, job, content, options.signal)
+  yield* scanned ?? storedChunks(io, job, content, options)
 }
 
 async function* storedChunks(
@@ -164,13 +185,7 @@ async function* storedChunks(
   }
   const step = io.steps.start(job.record.id, sizeOf(spec.source))
   try {
-    yield* store(
-      io,
-      spec,
-      content,
-      builtinChunks(io, job.record, spec.partitioner.builtin, options, step.count),
-      signal
-    )
+    yield* store(content, builtinChunks(io, job.record, spec.partitioner.builtin, options, step.count), signal)
   } finally {
     step.end()
   }
@@ -194,7 +209,7 @@ async function* wholeFiles(
   }
 }
 
-function sizeOf(files: readonly FileRef[]): number {
+function sizeOf(files: readonly BlobRef[]): number {
   return files.reduce((sum, { size }) => sum + size, 0)
 }
 
@@ -233,55 +248,27 @@ function usualBytesOf({ state }: CoordinatorIo, { source }: JobSpec): number {
   return Math.min(MOST_USUAL, Math.max(LEAST_USUAL, share))
 }
 
-/** Chunks from this size on run before they are copied, where they are parts of an input file. */
-const BORROWED_BYTES = 1024 ** 2
-/** Larger ones are copied at once: a worker that asks for one would not wait until it is. */
-const MOST_BORROWED_BYTES = 1024 ** 3
-
 /** Stores small chunks many at a time: waiting for each would take most of the time. */
 async function* store(
-  io: CoordinatorIo,
-  { source }: JobSpec,
   content: StepContent,
   chunks: AsyncIterable<ChunkData>,
   signal: AbortSignal
 ): AsyncGenerator<BlobRef> {
-  const hashes = new Map(source.map(({ path, sha256 }) => [path, sha256]))
   let window: Promise<BlobRef>[] = []
   for await (const chunk of chunks) {
-    const start = await head(chunk, chunk.place === undefined ? LIMITS.inlineBytes : BORROWED_BYTES)
+    const start = await head(chunk, LIMITS.inlineBytes)
     if ('whole' in start) {
       const stored = content.put(start.whole, { signal })
       // it is waited for later, and a failure without a listener until then would end the process
       stored.catch(() => undefined)
       window.push(stored)
-      if (start.whole.length > LIMITS.inlineBytes) await stored
-    } else if (chunk.place === undefined) window.push(Promise.resolve(await content.put(start.rest, { signal })))
-    else {
-      const ref = await refOf(start.rest, signal)
-      const { file, parts } = chunk.place()
-      const whole = hashes.get(file) ?? ''
-      await content.borrow(ref, whole, parts)
-      if (ref.sha256 === whole || ref.size > MOST_BORROWED_BYTES) await io.blobs.copy(ref.sha256)
-      window.push(Promise.resolve(ref))
-    }
+    } else window.push(Promise.resolve(await content.put(start.rest, { signal })))
     if (window.length >= EVENT_CHUNKS) {
       yield* await Promise.all(window)
       window = []
     }
   }
   yield* await Promise.all(window)
-}
-
-async function refOf(data: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<BlobRef> {
-  const hash = createHash('sha256')
-  let size = 0
-  for await (const part of data) {
-    signal.throwIfAborted()
-    hash.update(part)
-    size += part.length
-  }
-  return { sha256: hash.digest('hex'), size }
 }
 
 /** Reads content of at most `most` bytes whole, and gives an iterable over longer content. */

@@ -21,7 +21,10 @@ export class StepProgress {
   }
 
   /** @param total bytes that the step has to read */
-  start(jobId: string, total: number): { readonly count: Count; readonly end: () => void } {
+  start(
+    jobId: string,
+    total: number
+  ): { readonly count: Count; readonly add: (bytes: number) => void; readonly end: () => void } {
     const step = { total, startedAt: this.#clock.now(), bytes: 0 }
     this.#steps.set(jobId, step)
     let toldAt = step.startedAt
@@ -33,6 +36,7 @@ export class StepProgress {
       this.#changes.tell(jobId)
     }
     return {
+      add,
       count: async function* (data) {
         for await (const part of data) {
           add(part.length)

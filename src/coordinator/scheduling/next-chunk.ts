@@ -1,3 +1,4 @@
+import { awaitsIngest } from '../../model/pending-hash.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -71,6 +72,7 @@ function* waitingForNewcomer(
 function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
   const { freshFrom, chunks, wanting, active } = job
   if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING || hasLeftTooMany(turn.state, job, worker)) return false
+  if (awaitsIngest((chunks[freshFrom] as Chunk).input)) return false
   if (!needsCreditForChecks(turn.state, job)) return true
   const { mostUndecided, isFairDraw } = factsOf(turn, job)
   if (mostUndecided === Infinity) return true

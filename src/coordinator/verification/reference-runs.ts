@@ -1,3 +1,4 @@
+import { awaitsIngest } from '../../model/pending-hash.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { signAttestation } from '../../verification/commitment.ts'
@@ -51,7 +52,7 @@ function runNextChunk(turn: Turn, job: Job): void {
     return
   }
   const fresh = job.chunks[job.freshFrom]
-  if (fresh === undefined) return
+  if (fresh === undefined || awaitsIngest(fresh.input)) return
   job.freshFrom++
   startReferenceRun(turn, job, fresh)
 }

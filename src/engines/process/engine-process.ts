@@ -1,9 +1,12 @@
+import { resolve as resolvePath } from 'node:path'
 import type { Assembler, ByteRange, ChunkData, Partitioner, ResultSet, SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
+import type { ChunkRef } from '../../model/pending-hash.ts'
 import { startHeldProgram } from '../../util/program-files.ts'
 import { compressionOf } from '../input/compression.ts'
 import { peek } from '../input/streams.ts'
+import type { Warn } from '../warnings.ts'
 import { ProcessLink, type LinkMessage, type Methods } from './link.ts'
 
 // An engine that looks into data runs in a process of its own. Whatever a stranger's file makes of it, the job fails
@@ -23,10 +26,7 @@ export interface ProcessLimits {
 }
 
 /** What a partitioner's process sends before the bytes of a chunk, and after them. */
-export type ChunkEnd =
-  | 'chunk'
-  | 'placed chunk'
-  | { readonly place: ReturnType<Required<ChunkData>['place']> | undefined }
+export type ChunkEnd = 'chunk' | 'end'
 
 /** A list, so that a batch is weighed by its files. */
 export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
@@ -39,22 +39,58 @@ export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Pa
       yield* engine.partition(source, params, { signal, warn, ...options })
       return
     }
-    const { link, end } = await start(engine.name, limits, signal, {
-      warn: (text: string) => Promise.resolve(warn?.(text)),
-      source: async function* (i: number, range?: ByteRange) {
-        yield* source[i]?.open(range) ?? []
-      }
-    })
+    const { link, end } = await start(engine.name, limits, signal, sourceMethods(source, warn))
     try {
       const files = source.map(({ path, size }) => ({ path, size }))
       const items = link.stream<Uint8Array | ChunkEnd>('partition', engine.name, files, params, options)
-      for await (const first of items) {
-        const chunk = chunkFrom(items, first === 'placed chunk')
+      for await (const _start of items) {
+        const chunk = chunkFrom(items)
         yield chunk
         for await (const _ of chunk) continue
       }
     } finally {
       await end()
+    }
+  }
+}
+
+interface ScanOptions {
+  readonly signal: AbortSignal
+  readonly usualBytes: number
+  readonly warn?: Warn
+  readonly onProgress?: (bytes: number) => void
+}
+
+/** Runs `scanChunks` in a process, which reads files with a `hostPath` itself: the link is far slower than a disk. */
+export async function scanApart(
+  name: string,
+  limits: ProcessLimits,
+  source: readonly SourceFile[],
+  params: Readonly<Record<string, unknown>>,
+  { signal, warn, usualBytes, onProgress }: ScanOptions
+): Promise<readonly ChunkRef[] | undefined> {
+  const { link, end } = await start(name, limits, signal, {
+    ...sourceMethods(source, warn),
+    progress: (bytes: number) => Promise.resolve(onProgress?.(bytes))
+  })
+  try {
+    // the process has another working directory
+    const files = source.map(({ path, size, hostPath }) => ({
+      path,
+      size,
+      hostPath: hostPath && resolvePath(hostPath)
+    }))
+    return (await link.call('scan', name, files, params, { usualBytes })) as ChunkRef[] | undefined
+  } finally {
+    await end()
+  }
+}
+
+function sourceMethods(source: readonly SourceFile[], warn: Warn | undefined): Methods {
+  return {
+    warn: (text: string) => Promise.resolve(warn?.(text)),
+    source: async function* (i: number, range?: ByteRange) {
+      yield* source[i]?.open(range) ?? []
     }
   }
 }
@@ -70,18 +106,15 @@ async function hasCompressed(source: readonly SourceFile[]): Promise<boolean> {
 }
 
 /** The bytes up to the end of the next chunk. A reader that stops early leaves the rest to the next one. */
-function chunkFrom(items: AsyncIterator<Uint8Array | ChunkEnd>, isPlaced: boolean): ChunkData {
-  let end: Exclude<ChunkEnd, string> | undefined
+function chunkFrom(items: AsyncIterator<Uint8Array | ChunkEnd>): ChunkData {
+  let hasEnded = false
   const next = async (): Promise<IteratorResult<Uint8Array>> => {
-    if (end === undefined) {
-      const item = (await items.next()).value as Uint8Array | typeof end
-      if (item instanceof Uint8Array) return { done: false, value: item }
-      end = item
-    }
+    const item: unknown = hasEnded ? undefined : (await items.next()).value
+    if (item instanceof Uint8Array) return { done: false, value: item }
+    hasEnded = true
     return { done: true, value: undefined }
   }
-  const place = () => end?.place ?? { file: '', parts: [] }
-  return { [Symbol.asyncIterator]: () => ({ next }), ...(isPlaced ? { place } : {}) }
+  return { [Symbol.asyncIterator]: () => ({ next }) }
 }
 
 /** The same assembler, out of the way of its node. */

@@ -1,12 +1,24 @@
+import { createReadStream } from 'node:fs'
 import { Worker } from 'node:worker_threads'
-import type { Assembler, ChunkResult, Partitioner, ResultSet, SourceFile } from '../../model/block.ts'
+import type {
+  Assembler,
+  ByteRange,
+  ChunkData,
+  ChunkResult,
+  Partitioner,
+  ResultSet,
+  SourceFile
+} from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
+import type { ChunkRef } from '../../model/pending-hash.ts'
 import { builtinEngines } from '../engines.ts'
 import { Warnings } from '../warnings.ts'
 import type { ChunkEnd, ListedResult } from './engine-process.ts'
 import { ProcessLink, type LinkMessage } from './link.ts'
+import { scanChunks } from './scan.ts'
 
-// The program of engine-process.ts. It runs one engine, and asks its node for all that the engine reads and writes.
+// The program of engine-process.ts. It runs one engine, and asks its node for all that the engine reads and writes,
+// except for the files of a scan.
 
 type Params = Readonly<Record<string, unknown>>
 
@@ -18,6 +30,7 @@ let written = 0
 
 const link = new ProcessLink(message => process.send?.(message), {
   partition,
+  scan,
   assemble,
   async *output(id: number) {
     yield* outputs.get(id) ?? []
@@ -27,19 +40,43 @@ const link = new ProcessLink(message => process.send?.(message), {
 /** Messages keep their order, so the node has every warning before the engine's last reply. */
 const { warn } = new Warnings(text => void link.call('warn', text))
 
-async function* partition(
+type PartitionCall = [
   name: string,
-  files: readonly Pick<SourceFile, 'path' | 'size'>[],
+  files: readonly Omit<SourceFile, 'open'>[],
   params: Params,
   options: { readonly usualBytes?: number }
-): AsyncGenerator<Uint8Array | ChunkEnd> {
-  const source = files.map((file, i): SourceFile => ({ ...file, open: range => link.stream('source', i, range) }))
+]
+
+const READ_BYTES = 1024 ** 2
+
+function chunksOf(...[name, files, params, options]: PartitionCall): AsyncIterable<ChunkData> {
+  const source = files.map(({ path, size, hostPath }, i): SourceFile => ({
+    path,
+    size,
+    open: range => (hostPath === undefined ? link.stream('source', i, range) : readRange(hostPath, size, range))
+  }))
   const engine = builtinEngines.partitioner(name, source) as Partitioner
-  for await (const chunk of engine.partition(source, params, { ...options, signal, warn })) {
-    yield chunk.place === undefined ? 'chunk' : 'placed chunk'
+  return engine.partition(source, params, { ...options, signal, warn })
+}
+
+async function* readRange(
+  path: string,
+  size: number,
+  { start = 0, end = size }: ByteRange = {}
+): AsyncGenerator<Uint8Array> {
+  if (start < end) yield* createReadStream(path, { start, end: end - 1, highWaterMark: READ_BYTES })
+}
+
+async function* partition(...call: PartitionCall): AsyncGenerator<Uint8Array | ChunkEnd> {
+  for await (const chunk of chunksOf(...call)) {
+    yield 'chunk'
     yield* chunk
-    yield { place: chunk.place?.() }
+    yield 'end'
   }
+}
+
+async function scan(...call: PartitionCall): Promise<ChunkRef[] | undefined> {
+  return await scanChunks(chunksOf(...call), call[1], bytes => void link.call('progress', bytes))
 }
 
 async function assemble(name: string, chunkCount: number, params: Params): Promise<void> {

@@ -180,7 +180,10 @@ const hosts = optional(list(object({ host: text, wasCheck: boolean })))
 
 const chunk = object({
   index: number,
-  input: blob,
+  input: object({
+    ...blob.properties,
+    origin: optional(object({ file: number, parts: list(object({ start: number, end: number })), crc32: number }))
+  }),
   app: optional(number),
   state: oneOf('PENDING', 'ACTIVE', 'VERIFIED', 'DECIDED', 'FAILED'),
   epoch: number,

@@ -1,4 +1,3 @@
-import type { ByteRange } from '../../../model/block.ts'
 import type { BlobRef, BorrowingStore, Clock, PutOptions } from '../../../model/services.ts'
 import { ContentLocks } from '../../../storage/content-locks.ts'
 import { GivenContent } from '../../../storage/given-content.ts'
@@ -178,12 +177,6 @@ export class StepContent {
   /** Stores content and locks it. */
   async put(data: AsyncIterable<Uint8Array> | Uint8Array, options: Omit<PutOptions, 'lock'> = {}): Promise<BlobRef> {
     return await this.#blobs.put(data, { ...options, lock: async sha256 => await this.#lock(sha256) })
-  }
-
-  /** Takes parts of a file of the input as content and locks it. They are copied later. */
-  async borrow(ref: BlobRef, of: string, parts: readonly Required<ByteRange>[]): Promise<void> {
-    await this.#lock(ref.sha256)
-    await this.#blobs.borrow(ref, of, parts)
   }
 
   /** Resolves when no deletion of it is in progress: what is stored from then on stays. */

@@ -1,0 +1,116 @@
+import { createHash } from 'node:crypto'
+import { crc32 } from 'node:zlib'
+import { NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import { awaitsIngest, type ChunkOrigin, type ChunkRef, hasProvisionalKey } from '../../model/pending-hash.ts'
+import type { BlobStore } from '../../model/services.ts'
+import type { Job } from '../job-state.ts'
+import { LOOSE } from '../tables.ts'
+import type { StepContent } from './content/job-locks.ts'
+import { noteUploadsUsed } from './content/user-content.ts'
+import type { CoordinatorIo } from './coordinator-io.ts'
+
+/**
+ * Copies the scanned chunks of a running job into the store. Each can be leased as soon as it is there.
+ * @throws NS_E_INPUT_UNREADABLE when an input file has changed since the scan
+ */
+export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<void> {
+  const { id: jobId, spec } = job.record
+  const content = io.locks.openStep(jobId, io.blobs)
+  try {
+    for (const { index, input } of job.chunks) {
+      const { origin } = input
+      if (origin === undefined || !awaitsIngest(input)) continue
+      const stored = await content.put(readOrigin(io.blobs, spec.source[origin.file] as FileRef, origin), { signal })
+      await io.blobs.sync()
+      signal.throwIfAborted()
+      io.post({ kind: 'chunk-ingested', jobId, index, sha256: stored.sha256 })
+      content.handOn([stored])
+    }
+    await io.caughtUp()
+    await hashJobSource(io, job, content, signal)
+  } finally {
+    content.close()
+  }
+}
+
+async function* readOrigin(blobs: BlobStore, file: FileRef, origin: ChunkOrigin): AsyncGenerator<Uint8Array> {
+  let checksum = 0
+  for (const part of origin.parts)
+    for await (const bytes of blobs.open(file.sha256, part)) {
+      checksum = crc32(bytes, checksum)
+      yield bytes
+    }
+  if (checksum === origin.crc32) return
+  throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${file.path} was changed while the job was reading it`, {
+    remedy: 'run the job again, and do not write to its input while it runs'
+  })
+}
+
+/** Replaces the provisional keys in a job's source by hashes. Resolves once the job's record has them. */
+export async function hashJobSource(
+  io: CoordinatorIo,
+  { record, chunks }: Job,
+  content: StepContent,
+  signal: AbortSignal
+): Promise<void> {
+  const provisional = record.spec.source.filter(hasProvisionalKey)
+  if (provisional.length === 0) return
+  const inputs = chunks.map(({ input }) => input)
+  const files = await hashedSource(io, record.spec.source, content, signal, inputs)
+  // the clean-up after the job will no longer see these keys
+  await noteUploadsUsed(io, record.user, provisional, record.createdAt)
+  await io.store.batch(provisional.map(({ sha256 }) => LOOSE.put(sha256, 0)))
+  signal.throwIfAborted()
+  io.post({ kind: 'source-hashed', jobId: record.id, files })
+  await io.caughtUp()
+  signal.throwIfAborted()
+}
+
+/**
+ * The same files, each named and readable by its hash.
+ * @param chunks those that were ingested from them
+ */
+export async function hashedSource(
+  { blobs }: CoordinatorIo,
+  source: readonly FileRef[],
+  content: StepContent,
+  signal: AbortSignal,
+  chunks: readonly ChunkRef[] = []
+): Promise<FileRef[]> {
+  const files = [...source]
+  for (const [index, file] of source.entries()) {
+    if (!hasProvisionalKey(file)) continue
+    const hash = createHash('sha256')
+    const ofFile = chunks.filter(({ origin }) => origin?.file === index)
+    for await (const bytes of rebuildFile(blobs, file, ofFile)) {
+      signal.throwIfAborted()
+      hash.update(bytes)
+    }
+    const sha256 = hash.digest('hex')
+    if (!(await content.has(sha256))) await blobs.alias(file.sha256, sha256)
+    files[index] = { ...file, sha256 }
+  }
+  return files
+}
+
+/**
+ * Reads a file from its stored chunks, so that the receipt names the bytes that the job ran on, whatever has become of
+ * the file. Only what is in no chunk, such as a title above the header, comes from the file itself.
+ */
+async function* rebuildFile(blobs: BlobStore, file: FileRef, chunks: readonly ChunkRef[]): AsyncGenerator<Uint8Array> {
+  let position = 0
+  for (const { sha256, origin } of chunks) {
+    let offset = 0
+    for (const { start, end } of origin?.parts ?? []) {
+      if (start > position) yield* blobs.open(file.sha256, { start: position, end: start })
+      // a repeated header lies before the position
+      if (start >= position) {
+        yield* blobs.open(sha256, { start: offset, end: offset + end - start })
+        position = end
+      }
+      offset += end - start
+    }
+  }
+  if (position < file.size) yield* blobs.open(file.sha256, { start: position, end: file.size })
+}

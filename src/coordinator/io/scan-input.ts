@@ -1,0 +1,44 @@
+import { scanApart } from '../../engines/process/engine-process.ts'
+import { builtinEngines } from '../../engines/engines.ts'
+import { MIN_SCANNED_CHUNK_BYTES } from '../../engines/process/scan.ts'
+import type { SourceFile } from '../../model/block.ts'
+import type { ChunkRef } from '../../model/pending-hash.ts'
+import { blobSource } from '../../sources/input-files.ts'
+import type { JobRecord } from '../job-state.ts'
+import type { CoordinatorIo } from './coordinator-io.ts'
+import { processLimits } from './run-engine.ts'
+
+/** Partitioners whose chunks can be byte ranges of their input. */
+const SCANNING: readonly string[] = ['rows', 'lines', 'bytes']
+/** A smaller input is copied in the time that a scan takes to start. */
+const MIN_SCANNED_BYTES = 16 * 1024 ** 2
+
+/** Finds the chunk boundaries of a large input. Undefined where the input has to be streamed through its partitioner. */
+export async function scanInput(
+  io: CoordinatorIo,
+  { user, spec }: Pick<JobRecord, 'user' | 'spec'>,
+  options: Parameters<typeof scanApart>[4]
+): Promise<readonly ChunkRef[] | undefined> {
+  const { partitioner, source, params } = spec
+  if ('block' in partitioner || !SCANNING.includes(partitioner.builtin)) return undefined
+  const engine = builtinEngines.partitioner(partitioner.builtin, source)
+  if (engine === undefined || 'program' in engine) return undefined
+  const bytes = source.reduce((sum, { size }) => sum + size, 0)
+  if (bytes < Math.max(MIN_SCANNED_BYTES, source.length * MIN_SCANNED_CHUNK_BYTES)) return undefined
+  const locate = async (): Promise<(string | undefined)[]> => {
+    const paths = []
+    for (const { sha256 } of source) paths.push(await io.blobs.pathOf(sha256))
+    return paths
+  }
+  const paths = await locate()
+  const files = blobSource(io.blobs, source).map((file, i): SourceFile => {
+    const hostPath = paths[i]
+    return hostPath === undefined ? file : { ...file, hostPath }
+  })
+  try {
+    return await scanApart(engine.name, processLimits(io, user), files, params.partitioner, options)
+  } finally {
+    // throws for a file that changed meanwhile, which is then the cause of any parse error too
+    await locate()
+  }
+}
