@@ -4,6 +4,8 @@ import { detectIsolation } from '../execution/sandbox/isolation.ts'
 import type { WorkerNode } from '../node/worker-node.ts'
 import { crewMemberFolder } from '../util/paths.ts'
 import { type ServedWorkerOptions, serveWorker } from './worker.ts'
+import { GpuPool } from '../execution/gpus/pool.ts'
+import { probeGpus } from '../hardware/gpus/probe.ts'
 
 /** Several workers of one process; each has an identity, a database, connections and an API of its own. */
 interface Crew {
@@ -20,7 +22,8 @@ interface Crew {
 export async function startCrew(count: number, options: ServedWorkerOptions): Promise<Crew> {
   const { log, dataDir } = options
   const atOnce = availableParallelism()
-  const sandboxes = await openExecutors({ isolation: await detectIsolation(), slots: atOnce, ready: 1, log })
+  const gpus = new GpuPool(await probeGpus())
+  const sandboxes = await openExecutors({ isolation: await detectIsolation(), slots: atOnce, ready: 1, gpus, log })
   const started = await Promise.allSettled(
     Array.from({ length: count }, async (_, i) => {
       const own = crewMemberFolder(dataDir, i)

@@ -16,6 +16,7 @@ import type { WorkerReputation } from '../verification/worker-reputation.ts'
 import type { InFlight } from './in-flight.ts'
 import type { Spending } from './payment/monthly-limit.ts'
 import type { Job } from './job-state.ts'
+import type { ContainerGpuLimits } from '../model/gpu.ts'
 
 /** A worker as the coordinator sees it. */
 export interface WorkerView {
@@ -92,7 +93,11 @@ export interface CoordinatorConfig {
   /** the most that a run gets here, whatever its app asks for; unset: no limit */
   readonly memoryMiB?: number
   /** what its containers can be given; unset: neither */
-  readonly containers?: { readonly egress: boolean; readonly runtimes: readonly string[] }
+  readonly containers?: {
+    readonly egress: boolean
+    readonly runtimes: readonly string[]
+    readonly gpus?: ContainerGpuLimits
+  }
   /** numeric class of its own results; unset: unknown */
   readonly numericClass?: string
   /** the operator's word that the receipts of workers are right where the ledger knows less; default false */

@@ -3,7 +3,7 @@ import { cpu } from 'systeminformation/lib/cpu.js'
 import type { Hardware } from '../model/machine.ts'
 import { freeBytes } from '../util/files/disk-reserve.ts'
 import { type CgroupLimits, cgroupLimits } from './cgroup-limits.ts'
-import { probeGpus } from './gpus.ts'
+import { probeGpus } from './gpus/probe.ts'
 
 const MIB = 1024 * 1024
 

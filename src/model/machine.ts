@@ -4,6 +4,7 @@ import { closed, Sha256 } from './files.ts'
 import type { ToolNeeds } from './machine-tools.ts'
 import type { Reason } from './reasons.ts'
 import type { Isolation } from './task.ts'
+import type { GpuAccess } from './gpu.ts'
 
 export interface Gpu {
   readonly model: string
@@ -11,11 +12,13 @@ export interface Gpu {
   readonly vramMiB: number
   /** version of its driver, where it is known */
   readonly driver?: string
+  /** why no task can use it */
+  readonly unusable?: string
+  readonly access?: GpuAccess
 }
 
-/** True when apps can use it: containers support NVIDIA's devices only, and need a working driver. */
-export function isLendable({ model, driver }: Gpu): boolean {
-  return driver !== undefined && /nvidia|geforce|quadro|tesla|\b[rg]tx\b/i.test(model)
+export function isLendable({ driver, unusable }: Gpu): boolean {
+  return driver !== undefined && unusable === undefined
 }
 
 /** Picks one device for each wanted model, or a number of any. Undefined when there are not enough. */

@@ -31,6 +31,7 @@ export const MapParametersSchema = Type.Object(
     tries: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
     timeoutS: Positive,
     cores: Positive,
+    gpus: Type.Optional(Type.Integer({ minimum: 0, maximum: 16, description: 'GPUs per command' })),
     memoryGiB: Positive,
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
     encoding: Type.Optional(Choice(['utf8', 'base64']))

@@ -8,6 +8,7 @@ import { LIMITS } from './limits.ts'
 import { type Image, type ImagePart, ImageSchema } from './machine.ts'
 import type { MachineTools, ToolNeeds } from './machine-tools.ts'
 import type { FileContent, Random } from './services.ts'
+import type { GpuRequest } from './gpu.ts'
 
 /** How an app is kept away from the machine, strongest first. */
 export type Isolation = 'container' | 'namespaces' | 'process'
@@ -106,6 +107,7 @@ export type UsageProbe = () => Promise<{ cpuMs: number; peakBytes: number; oomKi
 /** What a task needs of the machine whose own programs it calls. */
 export interface HostTask extends ToolNeeds {
   readonly network: Network
+  readonly gpus?: GpuRequest
   /** default: the share of one slot */
   readonly cores?: number
 }

@@ -64,6 +64,7 @@ import { LedgerRounds } from './ledger-rounds.ts'
 import { ownNumericClass, ToolsWatch } from './machine-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
 import { SelfTests } from './self-tests.ts'
+import { GpuPool } from '../execution/gpus/pool.ts'
 
 const TICK_MS = 250
 /** The disk is looked at this often, milliseconds. */
@@ -199,7 +200,8 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       slots: SANDBOX_RUNS,
       cores: hardware.cores,
       coresPerSlot: hardware.cores,
-      gpus: hardware.gpus,
+      gpus: new GpuPool(hardware.gpus),
+      gpusNeedEngine: containerOptions.ofOthers === true,
       log
     })
     opened.add('containers', containers)
@@ -412,10 +414,11 @@ async function tryMachine(
     )
     return { hardware, sandboxes: new Map<string, Executor>() }
   }
+  const gpus = new GpuPool(hardware.gpus)
   // each run may use all cores
   const [slots, cores] = [SANDBOX_RUNS, SANDBOX_RUNS * hardware.cores]
   return {
     hardware,
-    sandboxes: await openExecutors({ isolation, slots, cores, ready: 0, dataDir, signal, onSelfTest, log })
+    sandboxes: await openExecutors({ isolation, slots, cores, gpus, ready: 0, dataDir, signal, onSelfTest, log })
   }
 }

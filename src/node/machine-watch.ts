@@ -2,7 +2,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { interpreterVersions } from '../execution/executors.ts'
-import { gpuStamp } from '../hardware/gpus.ts'
+import { gpuStamp } from '../hardware/gpus/probe.ts'
 import { readCpuLevel, readHardware } from '../hardware/hardware.ts'
 import { measureSpeed, speedKey } from '../hardware/speed.ts'
 import { errorMessage } from '../model/errors.ts'
@@ -36,7 +36,7 @@ interface MachineWatched {
   readonly bandwidth: () => number
   readonly log: Logger
   readonly post: (machine: Partial<Machine>) => void
-  /** containers are given others from now on */
+  /** tasks are given others from now on */
   readonly onGpus: (gpus: readonly Gpu[]) => void
   readonly skipBenchmark?: boolean
   /** default `LOOK_MS` */
@@ -116,7 +116,10 @@ export class MachineWatch {
     this.#hardware = hardware
     const othersGpus = JSON.stringify(hardware.gpus) !== JSON.stringify(before.gpus)
     if (othersGpus) {
-      log.info({ before: before.gpus, now: hardware.gpus }, 'the GPUs of this machine changed')
+      log.info(
+        { gpus: hardware.gpus.map(({ model, unusable }) => ({ model, unusable })) },
+        'the GPUs of this machine changed'
+      )
       onGpus(hardware.gpus)
     }
     if (hardware.cores !== before.cores || hardware.memoryMiB !== before.memoryMiB) {

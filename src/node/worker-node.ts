@@ -1,12 +1,7 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import {
-  createContainerExecutor,
-  gpuDevices,
-  NO_CONTAINERS,
-  withinDisk
-} from '../execution/containers/owner-settings.ts'
+import { createContainerExecutor, NO_CONTAINERS, withinDisk } from '../execution/containers/owner-settings.ts'
 import { EngineWatch, passesSelfTest } from '../execution/containers/engine-watch.ts'
 import { closeExecutors, openExecutors } from '../execution/executors.ts'
 import { UserCaches } from '../execution/user-caches.ts'
@@ -55,6 +50,7 @@ import { SelfTests } from './self-tests.ts'
 import { WalletFile } from './wallet-file.ts'
 import { NOTHING_OFFERED, offeredBy } from './worker-offer.ts'
 import { DRAIN_MS, HANDOVER_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
+import { GpuPool } from '../execution/gpus/pool.ts'
 
 const TICK_MS = 250
 /**
@@ -165,6 +161,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     if (isolation === undefined)
       log.warn({}, 'this machine runs container apps only, because it has no sandbox: see "nightshift doctor"')
     const caches = opened.add('user caches', await UserCaches.open(dataDir, log, () => state.owner.rules?.diskGib))
+    const gpus = new GpuPool(hardware.gpus)
     const selfTests = new SelfTests()
     const sandboxes =
       isolation === undefined
@@ -176,6 +173,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
             lentSlots: () => lentSlots(state.owner.allowance),
             niceness,
             cores: cores < 1 ? 1 : cores,
+            gpus,
             scratchDir: join(dataDir, 'host'),
             dataDir,
             onSelfTest: selfTests.record,
@@ -190,7 +188,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       slots,
       // of less than a core each task gets its part of the time, as in every sandbox
       cores: cores < 1 ? slots : cores,
-      gpus: hardware.gpus,
+      gpus,
       niceness,
       imageNames: () => state.owner.rules?.images,
       seenAt: () => seenAt(),
@@ -213,7 +211,10 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
     const meter = new BandwidthMeter(systemClock, (await readMeasured(dataDir)).bandwidth)
     const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })
-    const commands = opened.add('commands', await CommandWorker.open({ dataDir, isolation, state, admission, log }))
+    const commands = opened.add(
+      'commands',
+      await CommandWorker.open({ dataDir, isolation, state, admission, gpus, log })
+    )
     const transport = opened.add(
       'network',
       await openTransport({
@@ -339,7 +340,10 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
         log,
         bandwidth: () => meter.bytesPerSecond,
         post: machine => loop.post({ kind: 'machine', machine }),
-        onGpus: gpus => containers.useGpus(gpuDevices(gpus))
+        onGpus: found => {
+          gpus.replace(found)
+          selfTests.onChange()
+        }
       })
     )
     const host = sandboxes.get('host')

@@ -14,7 +14,8 @@ export function offeredBy(
 ): Offered {
   const isPrivate = reach?.networkKey !== undefined
   const ownerOnly = isolation === 'process' && !(allowProcessIsolation && isPrivate) ? platforms : []
-  if (containers === false) return { ...NOTHING_OFFERED, platforms, ownerOnly }
+  if (containers === false)
+    return { ...NOTHING_OFFERED, platforms, ownerOnly, containerGpus: { obstacle: 'it runs no containers' } }
   const { exposure } = containers
   const level = options?.ofOthers === true ? 'warn' : 'info'
   if (exposure !== undefined)
@@ -23,6 +24,7 @@ export function offeredBy(
     platforms: [containers.platform, ...platforms],
     ownerOnly,
     runtimes: containers.features?.runtimes ?? [],
+    containerGpus: containers.features?.gpus,
     egress: containers.features?.egress === true,
     ...(exposure === undefined ? {} : { exposure: exposure.text, exposureRemedy: exposure.remedy, isPrivate })
   }

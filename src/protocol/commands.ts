@@ -38,6 +38,8 @@ export interface WorkerOffer {
   readonly slots: number
   readonly memoryMiB: number
   readonly isSuspended: boolean
+  /** its owner's rules allow no GPU work at the moment */
+  readonly withholdsGpus?: boolean
   /** why it takes no work at the moment */
   readonly reason?: string
   /** why it never takes commands */
@@ -72,7 +74,8 @@ export type CoordinatorJobMessage =
 export type WorkerJobMessage =
   /** it needs a snapshot or a nonce */
   | { readonly type: 'remote' }
-  | { readonly type: 'ready'; readonly isLocal: boolean }
+  /** `gpus`: how many the job may use there; absent if the worker ignores `spec.gpus` */
+  | { readonly type: 'ready'; readonly isLocal: boolean; readonly gpus?: number }
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'released'; readonly slot: number }
   | { readonly type: 'returned'; readonly seqs: readonly number[] }

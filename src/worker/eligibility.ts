@@ -20,6 +20,7 @@ export function obstacleTo(state: WorkerState, peer: string, announce: Announce,
     // strangers and members do not learn which programs there are either
     (needs.programs.length + needs.pythonModules.length > 0 ? programsRefused(state, peer, ofMember) : undefined) ??
     ownersOnly(state, peer, needs.platform, ofMember) ??
+    gpuObstacle(state, peer, needs, ofMember) ??
     // after the lasting refusals, but before the mismatches, which it can cause
     whyNoNewWork(state) ??
     mismatches(needs, {
@@ -68,6 +69,25 @@ function programsRefused(state: WorkerState, peer: string, ofMember: boolean): R
     : reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for a coordinator of its owner')
 }
 
+/** Why the machine's GPUs cannot reach such a task. */
+function gpuObstacle(state: WorkerState, peer: string, needs: RequirementsView, ofMember: boolean): Reason | undefined {
+  if (needs.platform !== 'docker' || needs.gpus.length + needs.gpuCount === 0) return undefined
+  const why = state.machine.hardware.gpus.some(isLendable) ? whyNoContainerGpus(state, peer, ofMember) : undefined
+  return why === undefined ? undefined : reason('GPU_MISSING', `containers get no GPU on this machine: ${why}`)
+}
+
+function whyNoContainerGpus(state: WorkerState, peer: string, ofMember = false): string | undefined {
+  const { obstacle, ownerOnly } = state.offered.containerGpus ?? {}
+  const isRefused = ownerOnly === true && (ofMember || !isOwn(state, peer))
+  return obstacle ?? (isRefused ? "other people's jobs need Docker or Podman for that" : undefined)
+}
+
+/** Whether some kind of task of this coordinator can get a GPU. */
+function deliversGpus(state: WorkerState, peer: string): boolean {
+  if (isOwn(state, peer) && state.offered.platforms.includes('host')) return true
+  return (ownersOnly(state, peer, 'docker') ?? whyNoContainerGpus(state, peer)) === undefined
+}
+
 function toolObstacle({ config, machine }: WorkerState, needs: RequirementsView): Reason | undefined {
   if (needs.programs.length + needs.pythonModules.length === 0) return undefined
   if (machine.tools === undefined)
@@ -91,7 +111,10 @@ export function lentMachine(state: WorkerState, coordinator: string) {
     cores: allowance.cores,
     memoryMiB: allowance.memoryMiB,
     diskMiB: lentDiskMiB(state),
-    gpus: allowance.gpus ? machine.hardware.gpus.filter(isLendable).map(({ model }) => model) : [],
+    gpus:
+      allowance.gpus && deliversGpus(state, coordinator)
+        ? machine.hardware.gpus.filter(isLendable).map(({ model }) => model)
+        : [],
     platforms: offered.platforms.filter(platform => ownersOnly(state, coordinator, platform) === undefined),
     isolation: config.isolation,
     runtimes: [...offered.runtimes],

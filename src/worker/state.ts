@@ -22,6 +22,7 @@ import type { Held } from './owner/admission.ts'
 import { type Allowance, type Conditions, freshOwner, type OwnerCommand, type OwnerState } from './owner/allowance.ts'
 import { type PriceAnswer, type PriceQuestion, PriceQueue } from './pricing.ts'
 import { Tally } from './tally.ts'
+import type { ContainerGpuLimits } from '../model/gpu.ts'
 
 /** What a worker was started with. */
 export interface WorkerConfig {
@@ -136,6 +137,7 @@ export interface Offered {
   readonly platforms: readonly string[]
   readonly runtimes: readonly string[]
   readonly egress: boolean
+  readonly containerGpus?: ContainerGpuLimits | undefined
   /** platforms that have no sandbox here, and so run only the owner's jobs */
   readonly ownerOnly?: readonly string[]
   /** why containers are for jobs of the owner alone */

@@ -33,6 +33,7 @@ import { beyondAnnounced, type TaskBounds } from './leases.ts'
 import { type Admission, type Held, LATE_MS, opened, type Pass } from './owner/admission.ts'
 import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, givenBack } from './task-failures.ts'
+import { gpuCountOf } from '../model/gpu.ts'
 
 interface TaskServices {
   readonly blobs: DurableBlobStore
@@ -239,10 +240,9 @@ export class TaskRunner {
     const { admission } = this.#services
     const { limits, platform } = ready.spec
     // what a specification says for another platform is in no share of its coordinator
-    const { container, host } = surroundingsOf(ready.spec, false)
-    const { cores } = container ?? host ?? {}
-    const { gpus = 0 } = container ?? {}
-    const hasGpus = (typeof gpus === 'number' ? gpus : gpus.length) > 0
+    const { container, host } = surroundingsOf(ready, false)
+    const { cores, gpus } = container ?? host ?? {}
+    const hasGpus = gpuCountOf(gpus) > 0
     const memoryMiB = Math.max(LEAST_MEMORY_MIB, limits.memoryMiB)
     const pass = admission.enter({ platform, memoryMiB, cores, hasGpus, isWarm: this.#isWarm(ready.task) }, signal)
     this.#passes.set(ready.key, pass)
@@ -301,7 +301,7 @@ export class TaskRunner {
         limits,
         ...(task.cacheUser === undefined ? {} : this.#services.caches?.forTask(task.cacheUser, { ...spec, limits })),
         isWarm: this.#isWarm(task),
-        ...surroundingsOf(spec, isOwn(task.coordinator))
+        ...surroundingsOf(ready, isOwn(task.coordinator))
       },
       {
         signal,
@@ -431,10 +431,11 @@ function isLongList(files: readonly FileRef[]): boolean {
  * @throws NS_E_PROTOCOL for a container task without an image
  */
 function surroundingsOf(
-  { platform, container, host }: TaskSpec,
+  { spec: { platform, container, host }, task }: ReadyTask,
   isOwn: boolean
 ): { container?: ContainerTask; host?: HostTask } {
-  if (platform === 'host' && host !== undefined) return { host }
+  const gpus = task.announced.gpus.length > 0 ? task.announced.gpus : task.announced.gpuCount
+  if (platform === 'host' && host !== undefined) return { host: gpus === 0 ? host : { ...host, gpus } }
   if (platform !== 'docker') return {}
   if (container === undefined) throw new NightshiftError('NS_E_PROTOCOL', 'the task specification names no image')
   return { container: isOwn && container.network === 'egress' ? { ...container, isOwn } : container }

@@ -9,7 +9,6 @@ import { Demux } from '../../src/execution/containers/container.ts'
 import { ContainerExecutor, NO_ENGINE } from '../../src/execution/containers/container-executor.ts'
 import { type EngineInfo, socketCandidates } from '../../src/execution/containers/engine.ts'
 import { type ContainerPlan, containerSpec } from '../../src/execution/containers/container-spec.ts'
-import { GpuPool } from '../../src/execution/containers/gpu-pool.ts'
 import type { ImageStore } from '../../src/execution/containers/image-store.ts'
 import { TaskImages } from '../../src/execution/containers/task-images.ts'
 import { entryCommands } from '../../src/execution/task-layout.ts'
@@ -19,6 +18,7 @@ import { makeImage, tar } from '../containers/support/image.ts'
 import { folder } from '../support/folder.ts'
 import { engineThatReports } from './support/engine-info.ts'
 import { scratch } from './support/tasks.ts'
+import { gpuAccess } from '../support/gpus.ts'
 
 const ENGINE: EngineInfo = {
   name: 'docker',
@@ -114,9 +114,14 @@ describe('what a container is made of', () => {
     expect(Labels).toEqual({ 'traefik.enable': '', 'nightshift.node': 'n' })
   })
 
+  const WITH_TOOLKIT = { ...ENGINE, runtimes: ['runc', 'nvidia'] }
+
   it('passes GPUs as device requests and a runtime by name', () => {
-    const { HostConfig: host } = containerSpec({ ...PLAN, devices: ['0', '2'], runtime: 'runsc' }, ENGINE)
-    expect(host?.DeviceRequests).toEqual([{ Driver: '', DeviceIDs: ['0', '2'], Capabilities: [['gpu']] }])
+    const { HostConfig: host } = containerSpec(
+      { ...PLAN, devices: [0, 2].map(gpuAccess), runtime: 'runsc' },
+      WITH_TOOLKIT
+    )
+    expect(host?.DeviceRequests).toEqual([{ Driver: '', DeviceIDs: ['GPU-0', 'GPU-2'], Capabilities: [['gpu']] }])
     expect(host).toMatchObject({ Runtime: 'runsc' })
   })
 
@@ -125,7 +130,7 @@ describe('what a container is made of', () => {
   })
 
   it('gives no devices of a network to one with a GPU, which that runtime adds for a variable', () => {
-    const { Env } = containerSpec({ ...PLAN, devices: ['0'], env: { NVIDIA_MOFED: 'enabled' } }, ENGINE)
+    const { Env } = containerSpec({ ...PLAN, devices: [gpuAccess(0)], env: { NVIDIA_MOFED: 'enabled' } }, WITH_TOOLKIT)
     expect(Env?.filter(text => text.startsWith('NVIDIA_MOFED='))).toEqual(['NVIDIA_MOFED=disabled'])
   })
 
@@ -304,39 +309,6 @@ it('containers that must have a runtime do not run without the engine that has i
   await expect(executor.selfTest(new AbortController().signal)).rejects.toThrow(/must run in runsc/)
   expect(executor.features).toBeUndefined()
   await executor.close()
-})
-
-describe('GPUs', () => {
-  const devices = [
-    { id: '0', model: 'NVIDIA A100' },
-    { id: '1', model: 'NVIDIA A100' },
-    { id: '2', model: 'NVIDIA T4' }
-  ]
-  const signal = new AbortController().signal
-
-  it('serve one task at a time, and waiting tasks in order', async () => {
-    const pool = new GpuPool(devices)
-    const first = await pool.acquire(['a100', 'a100'], signal)
-    expect(first?.map(({ id }) => id)).toEqual(['0', '1'])
-    const waiting = pool.acquire(['a100'], signal)
-    expect((await pool.acquire(1, signal))?.map(({ id }) => id)).toEqual(['2'])
-    pool.release(first ?? [])
-    expect((await waiting)?.map(({ id }) => id)).toEqual(['0'])
-  })
-
-  it('are not waited for by a task that was given up', async () => {
-    const pool = new GpuPool(devices)
-    await pool.acquire(3, signal)
-    const abort = new AbortController()
-    const waiting = pool.acquire(1, abort.signal)
-    abort.abort()
-    expect(await waiting).toBeUndefined()
-    expect(await pool.acquire([], signal)).toEqual([])
-  })
-
-  it('are not waited for where there are none, in a place that others need', async () => {
-    await expect(new GpuPool(devices).acquire(['h200'], signal)).rejects.toThrow('GPUs that this machine does not have')
-  })
 })
 
 describe('entry scripts and sockets', () => {

@@ -10,7 +10,7 @@ import type { Machine } from '../../src/worker/state.ts'
 import { folder } from '../support/folder.ts'
 
 const SOON = { timeout: 20_000, interval: 20 }
-const SMI = '#!/bin/sh\necho "NVIDIA A100-SXM4-40GB, 40960, 550.54.15"\n'
+const SMI = '#!/bin/sh\necho "NVIDIA A100-SXM4-40GB, 40960, 550.54.15, GPU-a, 00000000:17:00.0, Disabled"\n'
 
 describe('the watch over a machine', () => {
   let dir = ''
@@ -105,7 +105,7 @@ describe('the watch over a machine', () => {
     await writeFile(smi, SMI)
     await chmod(smi, 0o755)
     await vi.waitFor(() => {
-      expect(gpus.at(-1)).toEqual([{ model: 'NVIDIA A100-SXM4-40GB', vramMiB: 40_960, driver: '550.54.15' }])
+      expect(gpus.at(-1)).toMatchObject([{ model: 'NVIDIA A100-SXM4-40GB', vramMiB: 40_960, driver: '550.54.15' }])
     }, SOON)
     await vi.waitFor(() => {
       expect(told.at(-1)?.hardware?.gpus).toHaveLength(1)

@@ -17,7 +17,7 @@ const HARDWARE = {
   memoryMiB: 8192,
   memoryAvailableMiB: 8192,
   diskFreeMiB: 10_000,
-  gpus: [GPU, { model: 'UHD Graphics', vramMiB: 0, driver: 'i915' }]
+  gpus: [GPU, { model: 'UHD Graphics', vramMiB: 0, driver: 'i915', unusable: 'not supported' }]
 }
 const MONDAY_NOON = Date.parse('2026-03-02T12:00:00Z')
 

@@ -36,6 +36,8 @@ import { saveBelow } from '../job/result-folder.ts'
 import { makeImage } from '../image.ts'
 import { recipeOf } from '../../sdk/images.ts'
 import { say } from '../output.ts'
+import { GpuPool } from '../../execution/gpus/pool.ts'
+import { probeGpus } from '../../hardware/gpus/probe.ts'
 
 /** One run of a block. */
 export interface SandboxRun {
@@ -194,7 +196,13 @@ async function openExecutor(
 ): Promise<OpenExecutor> {
   if (platform === 'docker') return await openContainerExecutor(block, dir)
   await requireConsent(block.manifest.name, allowProcessIsolation)
-  const executor = await openEmbeddedExecutor(platform, { isolation: await detectIsolation(), slots: 1, ready: 1 })
+  const gpus = new GpuPool(block.manifest.device_requirements.gpu === undefined ? [] : await probeGpus())
+  const executor = await openEmbeddedExecutor(platform, {
+    isolation: await detectIsolation(),
+    slots: 1,
+    ready: 1,
+    gpus
+  })
   return { executor, close: async () => await executor.close() }
 }
 
@@ -213,7 +221,14 @@ async function openContainerExecutor(block: Block, blockDir: string | undefined)
   const log = createLogger('warn', {})
   const executor = createContainerExecutor(
     { ...NO_CONTAINERS, enabled: true },
-    { dataDir: dir, node: `block-test-${process.pid}`, slots: 1, cores: hardware.cores, gpus: hardware.gpus, log }
+    {
+      dataDir: dir,
+      node: `block-test-${process.pid}`,
+      slots: 1,
+      cores: hardware.cores,
+      gpus: new GpuPool(hardware.gpus),
+      log
+    }
   )
   const undo: (() => Promise<void>)[] = [
     // a container out of this command's reach may run on in it

@@ -141,7 +141,7 @@ async function isolation(): Promise<Finding> {
   )
 }
 
-/** Containers need an engine only for the internet, GPUs and other runtimes. */
+/** Containers need an engine only for the internet and other runtimes. */
 async function containers(): Promise<readonly Finding[]> {
   const socket = findSocket()
   const runsDirectly = (await detectIsolation()) === 'namespaces'
@@ -164,7 +164,7 @@ async function containers(): Promise<readonly Finding[]> {
         note(
           'ENGINE',
           `containers run in bubblewrap, because the engine at ${socket} does not work: ${errorMessage(error)}`,
-          'nothing, unless apps need the internet or GPUs: then see that this user may use its socket'
+          'nothing, unless apps need the internet: then see that this user may use its socket'
         ),
         ...(await exposure())
       ]
@@ -195,8 +195,7 @@ async function capacity(): Promise<readonly Finding[]> {
   const whole = Math.floor(os.totalmem() / 1024 / 1024)
   const limited = cores < os.cpus().length || memoryMiB < whole
   const has = `${cores} of ${os.cpus().length} cores, ${memoryMiB} of ${whole} MiB of memory`
-  const lent = gpus.filter(isLendable)
-  const driverless = lent.length === 0 && existsSync('/proc/driver/nvidia/version')
+  const driverless = !gpus.some(({ model }) => /nvidia/i.test(model)) && existsSync('/proc/driver/nvidia/version')
   return [
     limited
       ? note(
@@ -224,7 +223,7 @@ async function capacity(): Promise<readonly Finding[]> {
     ...gpus.map(gpu =>
       isLendable(gpu)
         ? ok('GPU', `${gpu.model}, ${gpu.vramMiB} MiB, driver ${gpu.driver ?? 'unknown'}`)
-        : note('GPU', `${gpu.model} is not offered: containers can be given NVIDIA GPUs only`)
+        : note('GPU', `${gpu.model} is not offered: ${gpu.unusable ?? 'it has no driver'}`)
     )
   ]
 }

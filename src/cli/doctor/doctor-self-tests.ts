@@ -51,7 +51,7 @@ async function testPlatforms(dir: string, onSelfTest: SelfTestListener): Promise
   if (isolation !== 'namespaces' || findSocket() !== undefined) return
   const containers = createContainerExecutor(
     { ...NO_CONTAINERS, enabled: true, socket: NO_ENGINE },
-    { dataDir: dir, node: 'doctor', slots: 1, cores: 1, gpus: [], log }
+    { dataDir: dir, node: 'doctor', slots: 1, cores: 1, log }
   )
   if (await passesSelfTest(containers, undefined, signal, onSelfTest)) onSelfTest('docker', undefined)
   await containers.close()

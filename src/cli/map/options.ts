@@ -64,6 +64,7 @@ export interface MapOptions extends CommandOptions {
   readonly network?: boolean
   readonly trust?: string
   readonly cores?: number
+  readonly gpus?: number
   readonly memory?: number
   readonly priority?: number
   readonly chunk?: number
@@ -191,6 +192,7 @@ export function withMapOptions(command: Command): Command {
     .option('--delay <time>', 'minimum time between two starts', secondsFrom(0))
     .option('--halt <when>', 'stop early, like now,fail=1 or soon,fail=10%', parseHalt)
     .option('--cores <n>', 'cores per command', numberIn(0.1, 4096))
+    .option('--gpus <n>', 'GPUs per command, named in its CUDA_VISIBLE_DEVICES', wholeIn(0, 16))
     .option('--memory <size>', "memory per command, like 3G; default: a slot's share", parseMemory)
     .option('--priority <n>', 'run before your jobs with a lower priority', wholeIn(-100, 100))
     .addOption(

@@ -60,7 +60,7 @@ export async function commandRequestOf(
   const values = sources.flatMap(source => (source.kind === 'values' ? source.values : []))
   if (options.null !== true && values.some(value => value.includes('\n') && !existsSync(value)))
     warn('a value of several lines is one input: pipe it to map for one command per line; -0 silences this warning')
-  const { image, trust, inPlace, isolated, write, chunk, cores, priority, overwrite } = options
+  const { image, trust, inPlace, isolated, write, chunk, cores, gpus, priority, overwrite } = options
   return {
     ...expansion,
     cwd,
@@ -73,6 +73,7 @@ export async function commandRequestOf(
     write,
     chunk,
     cores,
+    gpus,
     priority,
     overwrite,
     envNames: options.env?.flatMap(names => names.split(',')),

@@ -29,6 +29,8 @@ export class JobMachine {
   offer: WorkerOffer
   state: 'preparing' | 'ready' | 'refused' | 'gone' = 'preparing'
   isLocal = false
+  /** that this job may use; known once it is ready */
+  gpus = 0
   /** why it gets no commands */
   dropped: string | undefined
   suspendedAt: number | undefined
@@ -58,6 +60,12 @@ export class JobMachine {
   }
 }
 
+/** What a worker's offer means for this job. */
+export function offerForJob(offer: WorkerOffer, { gpus = 0 }: CommandJobSpec): WorkerOffer {
+  if (gpus === 0 || offer.withholdsGpus !== true || offer.slots === 0) return offer
+  return { ...offer, slots: 0, reason: 'it lends no GPU at the moment; run "nightshift config set gpu always" there' }
+}
+
 /** How many of the job's commands each machine should run at a time. `machines` has the caller's first. */
 export function slotQuotas(
   machines: readonly JobMachine[],
@@ -70,14 +78,19 @@ export function slotQuotas(
       offer.slots > 0 &&
       (state === 'ready' || (state === 'preparing' && now - joinedAt < PREPARATION_MS))
   )
-  const capacity = ({ offer }: JobMachine): number =>
-    Math.max(1, Math.floor(Math.min(offer.slots / (spec.cores ?? 1), offer.memoryMiB / (spec.memoryMiB ?? 1))))
+  const { gpus = 0, cores = 1, memoryMiB = 1 } = spec
+  // unlike slots, GPUs are never oversubscribed
+  const gpuLimit = (machine: JobMachine): number => (gpus === 0 ? Infinity : Math.floor(machine.gpus / gpus))
+  const capacity = (machine: JobMachine): number => {
+    const fitting = Math.floor(Math.min(machine.offer.slots / cores, machine.offer.memoryMiB / memoryMiB))
+    return Math.min(gpuLimit(machine), Math.max(1, fitting))
+  }
   const total = usable.reduce((sum, machine) => sum + capacity(machine), 0)
-  const scale = Math.max(1, (spec.parallel ?? 0) / total)
+  const scale = Math.max(1, (spec.parallel ?? 0) / Math.max(1, total))
   let left = spec.parallel ?? total
   return new Map(
     usable.map(machine => {
-      const quota = Math.min(left, Math.ceil(capacity(machine) * scale))
+      const quota = Math.min(left, gpuLimit(machine), Math.ceil(capacity(machine) * scale))
       left -= quota
       return [machine, machine.state === 'ready' ? quota : 0]
     })

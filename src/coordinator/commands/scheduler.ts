@@ -90,7 +90,8 @@ export class CommandScheduler {
     return machine
   }
 
-  ready(machine: JobMachine, isLocal: boolean): void {
+  ready(machine: JobMachine, isLocal: boolean, gpus = 0): void {
+    machine.gpus = gpus
     machine.state = 'ready'
     machine.isLocal = isLocal
     this.machines.sort((a, b) => Number(b.isLocal) - Number(a.isLocal))

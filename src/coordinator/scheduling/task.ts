@@ -19,11 +19,12 @@ export function surroundingsOf(
   images: JobSpec['images']
 ): { container?: ContainerTask; host?: HostTask } {
   const { manifest, hash } = block
-  if (manifest.platform === 'host') return { host: hostTaskOf(manifest) }
+  const { min_cpu: cores, gpu } = manifest.device_requirements
+  if (manifest.platform === 'host')
+    return { host: { ...hostTaskOf(manifest), ...(gpu === undefined ? {} : { gpus: gpu }) } }
   if (manifest.platform !== 'docker') return {}
   const image = images?.[hash]
   if (image === undefined) throw new NightshiftError('NS_E_INTERNAL', `no image was resolved for ${manifest.name}`)
-  const { min_cpu: cores, gpu } = manifest.device_requirements
   const { network, runtime } = manifest.platform_config
   return {
     container: {
@@ -59,7 +60,9 @@ export function specOfApp<T extends Pick<JobSpec, 'app' | 'params' | 'images' | 
 
 /** The part of a task that all chunks of a job have in common, as workers fetch it. */
 export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images'>, chunkCount: number): TaskSpec {
-  const { container, host } = surroundingsOf(spec.app, spec.images)
+  const { container } = surroundingsOf(spec.app, spec.images)
+  // without GPUs: older workers reject unknown fields, so workers take them from the announcement
+  const host = spec.app.manifest.platform === 'host' ? hostTaskOf(spec.app.manifest) : undefined
   return {
     platform: spec.app.manifest.platform,
     entrypoint: spec.app.manifest.entrypoint,

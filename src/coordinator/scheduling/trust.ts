@@ -178,9 +178,11 @@ export function canRunReference(state: CoordinatorState, job: Job, numericClass?
 }
 
 /** Without them each reference run would fail, and with it the chunk: one wrong result would end the job. */
-function hasGpus({ config: { gpus = [] } }: CoordinatorState, { needs }: Job): boolean {
+function hasGpus({ config: { gpus = [], containers } }: CoordinatorState, { needs }: Job): boolean {
   const wanted = needs.gpus.length > 0 ? needs.gpus : needs.gpuCount
-  return wanted === 0 || pickGpus(gpus.filter(isLendable), wanted) !== undefined
+  if (wanted === 0) return true
+  const obstacle = needs.platform === 'docker' ? containers?.gpus?.obstacle : undefined
+  return obstacle === undefined && pickGpus(gpus.filter(isLendable), wanted) !== undefined
 }
 
 /** The same goes for the internet, and for a container runtime that the app names. */

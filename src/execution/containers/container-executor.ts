@@ -14,7 +14,9 @@ import { inputBytes } from '../task-layout.ts'
 import { DirectContainers } from './direct-containers.ts'
 import { abortable, engineIsGone, failureOf, findSocket, firstProcessOf, LABEL, statusOf } from './engine.ts'
 import { exposureToContainers, NOT_OPENED, OUT_OF_REACH } from './exposure.ts'
-import { type GpuDevice, GpuPool } from './gpu-pool.ts'
+import { type ContainerGpuLimits, gpuCountOf } from '../../model/gpu.ts'
+import { containerGpuLimits } from '../gpus/containers.ts'
+import { GpuPool } from '../gpus/pool.ts'
 import { KernelWatch } from './kernel-watch.ts'
 import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
 import { closeWorkspace, openWorkspace, type Workspace } from './workspace.ts'
@@ -47,7 +49,9 @@ export interface ContainerExecutorOptions {
   readonly seenAt?: () => readonly string[]
   /** the engine's name of an OCI runtime that every container must use */
   readonly runtime?: string
-  readonly gpus?: readonly GpuDevice[]
+  readonly gpus?: GpuPool
+  /** for a caller that does not enforce `features.gpus.ownerOnly` */
+  readonly gpusNeedEngine?: boolean
   /** scheduling priority of new containers, 0 to 19; default 0 */
   readonly niceness?: () => number
   readonly log?: (message: string) => void
@@ -61,6 +65,7 @@ interface ContainerFeatures {
   readonly runtimes: readonly string[]
   readonly egress: boolean
   readonly architecture: string
+  readonly gpus: ContainerGpuLimits
 }
 
 /** Runs `docker` blocks, which may be hostile, in containers of Docker Engine or Podman. */
@@ -92,13 +97,8 @@ export class ContainerExecutor implements Executor {
     this.#mark = processMark() ?? `${process.pid}-0`
     this.#slots = new Slots(options.slots)
     this.#prepared = new Slots(options.slots * 2)
-    this.#gpus = new GpuPool(options.gpus ?? [])
+    this.#gpus = options.gpus ?? new GpuPool()
     this.#kernel = new KernelWatch(this.#log)
-  }
-
-  /** New containers get these devices. Tasks keep those that they have. */
-  useGpus(devices: readonly GpuDevice[]): void {
-    this.#gpus.replace(devices)
   }
 
   /** Processor time that was measured of all containers so far, milliseconds. */
@@ -119,12 +119,14 @@ export class ContainerExecutor implements Executor {
 
   /** Undefined until the self-test has passed. */
   get features(): ContainerFeatures | undefined {
-    if (this.#direct !== undefined) return { runtimes: [], egress: false, architecture: imageArchitecture() }
+    const gpus = containerGpuLimits(this.#gpus.devices(), this.#workspace?.engine.info, this.#options.gpusNeedEngine)
+    if (this.#direct !== undefined) return { runtimes: [], egress: false, gpus, architecture: imageArchitecture() }
     if (this.#workspace === undefined) return undefined
     const { engine, egress } = this.#workspace
     return {
       runtimes: this.#runtimes(engine.info.runtimes),
       egress: egress !== undefined,
+      gpus,
       architecture: engine.info.architecture
     }
   }
@@ -170,6 +172,7 @@ export class ContainerExecutor implements Executor {
       rules,
       imageNames: this.#options.imageNames,
       slots: this.#slots,
+      gpus: this.#gpus,
       kernel: this.#kernel,
       coresPerSlot,
       cores,
@@ -386,8 +389,8 @@ export class ContainerExecutor implements Executor {
     if (runtime !== undefined && this.features?.runtimes.includes(runtime) !== true)
       return refuse(`the task asks for the runtime ${runtime}, which this machine does not offer`)
     if (inputBytes(task) > 64 * 1024 ** 3) return memoryFailure(task.limits, 'its input alone is larger')
-    if (this.#direct !== undefined && (typeof container.gpus === 'number' ? container.gpus : container.gpus.length) > 0)
-      return refuse('the task asks for GPUs, which only a container engine gives here')
+    const obstacle = gpuCountOf(container.gpus) > 0 ? this.features?.gpus.obstacle : undefined
+    if (obstacle !== undefined) return refuse(`containers get no GPU on this machine: ${obstacle}`)
     return undefined
   }
 }

@@ -8,6 +8,8 @@ import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
 import type { EngineInfo } from './engine.ts'
 import { withShortPath } from './image-setup.ts'
 import { sandboxFailure, TaskFailure } from '../failures.ts'
+import type { GpuAccess } from '../../model/gpu.ts'
+import { engineGpuEdits } from '../gpus/containers.ts'
 
 const MIB = 1024 * 1024
 const MAX_PIDS = 256
@@ -40,16 +42,6 @@ const GIVE_UP_SECONDS = 60
 
 const EMPTY_FOLDER = 'ro,nosuid,nodev,size=1m,mode=755'
 
-/** Where an engine's usual runtime is that of NVIDIA, an image could take all GPUs by this variable. */
-const NO_GPUS = { NVIDIA_VISIBLE_DEVICES: 'void' }
-/** By these it could take further devices beside its GPU: the first are those of InfiniBand, which is a network. */
-const ONLY_GPUS = {
-  NVIDIA_MOFED: 'disabled',
-  NVIDIA_GDS: 'disabled',
-  NVIDIA_GDRCOPY: 'disabled',
-  NVIDIA_NVSWITCH: 'disabled'
-}
-
 export interface ContainerPlan {
   readonly task: Task
   readonly container: ContainerTask
@@ -72,8 +64,8 @@ export interface ContainerPlan {
   /** a filter of system calls that is stricter than the engine's own, as the engine takes it */
   readonly systemCalls?: string | undefined
   readonly runtime?: string | undefined
-  /** device ids, for tasks that need GPUs */
-  readonly devices: readonly string[]
+  readonly devices: readonly GpuAccess[]
+  readonly imageEnv?: Readonly<Record<string, string>> | undefined
   /** whether an init process collects the task's orphans; false only where the engine has none */
   readonly init: boolean
 }
@@ -88,13 +80,12 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
   // it takes such a first process for the system's own, and lets it write control groups
   if (engine.name === 'podman' && !plan.init && posix.basename(program) === 'systemd')
     throw new TaskFailure(sandboxFailure('Podman runs no program with the name systemd here'))
+  const gpus = engineGpuEdits(plan.devices, engine, withShortPath({ ...plan.imageEnv, ...plan.env }))
   return {
     Image: plan.imageId,
     Entrypoint: [program],
     Cmd: args,
-    Env: Object.entries({ ...withShortPath(plan.env), ...(plan.devices.length === 0 ? NO_GPUS : ONLY_GPUS) }).map(
-      ([name, value]) => `${name}=${value}`
-    ),
+    Env: Object.entries({ ...withShortPath(plan.env), ...gpus.env }).map(([name, value]) => `${name}=${value}`),
     WorkingDir: APP_DIR,
     User: plan.user,
     Hostname: 'nightshift',
@@ -149,7 +140,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
         ...(engine.name === 'podman' ? { '/run/secrets': EMPTY_FOLDER } : {}),
         ...Object.fromEntries(volumesOf(plan).map(path => [path, `rw,nosuid,nodev,size=${VOLUME_MIB}m,mode=1777`]))
       },
-      Mounts: plan.mounts.map(({ host, target, writable }) => ({
+      Mounts: [...plan.mounts, ...gpus.mounts].map(({ host, target, writable }) => ({
         Type: 'bind',
         Source: host,
         Target: target,
@@ -159,9 +150,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
       LogConfig: { Type: 'none', Config: {} },
       RestartPolicy: { Name: '' },
       ...(plan.runtime === undefined ? {} : { Runtime: plan.runtime }),
-      ...(plan.devices.length === 0
-        ? {}
-        : { DeviceRequests: [{ Driver: '', DeviceIDs: [...plan.devices], Capabilities: [['gpu']] }] })
+      ...gpus.hostConfig
     }
   }
 }

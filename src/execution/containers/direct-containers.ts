@@ -26,6 +26,7 @@ import { TaskImages } from './task-images.ts'
 import type { KernelWatch } from './kernel-watch.ts'
 import { containerApps, openScratch } from './workspace.ts'
 import { failureOf } from './engine.ts'
+import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
 
 const run = promisify(execFile)
 const COMMAND_MS = 10_000
@@ -36,6 +37,7 @@ interface DirectOptions {
   readonly rules: ImageRules
   readonly imageNames: (() => OwnerRules['images'] | undefined) | undefined
   readonly slots: Slots
+  readonly gpus: GpuPool
   readonly kernel: KernelWatch
   readonly coresPerSlot: number
   readonly cores: number
@@ -48,6 +50,7 @@ interface Start {
   readonly container: ContainerTask
   readonly folders: TaskFolders & { readonly overlay: AppOverlay }
   readonly command: readonly string[]
+  readonly gpus: readonly GpuDevice[]
   /** see `RunWatch` */
   readonly spentMs: number
 }
@@ -139,7 +142,11 @@ export class DirectContainers {
     try {
       if (!(await slots.acquire(io.signal))) return withoutRun(cancelledFailure())
       try {
-        return await this.#runFirstThatStarts(image, task, io, container, folders)
+        return await this.#options.gpus.withDevices(
+          container.gpus,
+          io.signal,
+          async gpus => await this.#runFirstThatStarts(image, task, io, { container, folders, gpus })
+        )
       } finally {
         slots.release()
       }
@@ -159,13 +166,12 @@ export class DirectContainers {
     image: ReadyImage,
     task: Task,
     io: TaskIo,
-    container: ContainerTask,
-    folders: Start['folders']
+    { container, folders, gpus }: Omit<Start, 'command' | 'spentMs'>
   ): Promise<TaskOutcome> {
     let why = ''
     let spentMs = 0
     for (const command of entryCommands(task.entrypoint)) {
-      const ran = await this.#start(image, task, io, { container, folders, command, spentMs })
+      const ran = await this.#start(image, task, io, { container, folders, command, gpus, spentMs })
       if ('outcome' in ran) return ran.outcome
       why = ran.missing
       spentMs = ran.wallMs
@@ -177,7 +183,7 @@ export class DirectContainers {
     image: ReadyImage,
     task: Task,
     io: TaskIo,
-    { container, folders, command, spentMs }: Start
+    { container, folders, command, gpus, spentMs }: Start
   ): Promise<{ outcome: TaskOutcome } | { missing: string; wallMs: number }> {
     const { coresPerSlot, cores, niceness, kernel } = this.#options
     const { limits } = task
@@ -186,23 +192,26 @@ export class DirectContainers {
     })
     const hasNetwork = container.network !== 'none'
     const end = await kernel.around(
-      { memoryMiB: limits.memoryMiB, onCpu: io.onCpu },
+      { memoryMiB: limits.memoryMiB, hasGpus: gpus.length > 0, onCpu: io.onCpu },
       io.signal,
       async signal =>
-        await runProgram(async group => await directCommand({ image, folders, command, limits, group, hasNetwork }), {
-          limits,
-          processes: MAX_PROCESSES,
-          areas: [folders.area],
-          logs,
-          signal,
-          groups: this.#groups,
-          cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
-          onCpu: io.onCpu,
-          niceness: niceness(),
-          onStart: io.onStart,
-          gate: io.gate,
-          spentMs
-        })
+        await runProgram(
+          async group => await directCommand({ image, folders, command, limits, group, gpus, hasNetwork }),
+          {
+            limits,
+            processes: MAX_PROCESSES,
+            areas: [folders.area],
+            logs,
+            signal,
+            groups: this.#groups,
+            cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
+            onCpu: io.onCpu,
+            niceness: niceness(),
+            onStart: io.onStart,
+            gate: io.gate,
+            spentMs
+          }
+        )
     )
     const missing = end.exitCode === 1 && logs.kept.stdout === '' ? missingProgram(logs.kept.stderr) : undefined
     if (missing !== undefined) return { missing, wallMs: end.usage.wallMs }

@@ -6,6 +6,7 @@ import {
   bubblewrapFeatures,
   bubblewrapFor,
   DEV_ARGS,
+  GPU_PROC_ARGS,
   PROC_ARGS,
   tmpfsArgs
 } from '../sandbox/bubblewrap.ts'
@@ -15,6 +16,8 @@ import { APP_DIR } from '../task-layout.ts'
 import { type AppOverlay, imageAppArgs, overlayMounts } from './app-overlay.ts'
 import { SHM_BYTES, TERMINALS } from './container-spec.ts'
 import type { ReadyImage } from './image-store.ts'
+import type { GpuAccess } from '../../model/gpu.ts'
+import { gpuBindArgs, gpuEnvironment } from '../gpus/injection.ts'
 
 const MIB = 1024 * 1024
 const NOBODY = '65534'
@@ -34,11 +37,12 @@ export interface DirectRun {
   readonly group: ControlGroup | undefined
   /** the container has the network of this machine */
   readonly hasNetwork: boolean
+  readonly gpus?: readonly GpuAccess[]
 }
 
 /** All that a container may do when no engine starts it. Every restriction on a stranger's app is in here. */
 export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
-  const { image, folders, command, limits, group, hasNetwork } = run
+  const { image, folders, command, limits, group, hasNetwork, gpus = [] } = run
   const memory = limits.memoryMiB * MIB
   const tmp = Math.max(16 * MIB, Math.min(MAX_TMP_BYTES, Math.floor(memory / 2)))
   const env = { PATH: DEFAULT_PATH, ...image.env, ...folders.env }
@@ -51,13 +55,14 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...(hasNetwork ? ['--share-net'] : []),
     ...['--ro-bind', image.id, '/'],
     ...(hasNetwork ? ['--ro-bind-try', RESOLVER, RESOLVER] : []),
-    ...PROC_ARGS,
+    ...(gpus.length > 0 ? GPU_PROC_ARGS : PROC_ARGS),
     ...DEV_ARGS,
     ...memoryFolder('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2))),
     ...['--tmpfs', TERMINALS, '--remount-ro', TERMINALS],
-    ...['--remount-ro', '/dev', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
+    ...['--tmpfs', '/extra', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
+    ...gpuBindArgs(gpus),
     ...(group?.shown ?? []).flatMap(([from, to]) => ['--ro-bind', from, to]),
-    ...['--remount-ro', '/sys', '--tmpfs', '/extra', '--tmpfs', '/cache/shared', '--remount-ro', '/cache/shared'],
+    ...['--remount-ro', '/sys', '--remount-ro', '/dev', '--tmpfs', '/cache/shared', '--remount-ro', '/cache/shared'],
     ...image.volumes.flatMap(path => memoryFolder(path, VOLUME_BYTES)),
     ...memoryFolder('/tmp', tmp),
     ...memoryFolder('/cache/user', tmp),
@@ -67,7 +72,14 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...['--args', '5'],
     ...['--json-status-fd', '3', '--', ...command]
   ]
-  return { file, args, env: { PATH: process.env['PATH'] ?? '' }, inNamespaces: true, inside: env, filter: FILTER }
+  return {
+    file,
+    args,
+    env: { PATH: process.env['PATH'] ?? '' },
+    inNamespaces: true,
+    inside: { ...env, ...gpuEnvironment(gpus, env) },
+    filter: FILTER
+  }
 }
 
 /** Outside of its namespaces, too, a container's user must not be root. */

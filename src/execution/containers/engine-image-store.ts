@@ -298,7 +298,8 @@ export class EngineImageStore implements ImageStore {
       const copies = this.copiesLayers ? 2 : Number(this.#keepsCopy)
       const { bytes, files } = this.#sizes.get(key) ?? NOTHING
       const copy = copies === 0 ? undefined : { bytes: Math.max(copies * Size, bytes), files: copies * files }
-      return { id: Id, volumes: Object.keys(Volumes ?? {}), labels: Object.keys(Labels ?? {}), copy }
+      const env = Object.fromEntries((Env ?? []).map(text => text.split(/=(.*)/s, 2) as [string, string]))
+      return { id: Id, env, volumes: Object.keys(Volumes ?? {}), labels: Object.keys(Labels ?? {}), copy }
     } catch (error) {
       if (statusOf(error) === 404) return undefined
       throw error

@@ -18,7 +18,7 @@ export interface ReadyImage {
   readonly labels?: readonly string[]
   /** what an engine copies of it to make a container */
   readonly copy?: ImageRoom | undefined
-  /** its own variables, where no engine sets them */
+  /** its own variables */
   readonly env?: Readonly<Record<string, string>>
 }
 

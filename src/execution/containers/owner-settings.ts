@@ -1,10 +1,10 @@
 import { join } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
-import { type Gpu, isLendable } from '../../model/machine.ts'
 import { DEFAULT_IMAGE_RULES, type ImageRules, type OwnerRules } from '../../model/owner-rules.ts'
 import type { Logger } from '../../util/logger.ts'
 import { ContainerExecutor } from './container-executor.ts'
 import { SCRATCH_FOLDER } from './folders.ts'
+import type { GpuPool } from '../gpus/pool.ts'
 
 /** The settings of a machine's owner for containers. */
 export interface ContainerOptions {
@@ -52,7 +52,8 @@ interface ContainerHost {
   readonly cores: number
   /** cores of one container; default: its share */
   readonly coresPerSlot?: number
-  readonly gpus: readonly Gpu[]
+  readonly gpus?: GpuPool
+  readonly gpusNeedEngine?: boolean
   /** scheduling priority of containers, 0 to 19 */
   readonly niceness?: () => number
   /** names of images that the owner's settings allow and deny; default: all are allowed */
@@ -64,7 +65,7 @@ interface ContainerHost {
 
 export function createContainerExecutor(
   options: ContainerOptions,
-  { dataDir, cores, gpus, log, ...host }: ContainerHost
+  { dataDir, cores, log, ...host }: ContainerHost
 ): ContainerExecutor {
   return new ContainerExecutor({
     ...options,
@@ -73,7 +74,6 @@ export function createContainerExecutor(
     scratchDir: join(dataDir, SCRATCH_FOLDER),
     cores,
     coresPerSlot: host.coresPerSlot ?? cores / host.slots,
-    gpus: gpuDevices(gpus),
     log: message => log.info({}, message)
   })
 }
@@ -81,9 +81,4 @@ export function createContainerExecutor(
 /** Where both have an allow list, a worker has checked each before the task gets here. */
 function mergeLists(a?: OwnerRules['images'], b?: OwnerRules['images']): OwnerRules['images'] | undefined {
   return a && b ? { allow: a.allow.length > 0 ? a.allow : b.allow, deny: [...a.deny, ...b.deny] } : (a ?? b)
-}
-
-/** The driver numbers the devices that it can lend, in the order in which they were read. */
-export function gpuDevices(gpus: readonly Gpu[]): readonly { readonly id: string; readonly model: string }[] {
-  return gpus.filter(isLendable).map(({ model }, index) => ({ id: String(index), model }))
 }

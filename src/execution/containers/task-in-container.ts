@@ -13,7 +13,7 @@ import { containerAppDir } from './image-app-dir.ts'
 import type { ReadyImage } from './image-store.ts'
 import { createContainer, failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
-import type { GpuDevice, GpuPool } from './gpu-pool.ts'
+import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
 import type { KernelWatch } from './kernel-watch.ts'
 import { SELF_TEST_CONTAINER } from './self-test.ts'
 import type { Workspace } from './workspace.ts'
@@ -58,13 +58,13 @@ export async function runInContainer(
   const folders = await taskFolders(task, host.workspace, io.signal)
   let run: ContainerRun | undefined
   try {
-    const devices = await host.gpus.acquire(container.gpus, io.signal)
-    if (devices === undefined) return withoutRun(cancelledFailure())
-    run = new ContainerRun({ host, task, io, image, container, folders, devices })
+    const lease = await host.gpus.acquire(container.gpus, io.signal)
+    if (lease === undefined) return withoutRun(cancelledFailure())
+    run = new ContainerRun({ host, task, io, image, container, folders, devices: lease.devices })
     try {
       return await run.run()
     } finally {
-      host.gpus.release(devices)
+      lease.release()
     }
   } finally {
     if (run?.mayLiveOn !== true) await folders.remove()
@@ -236,7 +236,8 @@ class ContainerRun {
             egressNetwork: workspace.egress?.network,
             systemCalls: workspace.systemCalls,
             runtime,
-            devices: devices.map(({ id }) => id),
+            devices,
+            imageEnv: image.env,
             niceness: host.niceness,
             init
           },

@@ -23,6 +23,7 @@ import { hostCommand, writeOwnSettings } from './host-sandbox.ts'
 import { type FoundProgram, MachinePrograms } from './machine-programs.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
 import { missingProgram, type ProgramCommand, runProgram } from '../programs/program-run.ts'
+import { type GpuDevice, GpuPool } from '../gpus/pool.ts'
 
 /** Processes and threads of one task. */
 const MAX_PROCESSES = 1024
@@ -35,6 +36,7 @@ export interface HostExecutorOptions extends SandboxedOptions {
   readonly scratchDir?: string
   /** of the node, which no app may see */
   readonly dataDir?: string
+  readonly gpus?: GpuPool
 }
 
 /**
@@ -77,6 +79,7 @@ class MachineExecutor implements Executor {
   readonly #loss: () => string | undefined
   readonly #groups: ControlGroups | undefined
   readonly #slots: Slots
+  readonly #gpus: GpuPool
   readonly #tasks = new RunningTasks()
   readonly #programs = new MachinePrograms()
   readonly #apps: AppFolders
@@ -89,6 +92,7 @@ class MachineExecutor implements Executor {
     this.#dir = dir
     this.#loss = lossOf(dir)
     this.#groups = groups
+    this.#gpus = options.gpus ?? new GpuPool()
     this.#slots = new Slots(options.slots)
     this.#apps = new AppFolders(join(dir, 'apps'))
     const owner = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
@@ -145,7 +149,11 @@ class MachineExecutor implements Executor {
     try {
       const tmp = await this.#tmp.acquire({ bytes: task.limits.outputBytes, files: task.limits.outputFiles })
       try {
-        return await this.#runIn(folders, tmp, { task, io, host, programs, args: start.args })
+        return await this.#gpus.withDevices(
+          host.gpus,
+          io.signal,
+          async gpus => await this.#runIn(folders, tmp, { task, io, host, gpus, programs, args: start.args })
+        )
       } finally {
         await this.#tmp.release(tmp)
       }
@@ -182,7 +190,7 @@ class MachineExecutor implements Executor {
   async #runIn(
     folders: TaskFolders,
     tmp: ResultArea,
-    { task, io, host, programs, args }: HostRunInput
+    { task, io, host, gpus, programs, args }: HostRunInput
   ): Promise<TaskOutcome> {
     const { limits } = task
     const { isolation, slots, cores = availableParallelism(), niceness, dataDir } = this.#options
@@ -191,6 +199,7 @@ class MachineExecutor implements Executor {
       await hostCommand(
         {
           host,
+          gpus,
           folders,
           tmp: tmp.path,
           settings: join(this.#dir, 'settings'),
@@ -225,6 +234,7 @@ interface HostRunInput {
   readonly task: Task
   readonly io: TaskIo
   readonly host: HostTask
+  readonly gpus: readonly GpuDevice[]
   readonly programs: readonly FoundProgram[]
   readonly args: readonly string[]
 }

@@ -7,6 +7,7 @@ import {
   bubblewrapFeatures,
   bubblewrapFor,
   DEV_ARGS,
+  GPU_PROC_ARGS,
   PROC_ARGS,
   tmpfsArgs
 } from '../sandbox/bubblewrap.ts'
@@ -16,6 +17,8 @@ import type { Mount, TaskFolders } from '../task-folders.ts'
 import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
 import { type FoundProgram, isWithin, SYSTEM_FOLDERS } from './machine-programs.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
+import type { GpuAccess } from '../../model/gpu.ts'
+import { gpuBindArgs, gpuEnvironment, gpuSelection } from '../gpus/injection.ts'
 
 /**
  * What programs read below /etc and /var, and nothing else of it: no passwords, no keys, no settings of services.
@@ -84,6 +87,7 @@ export async function writeOwnSettings(dir: string): Promise<void> {
 
 export interface HostRun {
   readonly host: HostTask
+  readonly gpus?: readonly GpuAccess[]
   readonly folders: Pick<TaskFolders, 'mounts' | 'env'>
   /** the folder that becomes /tmp */
   readonly tmp: string
@@ -108,7 +112,7 @@ export async function hostCommand(run: HostRun, isolation: RunnerIsolation): Pro
 const FILTER = seccompFilter('program')
 
 async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
-  const { host, folders, tmp, settings, programs, args, memoryMiB } = run
+  const { host, folders, tmp, settings, programs, args, memoryMiB, gpus = [] } = run
   const [program] = programs
   const env = { ...environment(programs), ...folders.env }
   const needs = programs.flatMap(program => program.needs)
@@ -133,8 +137,9 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
       ...SYSTEM_FOLDERS.flatMap(systemFolder),
       ...shown.flatMap(path => ['--ro-bind-try', path, path]),
       ...Object.keys(OWN_SETTINGS).flatMap(name => ['--ro-bind', join(settings, name), `/etc/${name}`]),
-      ...PROC_ARGS,
+      ...(gpus.length > 0 ? GPU_PROC_ARGS : PROC_ARGS),
       ...DEV_ARGS,
+      ...gpuBindArgs(gpus),
       ...['--bind', tmp, '/tmp'],
       // a persistent cache is mounted over this one
       ...['--bind', tmp, USER_CACHE_DIR, '--dir', SHARED_CACHE_DIR],
@@ -153,7 +158,7 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
     ],
     env: { PATH: process.env['PATH'] ?? '' },
     inNamespaces: true,
-    inside: env,
+    inside: { ...env, ...gpuEnvironment(gpus, env) },
     filter: FILTER
   }
 }
@@ -178,7 +183,7 @@ function environment(programs: readonly FoundProgram[]): Record<string, string> 
 }
 
 /** Without namespaces a task sees the folders where they are. */
-function asProcess({ folders, tmp, programs, args, prefix }: HostRun): ProgramCommand {
+function asProcess({ folders, tmp, programs, args, prefix, gpus = [] }: HostRun): ProgramCommand {
   const [program] = programs
   const temporary = ['/tmp', USER_CACHE_DIR].map(target => ({ host: tmp, target, writable: true }))
   const mounts: readonly Mount[] = [...folders.mounts, ...temporary]
@@ -186,7 +191,7 @@ function asProcess({ folders, tmp, programs, args, prefix }: HostRun): ProgramCo
     const mount = mounts.find(({ target }) => isWithin(path, [target]))
     return mount === undefined ? path : mount.host + path.slice(mount.target.length)
   }
-  const env = { ...environment(programs), ...folders.env }
+  const env = { ...environment(programs), ...folders.env, ...gpuSelection(gpus, 'all') }
   const [file = '', ...rest] = [...prefix, program?.path ?? '', ...args].map(onHost)
   return {
     file,

@@ -45,6 +45,15 @@ export const PROC_ARGS: readonly string[] = [
 ]
 
 /**
+ * The `/proc` of a sandbox with GPUs. CUDA fails to start unless it can write its threads' names there, so it is
+ * writable, with the first process hidden. An app can change its OOM score, so this is for the owner's apps only.
+ */
+export const GPU_PROC_ARGS: readonly string[] = [
+  ...['--proc', '/proc', '--tmpfs', '/proc/1', '--remount-ro', '/proc/1', '--ro-bind', '/proc/sys', '/proc/sys'],
+  ...COVERED.flatMap(path => ['--ro-bind', '/dev/null', path])
+]
+
+/**
  * The `/dev` of a sandbox for programs. Its `tty` would be that of the machine: a watch on it tells the moment of each
  * key that a program of the owner reads there.
  */

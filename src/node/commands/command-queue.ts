@@ -7,6 +7,8 @@ import { type CommandAttempt, Slot, type SlotContext } from '../../execution/com
 import type { SourcedEntry } from '../../execution/commands/staging-area.ts'
 import { machineFailure } from '../../execution/commands/supervise.ts'
 import { readStdin } from '../../execution/commands/tree.ts'
+import { gpuSelection } from '../../execution/gpus/injection.ts'
+import type { GpuLease, GpuPool } from '../../execution/gpus/pool.ts'
 import type { CommandResult } from '../../model/command.ts'
 import { type Isolation, LEAST_MEMORY_MIB } from '../../model/task.ts'
 import {
@@ -37,6 +39,7 @@ export interface CommandHost {
   readonly admission: Admission
   readonly cache: FileCache
   readonly memory: MemoryPool
+  readonly gpus: GpuPool
   readonly log: Logger
 }
 
@@ -186,7 +189,7 @@ export class CommandQueue {
   async #run(lane: Lane, task: Task, content: ResultContent): Promise<CommandResult | undefined> {
     const {
       host,
-      context: { spec }
+      context: { spec, env: jobEnv }
     } = this.#parts
     const { seq } = task.assignment.command
     const machine = host.state.config.name ?? ''
@@ -196,6 +199,7 @@ export class CommandQueue {
       return resultOfFailure(seq, machine, transferFailure(fetched.errors[0]), Date.now())
     const invocation = this.#invocation(lane, task, fetched?.paths)
     const isLimit = spec.memoryMiB !== undefined
+    const hasGpus = (spec.gpus ?? 0) > 0
     for (let wantedMiB = spec.memoryMiB; ; task.attempt++) {
       const { tasks, memoryMiB: totalMiB } = host.state.owner.allowance
       // with more commands at a time than the machine has slots, each takes a fraction of one
@@ -208,11 +212,18 @@ export class CommandQueue {
         gate,
         givesUp: signal,
         leave
-      } = host.admission.enter({ platform: 'host', memoryMiB, slots }, lane.abort.signal)
+      } = host.admission.enter({ platform: 'host', memoryMiB, slots, hasGpus }, lane.abort.signal)
+      let gpus: GpuLease | undefined
       try {
         await opened(gate, signal)
+        if (hasGpus) {
+          // after admission, as for app tasks: the opposite order could deadlock with them
+          gpus = await host.gpus.acquire(spec.gpus, signal, jobEnv)
+          await opened(gate, signal)
+        }
+        const env = { ...invocation.env, ...gpuSelection(gpus?.devices ?? [], 'all') }
         task.startedAt = Date.now()
-        const outcome = await lane.slot.run({ ...invocation, content, signal, gate, memory, pool: host.memory })
+        const outcome = await lane.slot.run({ ...invocation, env, content, signal, gate, memory, pool: host.memory })
         if (outcome !== 'rerun') {
           if (outcome.failure?.code !== 'MEMORY_EXCEEDED' || isLimit || memoryMiB >= totalMiB)
             return { ...outcome, seq, machine, slot: lane.number, attempts: task.attempt }
@@ -226,6 +237,7 @@ export class CommandQueue {
         if (!lane.abort.signal.aborted) await delay(EVICTION_PAUSE_MS)
         return undefined
       } finally {
+        gpus?.release()
         leave()
       }
     }

@@ -21,6 +21,7 @@ import type { WorkerStatus } from '../../worker/reports.ts'
 import type { CommandHost } from './command-queue.ts'
 import { FileCache } from './file-cache.ts'
 import { WorkerJob } from './worker-job.ts'
+import { counted } from '../../model/words.ts'
 
 const IDLE_POLL_MS = 50
 
@@ -75,13 +76,14 @@ export class CommandWorker implements CommandServer {
   /** Tells coordinators when the owner's rules allow more or less than before. */
   updateOffers(): void {
     const { state } = this.#host
-    const { tasks, memoryMiB, suspended } = state.owner.allowance
+    const { tasks, memoryMiB, suspended, gpus } = state.owner.allowance
     for (const session of this.#sessions) {
       const why = whyNoNewWork(state) ?? coordinatorDenied(state, session.peer)
       const offer: WorkerOffer = {
         name: state.config.name ?? '',
         memoryMiB,
         isSuspended: suspended,
+        withholdsGpus: !gpus,
         ...(why === undefined ? { slots: tasks } : { slots: 0, reason: why.text }),
         ...(session.unsupported === undefined ? {} : { unsupported: session.unsupported })
       }
@@ -123,7 +125,7 @@ export class CommandWorker implements CommandServer {
     if (message.type === 'close') return this.#closeJob(session, jobId)
     if (message.type !== 'open') return session.jobs.get(jobId)?.handle(message, payload)
     const to = forJob<WorkerJobMessage>(session.channel, jobId)
-    const reason = this.#whyRefused(message.spec)
+    const reason = this.#whyRefused(message.spec) ?? this.#whyNoGpus(message.spec)
     if (reason === undefined) session.jobs.set(jobId, new WorkerJob(this.#host, to, message.spec, message.origin))
     else to.send({ type: 'refused', reason })
   }
@@ -139,6 +141,20 @@ export class CommandWorker implements CommandServer {
     return memoryMiB > totalMiB
       ? `it offers ${totalMiB} MiB of memory, less than --memory`
       : appDenied(state, commandAppName(name))?.text
+  }
+
+  #whyNoGpus({ gpus: wanted = 0 }: CommandJobSpec): string | undefined {
+    if (wanted === 0) return undefined
+    const { state, gpus } = this.#host
+    const count = gpus.devices().length
+    if (count >= wanted)
+      return state.owner.rules?.gpu === 'never'
+        ? 'it lends no GPU; run "nightshift config set gpu always" there'
+        : undefined
+    const excluded = state.machine.hardware.gpus.flatMap(({ model, unusable }) =>
+      unusable === undefined ? [] : `${model}: ${unusable}`
+    )
+    return [`it has ${counted(count, 'usable GPU')}, fewer than --gpus`, ...new Set(excluded)].join('; ')
   }
 
   #end(session: Session): void {

@@ -70,13 +70,16 @@ export class WorkerJob {
 
   #prepare(isLocal: boolean, entries?: readonly SnapshotEntry[]): void {
     this.#preparing = this.#openQueue(isLocal, entries).then(
-      () => this.#to.send({ type: 'ready', isLocal }),
+      () => this.#to.send({ type: 'ready', isLocal, gpus: this.#gpuCount(isLocal) }),
       (error: unknown) => this.#to.send({ type: 'refused', reason: errorMessage(error) })
     )
   }
 
   async #openQueue(isLocal: boolean, entries: readonly SnapshotEntry[] | undefined): Promise<void> {
     const [host, spec, to] = [this.#host, this.#spec, this.#to]
+    const gpus = this.#gpuCount(isLocal)
+    if (gpus < (spec.gpus ?? 0))
+      throw new Error(`your CUDA_VISIBLE_DEVICES or ROCR_VISIBLE_DEVICES leaves ${gpus} of its GPUs, fewer than --gpus`)
     mkdirSync(commandScratch(host.dataDir), { recursive: true, mode: 0o700 })
     const dir = (this.#dir = mkdtempSync(join(commandScratch(host.dataDir), 'job-')))
     const snapshot = entries === undefined ? undefined : await this.#stageSnapshot(entries, dir)
@@ -103,6 +106,10 @@ export class WorkerJob {
       downloads: this.#downloads,
       blobDir: isLocal ? this.#origin.blobDir : undefined
     })
+  }
+
+  #gpuCount(isLocal: boolean): number {
+    return this.#host.gpus.devices(commandEnvironment(this.#spec, isLocal)).length
   }
 
   #bestView(): ViewKind {

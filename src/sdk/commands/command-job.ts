@@ -252,6 +252,7 @@ export class CommandJob<C extends FilledCommand> {
       delayMs: scaled(request.delayS, 1000),
       memoryMiB: scaled(request.memoryGiB, 1024),
       cores: request.cores,
+      gpus: request.gpus,
       priority: request.priority,
       slotToken: request.slotToken,
       liveOutput: events.onLiveOutput !== undefined

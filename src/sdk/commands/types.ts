@@ -79,6 +79,8 @@ export interface CommandRunOptions {
   /** only the caller's machine, or only the others */
   readonly placement?: 'local' | 'remote' | undefined
   readonly cores?: number | undefined
+  /** GPUs that each command has to itself, named in its CUDA_VISIBLE_DEVICES */
+  readonly gpus?: number | undefined
   readonly memoryGiB?: number | undefined
   readonly priority?: number | undefined
   /** replace and remove the user's files without keeping them as `.old` */

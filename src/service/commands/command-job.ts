@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { appendFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import type { JobMachine } from '../../coordinator/commands/placement.ts'
+import { type JobMachine, offerForJob } from '../../coordinator/commands/placement.ts'
 import { resultOfFailure, transferFailure, withRemoteHint } from '../../coordinator/commands/results.ts'
 import { CommandScheduler, type SchedulerEffect } from '../../coordinator/commands/scheduler.ts'
 import { hiddenDirectories } from '../../execution/commands/environment.ts'
@@ -135,7 +135,8 @@ export class RunningCommandJob {
       this.#removeNonce(member)
       this.#scheduler.leave(member.machine, Date.now())
     }
-    for (const { peer, channel, offer } of usable) {
+    for (const { peer, channel, offer: general } of usable) {
+      const offer = offerForJob(general, this.spec)
       const known = this.#members.get(channel)
       if (known !== undefined) known.machine.offer = offer
       else {
@@ -188,7 +189,9 @@ export class RunningCommandJob {
       case 'ready':
         this.#removeNonce(member)
         if (message.isLocal && this.spec.placement === 'remote') this.#refuse(member, undefined)
-        else this.#scheduler.ready(machine, message.isLocal)
+        else if ((this.spec.gpus ?? 0) > 0 && message.gpus === undefined)
+          this.#refuse(member, 'its release cannot assign GPUs; upgrade Nightshift there')
+        else this.#scheduler.ready(machine, message.isLocal, message.gpus)
         break
       case 'refused':
         this.#refuse(member, message.reason)

@@ -12,7 +12,7 @@ const MAX_PROGRAMS = 32
 
 /** The manifest of the app that runs these commands. */
 export function mapManifest(request: Request): Manifest {
-  const { template, commands, network = false, cores, memoryGiB } = request
+  const { template, commands, network = false, cores, memoryGiB, gpus = 0 } = request
   const [program = ''] = (template.words[0] ?? '').trim().split(/\s+/)
   // The first word of an argument vector is certainly needed, and the worker's sandbox shows only what is declared.
   const programs = [...new Set(commands.map(({ words }) => words[0] ?? ''))].filter(word => /^[\w.+-]+$/.test(word))
@@ -28,8 +28,8 @@ export function mapManifest(request: Request): Manifest {
       ...(image === undefined ? { programs: programs.slice(0, MAX_PROGRAMS) } : { container: image.name }),
       ...(network === false ? {} : { network: 'egress' })
     },
-    device_requirements: { min_cpu: cores, min_memory: memoryGiB },
-    determinism: mayGoToOthers(request) ? 'bitwise' : 'none'
+    device_requirements: { min_cpu: cores, min_memory: memoryGiB, ...(gpus === 0 ? {} : { gpu: gpus }) },
+    determinism: mayGoToOthers(request) ? (gpus === 0 ? 'bitwise' : 'class') : 'none'
   }
 }
 

@@ -1,0 +1,73 @@
+import { existsSync } from 'node:fs'
+import type { HostConfig } from 'dockerode'
+import type { ContainerGpuLimits, GpuAccess } from '../../model/gpu.ts'
+import type { Variables } from '../../model/task.ts'
+import type { EngineInfo } from '../containers/engine.ts'
+import type { Mount } from '../task-folders.ts'
+import { driverMounts, gpuEnvironment, gpuNodes, gpuSelection } from './injection.ts'
+
+/** Where an engine's default runtime is NVIDIA's, an image could take all GPUs with this variable. */
+const TOOLKIT_OFF = { NVIDIA_VISIBLE_DEVICES: 'void' }
+/** With these it could take other devices too, such as InfiniBand, which is a network. */
+const ONLY_GPUS = {
+  NVIDIA_MOFED: 'disabled',
+  NVIDIA_GDS: 'disabled',
+  NVIDIA_GDRCOPY: 'disabled',
+  NVIDIA_NVSWITCH: 'disabled'
+}
+const TOOLKIT_HOOKS = ['/usr/bin', '/usr/local/bin'].map(directory => `${directory}/nvidia-container-runtime-hook`)
+
+interface EngineEdits {
+  readonly env: Variables
+  readonly mounts: readonly Mount[]
+  readonly hostConfig: HostConfig
+}
+
+/**
+ * What gives an engine's container these GPUs. Before 5.4 Podman's Docker API silently drops device requests, even for
+ * CDI names, so except with NVIDIA's toolkit under Docker they are plain devices and mounts.
+ * @param env of the container, including its image's
+ */
+export function engineGpuEdits(gpus: readonly GpuAccess[], engine: EngineInfo, env: Variables): EngineEdits {
+  if (gpus.length === 0) return { env: TOOLKIT_OFF, mounts: [], hostConfig: {} }
+  if (usesToolkit(gpus, engine)) {
+    const request = { Driver: '', DeviceIDs: gpus.map(({ id }) => id), Capabilities: [['gpu']] }
+    return {
+      env: { ...gpuSelection(gpus, 'own'), ...ONLY_GPUS },
+      mounts: [],
+      hostConfig: { DeviceRequests: [request] }
+    }
+  }
+  const nodes = gpuNodes(gpus)
+  return {
+    env: { ...gpuEnvironment(gpus, env), ...TOOLKIT_OFF },
+    mounts: driverMounts(gpus),
+    hostConfig: {
+      Devices: nodes.map(node => ({ PathOnHost: node.hostPath, PathInContainer: node.path, CgroupPermissions: 'rw' })),
+      GroupAdd: [...new Set(nodes.flatMap(({ group }) => (group === undefined ? [] : String(group))))]
+    }
+  }
+}
+
+/** @param engine undefined for containers without one */
+export function containerGpuLimits(
+  gpus: readonly GpuAccess[],
+  engine: EngineInfo | undefined,
+  needsEngine = false
+): ContainerGpuLimits {
+  if (engine !== undefined && usesToolkit(gpus, engine)) return {}
+  if (gpus.some(({ vendor, driverFiles }) => vendor === 'nvidia' && !('lib/libcuda.so.1' in driverFiles)))
+    return { obstacle: 'libcuda.so.1 was not found; run "sudo nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml"' }
+  if (engine === undefined && (needsEngine || gpus.some(({ sharesNodes }) => sharesNodes)))
+    return { obstacle: 'that needs Docker or Podman here' }
+  const losesGroups = engine === undefined ? process.getuid?.() === 0 : engine.rootless || engine.remapped
+  const restricted = gpuNodes(gpus).find(({ group }) => group !== undefined && (losesGroups || group === 0))
+  if (restricted !== undefined) return { obstacle: `their user cannot open ${restricted.hostPath}; give it mode 0666` }
+  // see GPU_PROC_ARGS
+  return { ownerOnly: engine === undefined }
+}
+
+function usesToolkit(gpus: readonly GpuAccess[], { name, runtimes }: EngineInfo): boolean {
+  if (name !== 'docker' || gpus[0]?.vendor !== 'nvidia') return false
+  return runtimes.includes('nvidia') || TOOLKIT_HOOKS.some(existsSync)
+}
