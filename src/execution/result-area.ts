@@ -103,7 +103,7 @@ async function measure(root: string, size: AreaSize, note: (bytes: number) => vo
       if ((bytes += entryBytes) > size.bytes) return 'bytes'
     }
   } catch (error) {
-    if (isHidden(error)) return 'hidden'
+    if (isUnmeasurable(error)) return 'hidden'
     throw error
   }
   note(bytes)
@@ -145,10 +145,10 @@ const SLASH = Buffer.from('/')
 
 /** Something was removed after it was listed, unless the app has closed a folder, or made it deeper than any path. */
 function unlessHidden(error: unknown): undefined {
-  if (isHidden(error)) throw error
+  if (isUnmeasurable(error)) throw error
 }
 
-export function isHidden(error: unknown): boolean {
+export function isUnmeasurable(error: unknown): boolean {
   return ['EACCES', 'ENAMETOOLONG'].includes((error as NodeJS.ErrnoException).code ?? '')
 }
 
@@ -156,7 +156,7 @@ const READ_BYTES = 256 * 1024
 const FILE_ITSELF = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
 
 function unlessClosed(error: unknown): undefined {
-  if (!isHidden(error)) throw error
+  if (!isUnmeasurable(error)) throw error
 }
 
 /**

@@ -8,7 +8,7 @@ import type { CacheOverflow, OpenUserCache, Task } from '../model/task.ts'
 import { removeTree } from '../util/files/remove-tree.ts'
 import type { Logger } from '../util/logger.ts'
 import { SCRATCH_FOLDER, USER_CACHES_FOLDER } from './containers/folders.ts'
-import { entriesBelow, isHidden } from './result-area.ts'
+import { entriesBelow, isUnmeasurable } from './result-area.ts'
 import { passableFolder } from './task-folders.ts'
 
 /** Of a node's disk limit, for all caches together. Images take up to half. */
@@ -18,7 +18,7 @@ const DEFAULT_QUOTA_BYTES = 10 * 1024 ** 3
 /** Empty files and directories use up a disk too. */
 const MIN_ENTRY_BYTES = 4096
 /** A cache with more entries is measured less often, in proportion to their number. */
-const SMALL_CACHE_ENTRIES = 256
+const SMALL_CACHE_ENTRIES = 16
 const REST_MS_PER_ENTRY = 2
 const SWEEP_MS = 10_000
 /** The key's hash and a UUID: a successor can start while tasks still hold an evicted cache. */
@@ -192,7 +192,7 @@ async function measure(cache: Cache, quota: number): Promise<void> {
       if ((bytes += Math.max(size, MIN_ENTRY_BYTES)) > quota) break
     }
   } catch (error) {
-    if (!isHidden(error)) throw error
+    if (!isUnmeasurable(error)) throw error
     bytes = quota + 1
   }
   cache.bytes = bytes
