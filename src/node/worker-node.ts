@@ -270,6 +270,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       hook,
       bounds: () => boundsOf(state),
       admission,
+      gpus,
       unwanted: image => imageDenied(state, image),
       isOwn: coordinator => state.config.own?.has(coordinator) === true,
       onWait: (key, wait) => post({ kind: 'content-wait', key, wait }),

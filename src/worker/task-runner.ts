@@ -47,6 +47,7 @@ interface TaskServices {
   readonly hook: TaskHook
   readonly bounds: () => TaskBounds
   readonly admission: Admission
+  readonly gpus?: { readonly hasWaitingCommand: boolean }
   /** why the owner does not want an image of this name; undefined when it may run */
   readonly unwanted: (image: string) => Reason | undefined
   /** whether a coordinator belongs to this machine's owner */
@@ -89,7 +90,11 @@ export class TaskRunner {
   constructor(services: TaskServices) {
     this.#services = services
     const { admission } = services
-    this.#pool = new WarmPool({ slots: admission.slots, memoryMiB: () => admission.warmMemoryMiB })
+    this.#pool = new WarmPool({
+      slots: admission.slots,
+      memoryMiB: () => admission.warmMemoryMiB,
+      isWanted: task => gpuCountOf((task.container ?? task.host)?.gpus) > 0 && services.gpus?.hasWaitingCommand === true
+    })
     this.#bundles = new JobBundles(services.blobs, services.bounds, {
       fetch: async (owner, coordinator, ref, signal) => await this.#fetch(owner, coordinator, ref, signal),
       release: owner => {

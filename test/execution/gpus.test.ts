@@ -32,6 +32,15 @@ describe('the GPU pool', () => {
     expect((await Promise.all(requests)).map(indexes)).toEqual([undefined, [1]])
   })
 
+  it('makes a command wait for the device that its caller selected', async () => {
+    const pool = new GpuPool(GPUS, await folder())
+    const held = await pool.acquire(['t4'], signal)
+    const command = pool.acquire(1, signal, { CUDA_VISIBLE_DEVICES: '2' })
+    expect(pool.hasWaitingCommand).toBe(true)
+    held?.release()
+    expect([indexes(await command), pool.hasWaitingCommand]).toEqual([[2], false])
+  })
+
   it('rejects waiters when devices vanish, and remembers leases when they return', async () => {
     const pool = new GpuPool(GPUS, await folder())
     await pool.acquire(2, signal)
@@ -48,7 +57,7 @@ describe('the GPU pool', () => {
     const held = await one.acquire(2, signal)
     expect(indexes(await other.acquire(1, signal))).toEqual([2])
     const waiting = other.acquire(2, signal)
-    onTestFinished(one.onWaiter(() => held?.release()))
+    held?.release()
     expect(indexes(await waiting)).toEqual([0, 1])
   })
 })

@@ -22,7 +22,7 @@ export interface GpuLease {
 
 interface Waiter {
   readonly wanted: GpuRequest
-  readonly env: Variables
+  readonly env: Variables | undefined
   readonly result: PromiseWithResolvers<GpuLease | undefined>
 }
 
@@ -34,7 +34,6 @@ export class GpuPool {
   readonly #locks: GpuLocks
   readonly #leased = new Set<string>()
   readonly #waiters = new Set<Waiter>()
-  readonly #listeners = new Set<() => void>()
   #timer: NodeJS.Timeout | undefined
   /** until then, a released device is left to another node that waits */
   #yieldsUntil = 0
@@ -49,15 +48,9 @@ export class GpuPool {
     return this.#devices.filter(device => isGpuVisible(device, env))
   }
 
-  /** Whether a task of this node or another is waiting, so that an idle holder should release its lease. */
-  get hasWaiters(): boolean {
-    return this.#waiters.size > 0 || (this.#leased.size > 0 && this.#locks.claimedByOthers().has(WAITING))
-  }
-
-  /** Calls `listener` repeatedly while `hasWaiters`. Returns the function that unsubscribes. */
-  onWaiter(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
+  /** Tells warm processes to give their devices up. */
+  get hasWaitingCommand(): boolean {
+    return [...this.#waiters].some(({ env }) => env !== undefined)
   }
 
   /** Follows a change of hardware. Leases stay valid. */
@@ -68,14 +61,10 @@ export class GpuPool {
 
   /**
    * Resolves once the devices are free, or with undefined if `signal` aborts first.
-   * @param env see `devices`
+   * @param env only for a command: its environment, see `devices`
    * @throws TaskFailure if the machine lacks them, or loses them meanwhile
    */
-  async acquire(
-    wanted: GpuRequest | undefined,
-    signal: AbortSignal,
-    env: Variables = {}
-  ): Promise<GpuLease | undefined> {
+  async acquire(wanted: GpuRequest | undefined, signal: AbortSignal, env?: Variables): Promise<GpuLease | undefined> {
     if (signal.aborted) return undefined
     if (wanted === undefined || gpuCountOf(wanted) === 0) return EMPTY_LEASE
     const waiter: Waiter = { wanted, env, result: Promise.withResolvers() }
@@ -125,21 +114,9 @@ export class GpuPool {
     }
     if (waitsForOthers) this.#locks.claim(WAITING)
     else this.#locks.release(WAITING)
-    this.#schedulePoll()
-  }
-
-  #schedulePoll(): void {
-    if (this.#waiters.size + this.#leased.size === 0) return
-    const poll = (): void => {
-      this.#timer = undefined
-      if (this.#waiters.size > 0) this.#allocate()
-      else this.#schedulePoll()
-      if (this.#listeners.size > 0 && this.hasWaiters) for (const listener of [...this.#listeners]) listener()
-    }
+    clearTimeout(this.#timer)
     // jitter separates nodes that collided
-    this.#timer ??= setTimeout(poll, (POLL_MS * (1 + Math.random())) / 2)
-    if (this.#waiters.size > 0) this.#timer.ref()
-    else this.#timer.unref()
+    if (this.#waiters.size > 0) this.#timer = setTimeout(() => this.#allocate(), (POLL_MS * (1 + Math.random())) / 2)
   }
 
   #lease(devices: readonly GpuDevice[]): GpuLease {
