@@ -39,7 +39,7 @@ export async function largeInput(): Promise<readonly Line[]> {
       throw new Error(`the job ended with ${String(code)}: ${stderr}`)
     })
     const seconds = (): number => (performance.now() - startedAt) / 1000
-    const { submittedS, runsS } = await Promise.race([broken, firstRun(api, seconds)])
+    const { submittedS, scannedS, runsS } = await Promise.race([broken, firstRun(api, seconds)])
     const { name, mib } = await watch.end()
     broken.catch(() => undefined)
     command.kill('SIGKILL')
@@ -50,7 +50,7 @@ export async function largeInput(): Promise<readonly Line[]> {
         ' s',
         'a table of 2 GB, from the command until the first chunk runs',
         runsS,
-        `${runsS.toFixed(1)} s, ${submittedS.toFixed(1)} s of them until the coordinator has the input`
+        `${runsS.toFixed(1)} s: submitted at ${submittedS.toFixed(1)} s, scanned at ${scannedS.toFixed(1)} s`
       ),
       atMost(400, ' MiB', 'memory of every process meanwhile', mib, `${mib.toFixed(0)} MiB, ${name}`)
     ]
@@ -62,17 +62,19 @@ interface Job {
   readonly run: { readonly state: string; readonly chunks: { readonly active: number; readonly done: number } } | null
 }
 
-/** When the only job of a coordinator was submitted, and when its first chunk ran. Returns when some are done. */
-async function firstRun(api: Api, seconds: () => number): Promise<{ submittedS: number; runsS: number }> {
+/** When the only job of a coordinator was submitted and scanned, and when its first chunk ran. Waits for a few more. */
+async function firstRun(api: Api, seconds: () => number): Promise<{ submittedS: number; scannedS: number; runsS: number }> {
   let submittedS: number | undefined
+  let scannedS: number | undefined
   let runsS: number | undefined
   for (;;) {
     const { data: jobs } = (await api.call('GET', '/v1/computing/jobs')) as { data: Job[] }
     const run = jobs[0]?.run
     if (run !== undefined && run !== null) {
       submittedS ??= seconds()
+      if (run.state !== 'PARTITIONING') scannedS ??= seconds()
       if (run.chunks.active > 0 || run.chunks.done > 0) runsS ??= seconds()
-      if (runsS !== undefined && run.chunks.done >= CHUNKS) return { submittedS, runsS }
+      if (scannedS !== undefined && runsS !== undefined && run.chunks.done >= CHUNKS) return { submittedS, scannedS, runsS }
       if (ended(run)) throw new Error(`the job ended ${run.state}`)
     }
     await delay(50)
