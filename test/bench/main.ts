@@ -21,6 +21,7 @@ const BENCHES: Readonly<Record<string, () => Promise<readonly Figure[]>>> = {
 const [first, ...rest] = process.argv.slice(2)
 if (first === undefined || first === 'native') await (await import('./native/main.ts')).benchNative(rest)
 if (first === undefined || first === 'map') await (await import('./map.ts')).benchMap(rest)
+if (first === undefined || first === 'warm') await (await import('./warm.ts')).benchWarm()
 if (first !== 'native' && first !== 'map') {
   for (const [name, bench] of Object.entries(BENCHES)) {
     if (first === undefined || first === name || rest.includes(name)) printFigures(await bench())
