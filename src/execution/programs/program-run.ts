@@ -3,7 +3,7 @@ import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import { addOrphans, countAsTold } from '../../hardware/usage.ts'
-import type { Limits, LogStream, RunGate, TaskIo, Variables } from '../../model/task.ts'
+import type { Limits, LogStream, RunGate, TaskIo, UsageProbe, Variables } from '../../model/task.ts'
 import { areaFull, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
 import type { LogCapture } from '../log-capture.ts'
@@ -132,7 +132,7 @@ async function runIn(
   feed(insidePipe, inside)
   stepBack(child.pid, niceness)
   const watch = new RunWatch(bounds, program)
-  bounds.onStart?.(async () => await program.used())
+  bounds.onStart?.(async () => await program.sample())
   const uncount = program.tellsCpu && child.pid !== undefined ? countAsTold(child.pid, program) : undefined
   // what it left running would keep its output open
   child.once('exit', () => {
@@ -219,6 +219,9 @@ const MOST_RESTING_MS = 100
 /** A control group counts threads as processes. Without one, programs see all cores, and start threads for each. */
 const THREADS_PER_PROCESS = 4
 
+/** Walking /proc at every check costs about 5 % of a CPU, so a running warm process is walked less often. */
+const WARM_MEASURE_MS = 500
+
 /** A program that is measured by its control group, or from outside where it has none. */
 class RunningProgram implements Watched {
   readonly folder: string
@@ -233,6 +236,8 @@ class RunningProgram implements Watched {
   #pausedAtMs: number | undefined
   /** unset at first: less may be lent by now than when its group was made */
   #cores: number | undefined
+  #measureIntervalMs = 0
+  #measuredAt = 0
   #ending: Promise<void> | undefined
   /** mark of the first process in its namespaces */
   first: string | undefined
@@ -260,6 +265,8 @@ class RunningProgram implements Watched {
     }
     if (await this.#deleted.areTooMany(() => Promise.resolve(this.#root ?? 0))) return areaFull('bytes', limits)
     if (this.#group !== undefined) return undefined
+    if (performance.now() - this.#measuredAt < this.#measureIntervalMs) return undefined
+    this.#measuredAt = performance.now()
     const now = await this.#tree.measure()
     if (await this.#isAwake(now)) return cancelledFailure()
     this.#peak = {
@@ -307,6 +314,12 @@ class RunningProgram implements Watched {
    */
   async endInside(): Promise<void> {
     if (this.first !== undefined) await (this.#ending ??= endAllProcesses(this.first))
+  }
+
+  /** Called after each chunk of a warm process. */
+  async sample(): ReturnType<UsageProbe> {
+    this.#measureIntervalMs = WARM_MEASURE_MS
+    return await this.used()
   }
 
   /** What the program has used so far. */

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto'
+import { gpuCountOf } from '../../model/gpu.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, withoutRun } from '../failures.ts'
 import { setupVariables } from './protocol.ts'
@@ -6,9 +7,9 @@ import { WarmProcess } from './warm-process.ts'
 
 const IDLE_TIMEOUT_MS = 10_000
 const TICK_MS = 250
-/** A job keeps its share of the slots for this long after its last chunk. */
+/** A job keeps its share of the slots for this long after its last chunk, or for its set-up time if longer. */
 const ACTIVE_MS = 500
-/** A sandbox that has a slot and has not started after this long is waiting for something else, such as a GPU. */
+/** A sandbox that needs a GPU and has not started after this long is taken to be waiting for one. */
 const BLOCKED_MS = 3000
 /** A process with queued chunks yields to other work after this long, or after `SETUPS_PER_SLICE` set-up times. */
 const MIN_SLICE_MS = 5000
@@ -32,6 +33,7 @@ interface WarmPoolOptions {
 /** A sandbox that holds a slot of its executor or waits for one. */
 interface Claim {
   readonly executor: Executor
+  readonly task: Task
   /** undefined for a cold task */
   readonly key?: string
   readonly createdAt: number
@@ -40,7 +42,6 @@ interface Claim {
 
 interface Member extends Claim {
   readonly key: string
-  readonly task: Task
   readonly process: WarmProcess
   isBusy: boolean
   usedAt: number
@@ -96,7 +97,7 @@ export class WarmPool {
   }
 
   async #runCold(executor: Executor, task: Task, io: TaskIo): Promise<TaskOutcome> {
-    const claim: Claim = { executor, createdAt: performance.now() }
+    const claim: Claim = { executor, task, createdAt: performance.now() }
     this.#coldTasks.add(claim)
     this.#schedule()
     try {
@@ -156,7 +157,9 @@ export class WarmPool {
     const own = live.filter(member => member.key === key)
     if (own.length >= this.#options.slots) return false
     if (own.filter(({ isBusy }) => !isBusy).length >= this.#waitersOf(key).length) return false
-    const active = live.filter(({ isBusy, usedAt }) => isBusy || performance.now() - usedAt < ACTIVE_MS)
+    const active = live.filter(
+      ({ isBusy, usedAt, process }) => isBusy || performance.now() - usedAt < Math.max(ACTIVE_MS, process.setupMs)
+    )
     const jobs = new Set([...active, ...this.#waiters].filter(it => it.executor === executor).map(it => it.key))
     return own.length < this.#options.slots / jobs.size
   }
@@ -185,11 +188,13 @@ export class WarmPool {
   }
 
   #blocksOthers({ executor, key, task }: Member): boolean {
-    const claims = [...this.#live(), ...this.#coldTasks].filter(claim => claim.executor === executor)
-    const isFull = claims.length > this.#options.slots
+    const claims = [...this.#live(), ...this.#coldTasks]
+    const isFull = claims.filter(claim => claim.executor === executor).length > this.#options.slots
     const isBlocked = (claim: Claim): boolean =>
-      claim.startedAt === undefined && (isFull || performance.now() - claim.createdAt > BLOCKED_MS)
-    return claims.some(claim => claim.key !== key && isBlocked(claim)) || this.#options.isWanted?.(task) === true
+      (isFull && claim.executor === executor) ||
+      (usesGpu(task) && usesGpu(claim.task) && performance.now() - claim.createdAt > BLOCKED_MS)
+    const pending = claims.filter(claim => claim.key !== key && claim.startedAt === undefined)
+    return pending.some(isBlocked) || this.#options.isWanted?.(task) === true
   }
 
   #live(): Member[] {
@@ -200,6 +205,10 @@ export class WarmPool {
   #waitersOf(key: string): Waiter[] {
     return [...this.#waiters].filter(waiter => waiter.key === key && waiter.io.gate?.isOpen !== false)
   }
+}
+
+function usesGpu({ container, host }: Task): boolean {
+  return gpuCountOf((container ?? host)?.gpus) > 0
 }
 
 /** Chunks share a process only if all this is equal. The variables include the job id, parameters and secrets. */
