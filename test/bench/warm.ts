@@ -12,7 +12,8 @@ const ROUNDS = Number(process.env['NIGHTSHIFT_BENCH_ROUNDS'] ?? 3)
 const PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? '/usr/bin/python3'
 const PACKAGES = 'onnxruntime, tokenizers, huggingface_hub'
 const REQUIREMENTS = 'examples/feature-extraction/requirements.txt'
-const DOWNLOAD = 'import sys, huggingface_hub as hub; print(hub.hf_hub_download("Xenova/all-MiniLM-L6-v2", sys.argv[1]))'
+const DOWNLOAD =
+  'import sys, huggingface_hub as hub; print(hub.hf_hub_download("Xenova/all-MiniLM-L6-v2", sys.argv[1]))'
 
 const POOL = `OMP_NUM_THREADS=1 ${PYTHON} embed/app/pool.py <texts >expected`
 const jobOf = (lines: number): string =>
@@ -22,7 +23,9 @@ const jobOf = (lines: number): string =>
 /** Prints the wall time of a warm app beside that of a Python process pool, without root and with the nodes up. */
 export async function benchWarm(): Promise<void> {
   if (spawnSync(PYTHON, ['-c', `import ${PACKAGES}`]).status !== 0)
-    return console.log(`warm apps: not measured; set NIGHTSHIFT_BENCH_PYTHON to a Python with the packages of ${REQUIREMENTS}`)
+    return console.log(
+      `warm apps: not measured; set NIGHTSHIFT_BENCH_PYTHON to a Python with the packages of ${REQUIREMENTS}`
+    )
   buildWhenChanged()
   const machines = await UserMachines.make()
   // the nodes are daemons, which a signal to this process does not reach
