@@ -64,6 +64,9 @@ export function adoptApp(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | un
     job.task = { ref: task }
     turn.write(TASK_SPECS.put(record.id, task))
   }
+  if (record.nondeterministic !== undefined && record.decided > 0)
+    record.nondeterministic = { ...record.nondeterministic, isReplaced: true }
+  else delete record.nondeterministic
   delete job.ran
   Object.assign(job, appTerms(record))
 }

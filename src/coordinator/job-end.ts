@@ -95,7 +95,6 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   delete job.missingSince
   delete job.isReadingDoubted
   delete job.isTooLargeHere
-  delete job.isErraticHere
   if (state !== 'FAILED') job.paidChunks.clear()
   // a failed job keeps its pieces for a retry
   if (state !== 'FAILED') turn.write(UNCLEANED.put(job.record.id, true))

@@ -212,6 +212,8 @@ export interface JobRecord {
   readonly checks: { -readonly [key in keyof JobChecks]: JobChecks[key] }
   /** sum over the verified chunks of the chance that each is wrong, millionths */
   risk: number
+  /** two reference runs of this chunk differed. `isReplaced`: a retry changed the app, and kept results of that one */
+  nondeterministic?: { readonly chunk: number; readonly isReplaced?: true }
   /** workers that were caught, and their hosts, until their paid results have been looked at again */
   doubted?: readonly string[]
   /** it went on in a ledger that was lost, where workers may have been shown the lots of attempts that come again */
@@ -329,8 +331,6 @@ export interface Job {
   isReadingDoubted?: true
   /** its app asks for more memory than the coordinator has, and a reference run has shown that it needs it */
   isTooLargeHere?: true
-  /** two reference runs of one chunk have differed */
-  isErraticHere?: true
   /** chunks whose results wait for the app's result checker, and from when on it is called */
   readonly resultChecksDue: Map<number, number>
   /** why the last check could not be made */

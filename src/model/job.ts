@@ -144,11 +144,11 @@ interface VerificationView {
   readonly trust: string
   /** `backtracked` is the former name of `revoked` */
   readonly checks: JobChecks & { readonly backtracked: number }
-  /** estimated least percentage of right results; absent before the first one */
+  /** estimated least percentage of right results; 0 for a non-deterministic app; absent before the first result */
   readonly achieved?: number
   /** executions per accepted result so far */
   readonly overhead: number
-  /** the results differ so much that the app itself must be erratic; then workers get no strikes */
+  /** the app proved non-deterministic: two runs of one chunk on the coordinator differed */
   readonly suspect: boolean
 }
 

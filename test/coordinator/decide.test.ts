@@ -56,7 +56,10 @@ describe('the decision on a chunk', () => {
 
   it('goes by the reference run, and blames the worker that differs from it', () => {
     const reference = { ...revealed('coordinator', 'x'), trusted: true, holdId: '' }
-    const plan = decide([revealed('a', 'x'), revealed('b', 'y'), reference], { disputed: true, platforms: ['wasm'] })
+    const plan = decide([revealed('a', 'x'), revealed('b', 'y'), ...repeated(reference)], {
+      disputed: true,
+      platforms: ['wasm']
+    })
     expect(plan).toMatchObject({ kind: 'accept', value: 'x', risk: 0, comparisons: 1, disagreements: 0 })
     expect(plan.kind === 'accept' && plan.wrong.map(({ attempt, fault }) => [attempt.worker, fault])).toEqual([
       ['b', 'worker']
@@ -64,15 +67,26 @@ describe('the decision on a chunk', () => {
   })
 
   it('goes by the reference run also where a trusted worker was there first', () => {
-    const [friend, reference] = [revealed('a', 'y'), revealed('coordinator', 'x')].map(it => ({ ...it, trusted: true }))
-    const plan = decide([friend, reference] as Attempt[], { disputed: true, platforms: ['wasm'] })
+    const friend = { ...revealed('a', 'y'), trusted: true }
+    const reference = { ...revealed('coordinator', 'x'), trusted: true }
+    const plan = decide([friend, ...repeated(reference)], { disputed: true, platforms: ['wasm'] })
     expect(plan).toMatchObject({ kind: 'accept', value: 'x', wrong: [{ attempt: { worker: 'a' } }] })
   })
 
   it('blames the app when the reference run gave what no worker gave', () => {
     const reference = { ...revealed('coordinator', 'z'), trusted: true, holdId: '' }
-    const plan = decide([revealed('a', 'x'), revealed('b', 'y'), reference], { disputed: true, platforms: ['wasm'] })
+    const plan = decide([revealed('a', 'x'), revealed('b', 'y'), ...repeated(reference)], {
+      disputed: true,
+      platforms: ['wasm']
+    })
     expect(plan).toMatchObject({ kind: 'accept', disagreements: 1, wrong: [{ fault: 'app' }, { fault: 'app' }] })
+  })
+
+  it('blames no late result before the reference run was repeated', () => {
+    const reference = { ...revealed('coordinator', 'x'), trusted: true, state: 'VERIFIED' as const }
+    const stored = { state: 'VERIFIED' as const, value: 'x', risk: 0, storedAt: NOW - 1, platforms: ['wasm'] }
+    expect(decide([revealed('a', 'y'), reference], stored)).toEqual({ kind: 'reopen' })
+    expect(decide([revealed('a', 'y'), ...repeated(reference)], stored)).toMatchObject({ wrong: [{ fault: 'worker' }] })
   })
 
   it('compares a late result with the one that counts, and reopens a chunk only where a reference run can decide', () => {
@@ -145,6 +159,11 @@ function coordinator(platforms: readonly string[]): CoordinatorState {
     { trusted: new Set(), user: 'local', defaultBudget: 1n, leaseTtlMs: 10_000, platforms },
     new Ledger(EMPTY_LEDGER)
   )
+}
+
+/** A reference run, and a second one that confirmed it. */
+function repeated(reference: RevealedAttempt): Attempt[] {
+  return [reference, { ...reference, state: 'RECALLED', reason: { code: 'SUPERSEDED', text: '' } }]
 }
 
 function revealed(worker: string, value: string): RevealedAttempt {

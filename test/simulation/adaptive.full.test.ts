@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest'
 import type { Job } from '../../src/coordinator/job-state.ts'
-import { isSuspect } from '../../src/coordinator/verification/decide.ts'
 import { FULL } from '../support/full.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -163,7 +162,7 @@ describe('checks that follow from what is known of the workers', () => {
     network.run(3_600_000)
     const job = network.coordinator.jobs.get(ID)
     expect(job?.record.state).toBe('COMPLETED')
-    expect(isSuspect(job?.record ?? never())).toBe(true)
+    expect(job?.record.nondeterministic).toBeDefined()
     for (const reputation of network.coordinator.reputations.values())
       expect(reputation.strikes, reputation.peer).toEqual([])
   })

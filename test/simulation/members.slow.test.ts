@@ -46,11 +46,11 @@ describe('a member has no honest worker banned for others', () => {
     expect(next.state).toBe('COMPLETED')
   })
 
-  it('together with another member, where the apps of both give other results each time', () => {
-    let isErratic = true
-    const net = withMember({ erratic: () => isErratic })
+  it('together with another member, where the apps of both depend on the machine', () => {
+    let differs = true
+    const net = withMember()
     net.onCoordinator({ kind: 'top-up', user: 'zoe', amount: BUDGET })
-    net.addWorker('laptop', { taskMs: 10 })
+    net.addWorker('laptop', { taskMs: 10, lies: () => differs })
     net.onCoordinator({ kind: 'own-machine', peer: 'laptop', isOwn: true })
     const { incidents } = net.coordinator
     for (const [jobId, user] of Object.entries({ [ID]: 'eve', 'j-cccccccccccccccc': 'zoe' })) {
@@ -59,7 +59,7 @@ describe('a member has no honest worker banned for others', () => {
       net.onCoordinator({ kind: 'abort', jobId })
     }
     expect(incidents).toHaveLength(2)
-    isErratic = false
+    differs = false
     const next = simulatedJob(NEXT, { replicas: undefined })
     net.submit(next, 4)
     net.quiet(5000)

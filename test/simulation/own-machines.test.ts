@@ -62,7 +62,18 @@ describe('machines of the owner', () => {
     net.run(600_000)
     const record = net.coordinator.jobs.get(ID)?.record
     expect(record).toMatchObject({ state: 'COMPLETED', strikes: 0 })
-    expect(record?.checks.ownDiffered).toBeGreaterThan(0)
+    expect(record?.nondeterministic).toBeDefined()
+  })
+
+  it('are not struck when only their results differ: its owner is told', () => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    net.addWorker('laptop', { taskMs: 10, bits: 'laptop' })
+    net.onCoordinator({ kind: 'own-machine', peer: 'laptop', isOwn: true })
+    const record = simulatedJob(ID, ADAPTIVE, 0n)
+    net.submit(record, 250)
+    net.run(600_000)
+    expect([record.state, record.strikes, record.nondeterministic]).toEqual(['COMPLETED', 0, undefined])
+    expect(record.checks.ownDiffered).toBeGreaterThan(0)
   })
 
   it('have no more chunks at a time than the submitter wants', () => {

@@ -145,7 +145,8 @@ describe('a trusted worker', () => {
     const { record } = run(net, 30)
     expect(record.checks.disagreements).toBeGreaterThan(0)
     expect(net.coordinator.incidents.some(({ worker }) => worker === 'friend')).toBe(!isErratic)
-    if (isErratic) expect(record.referenceRuns).toBe(record.checks.comparisons + 1)
+    if (isErratic) expect(record.nondeterministic).toBeDefined()
+    else expect(record.nondeterministic).toBeUndefined()
   })
 
   it('that turns bad has all run again that it was paid for while its first audit ran', () => {
@@ -167,16 +168,16 @@ describe('a trusted worker', () => {
     expect(net.wrong(ID).length).toBeLessThan(30)
   })
 
-  it('is trusted still with the jobs of others when the app of one member gives something else each time', () => {
-    let isErratic = true
-    const net = new SimulatedNetwork(5, { trusted: ['friend'], erratic: () => isErratic })
-    net.addWorker('friend', FAST)
+  it('is trusted still with the jobs of others when the app of one member depends on the machine', () => {
+    let differs = true
+    const net = new SimulatedNetwork(5, { trusted: ['friend'] })
+    net.addWorker('friend', { ...FAST, lies: () => differs })
     net.onCoordinator({ kind: 'top-up', user: 'eve', amount: 90_000_000_000n })
     net.submit({ ...simulatedJob(ID, { replicas: undefined }, 90_000_000_000n), user: 'eve' }, 300)
     net.run(60_000)
     expect(net.coordinator.incidents.map(({ worker }) => worker)).toContain('friend')
     net.onCoordinator({ kind: 'abort', jobId: ID })
-    isErratic = false
+    differs = false
     expect(run(net, 50, { trust: 'private' }, NEXT).record).toMatchObject({ state: 'COMPLETED', verified: 50 })
   })
 

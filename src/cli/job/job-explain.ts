@@ -200,6 +200,7 @@ const LOST: Readonly<Record<string, string>> = {
   LEASE_EXPIRED: 'lost, the worker fell silent',
   LEASE_LOST: 'lost in a restart of the worker',
   EXIT_NONZERO: 'failed in the app',
+  NOT_DETERMINISTIC: 'not verifiable, the app is not deterministic',
   WRONG_RESULT: 'with a wrong result',
   DRAINING: 'given back by a worker that shuts down'
 }

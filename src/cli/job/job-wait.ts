@@ -57,7 +57,6 @@ export async function waitForResult(waiting: AwaitedJob): Promise<number> {
   const { leaving } = waiting
   try {
     await follow(waiting)
-    for (const warning of waiting.job.warnings) say(`warning: ${warning}`)
     if (waiting.job.state === 'COMPLETED') return await deliver(waiting)
     return failed(waiting, await withWayOn(waiting), EXIT.jobFailed)
   } catch (error) {
@@ -70,6 +69,7 @@ export async function waitForResult(waiting: AwaitedJob): Promise<number> {
 async function follow(waiting: AwaitedJob): Promise<void> {
   const { job, connect, command, leaving } = waiting
   const progress = new JobProgress()
+  const warned = new Set<string>()
   let stopClock: (() => void) | undefined
   const following = {
     connect,
@@ -82,6 +82,11 @@ async function follow(waiting: AwaitedJob): Promise<void> {
       // the id is printed in commands to copy, and the coordinator may be a stranger's
       waiting.job = { ...view, id: job.id }
       progress.show(view)
+      // other warnings contain counts that change until the end
+      for (const warning of view.verification.suspect ? view.warnings : []) {
+        if (!warned.has(warning)) progress.say(`warning: ${warning}`)
+        warned.add(warning)
+      }
       if (view.state !== 'STALLED') {
         stopClock?.()
         stopClock = undefined
@@ -92,6 +97,7 @@ async function follow(waiting: AwaitedJob): Promise<void> {
     stopClock?.()
     progress.done()
   }
+  for (const warning of waiting.job.warnings) if (!warned.has(warning)) say(`warning: ${warning}`)
 }
 
 async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob): Promise<number> {

@@ -182,7 +182,7 @@ function checksText({ executions, verification: { overhead, checks } }: JobView)
 function differencesText({ disputes, strikes, referenceRuns, verification: { checks } }: JobView): string | undefined {
   const parts = present(
     disputes > 0 && `the results of ${counted(disputes, 'chunk')}`,
-    referenceRuns > 0 && `the coordinator ran ${counted(referenceRuns, 'chunk')} itself to see who is right`,
+    referenceRuns > 0 && `${counted(referenceRuns, 'reference run')} on the coordinator`,
     strikes > 0 && `${counted(strikes, 'result')} found wrong`,
     checks.revoked > 0 && `${counted(checks.revoked, 'result')} withdrawn, because their worker was wrong elsewhere`
   )
@@ -192,6 +192,7 @@ function differencesText({ disputes, strikes, referenceRuns, verification: { che
 /** The confidence is 100 % less the mean chance that a verified result is wrong. */
 function confidenceOf({ replicas, verification: { confidence, achieved, trust } }: JobView): string {
   const asked = replicas === undefined ? `${confidence} % asked for` : `${replicas} must agree`
+  if (achieved === 0) return `not verified, ${asked}, trust ${trust}`
   return `${achieved === undefined ? 'none reached yet' : `${achieved} % reached`}, ${asked}, trust ${trust}`
 }
 

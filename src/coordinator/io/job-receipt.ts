@@ -23,6 +23,7 @@ import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
 import { specOfApp, taskOf } from '../scheduling/task.ts'
 import type { Chunk, JobRecord } from '../job-state.ts'
 import { BATCHES, CHUNKS, TASK_SPECS } from '../tables.ts'
+import { hasUnverifiableResults } from '../verification/summary.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { readOutputs } from './content/output-list.ts'
 import { LEAST_USUAL } from './partition.ts'
@@ -144,7 +145,8 @@ async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineS
   }
   for await (const chunk of CHUNKS.values(store, record.id)) {
     const { app } = specOfApp(record.spec, chunk.app ?? 0)
-    const line = lineOf(chunk, numbers, app.manifest.determinism === 'self-checked')
+    const rated = hasUnverifiableResults(record) ? { ...chunk, risk: CERTAIN } : chunk
+    const line = lineOf(rated, numbers, app.manifest.determinism === 'self-checked')
     sums.addChunk(line)
     yield sealLine(line)
   }
@@ -210,7 +212,8 @@ function wayOf(chunk: Chunk, winners: readonly Attempt[], inBatch: boolean, isCh
   if (winners.some(({ trusted }) => trusted)) return 'trusted'
   if (isChecked) return 'checked'
   if (winners.length > 1) return inBatch && chunk.audit !== undefined ? 'audited' : 'agreed'
-  return inBatch && !chunk.disputed ? 'batch' : 'single'
+  // readers recompute the risk of 'batch' from its audits, which say nothing about a non-deterministic app
+  return inBatch && !chunk.disputed && chunk.risk !== CERTAIN ? 'batch' : 'single'
 }
 
 const RecipeBlock = Type.Object({

@@ -4,14 +4,13 @@ import { formatByc } from '../../model/bytechip.ts'
 import type { EngineChoice, JobView } from '../../model/job.ts'
 import type { Reason } from '../../model/reasons.ts'
 import { jobEnded } from '../../model/states.ts'
-import { confidenceOf } from '../../verification/credibility.ts'
 import type { Evidence } from '../../verification/evidence.ts'
 import { isBanned, isHostName, newWorkerReputation } from '../../verification/worker-reputation.ts'
 import { channelOf, postedTo } from '../payment/receipts.ts'
 import { isTrusted } from '../scheduling/trust.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorState, Incident } from '../state.ts'
-import { isSuspect } from '../verification/decide.ts'
+import { achievedConfidence, verificationWarnings } from '../verification/summary.ts'
 import { timeLeft } from './time-left.ts'
 
 function engineName(choice: EngineChoice): string {
@@ -21,7 +20,7 @@ function engineName(choice: EngineChoice): string {
 /** A job as people see it. */
 export function viewJob(state: CoordinatorState, job: Job, now: number): JobView {
   const { record } = job
-  const achieved = confidenceOf(record.risk, record.verified)
+  const achieved = achievedConfidence(record)
   const rate = ratePerSecond(job, now)
   const etaMs = timeLeft(state, job, now)
   return {
@@ -44,7 +43,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
       checks: { ...record.checks, backtracked: record.checks.revoked },
       ...(achieved === undefined ? {} : { achieved }),
       overhead: record.verified === 0 ? 0 : Math.round((record.executions / record.verified) * 100) / 100,
-      suspect: isSuspect(record)
+      suspect: record.nondeterministic !== undefined
     },
     warnings: warningsOf(record),
     chunks: { total: record.chunkCount, done: record.verified, failed: record.failed, active: job.active.size },
@@ -66,7 +65,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
 /** Warnings for the owner of a job. */
 function warningsOf(record: JobRecord): readonly string[] {
   const { partitionerWarnings = [], assemblerWarnings = [] } = record
-  return [...partitionerWarnings, ...assemblerWarnings, ...missingChunks(record), ...doubtsOf(record)]
+  return [...partitionerWarnings, ...assemblerWarnings, ...missingChunks(record), ...verificationWarnings(record)]
 }
 
 function missingChunks({ state, failed, chunkCount }: JobRecord): readonly string[] {
@@ -74,27 +73,6 @@ function missingChunks({ state, failed, chunkCount }: JobRecord): readonly strin
   return [
     `${failed} of ${chunkCount} chunks failed, and the result is without them, as --allow-partial allows; ` +
       '"nightshift job tasks" says which'
-  ]
-}
-
-function doubtsOf(record: JobRecord): readonly string[] {
-  const {
-    checks: { comparisons, disagreements, ownDiffered = 0 },
-    spec: { app }
-  } = record
-  if (ownDiffered > 0)
-    return [
-      `${ownDiffered} of the results that were checked differ from what the coordinator's reference run gave: ` +
-        `either ${app.manifest.name} gives different results each time, ` +
-        'which "nightshift app test DIR --repeat 3" shows, or one of your machines is broken'
-    ]
-  if (!isSuspect(record)) return []
-  const { name, determinism } = app.manifest
-  return [
-    `${name} is suspect: ` +
-      `in ${disagreements} of ${comparisons} comparisons no worker gave what the coordinator's reference run gave, ` +
-      `nor what another did. Its determinism is "${determinism}", but it seems to give different results each time; ` +
-      'no worker is struck for them any more. "nightshift app test DIR --repeat 3" shows what differs'
   ]
 }
 

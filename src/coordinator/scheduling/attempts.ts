@@ -83,7 +83,8 @@ export function endAttempt(
     earnLeases(job, attempt.worker, 1)
   const batch = job.batches.get(attempt.commitment?.batch?.id ?? '')
   if (batch !== undefined) batch.dirty = true
-  if (to === 'EXPIRED' || to === 'RECALLED') turn.send(attempt.worker, { recall: { attempt: id, reason: why } })
+  if (to === 'EXPIRED' || to === 'RECALLED')
+    turn.send(attempt.worker, { recall: { attempt: id, reason: recallReason(why) } })
   else if (to === 'REJECTED' || to === 'REVOKED')
     turn.send(attempt.worker, {
       verdict: {
@@ -98,6 +99,11 @@ export function endAttempt(
   forgetIdle(chunk)
   if (wasLive || to === 'REJECTED') requeue(turn, job, chunk)
   turn.saveChunk(job, chunk)
+}
+
+/** Workers of earlier releases count a recall with an unknown code as unfair, and would reject the coordinator. */
+function recallReason(why: Reason): Reason {
+  return why.code === 'NOT_DETERMINISTIC' ? reason('JOB_ENDED', why.text) : why
 }
 
 /** Ends an attempt that is not needed any more: others have decided its chunk. */

@@ -12,6 +12,16 @@ export function comparesBytes({ record }: Job): boolean {
   return determinism === 'bitwise' || determinism === 'class'
 }
 
+/** True once two reference runs of the job's current app have differed. */
+export function provedNondeterministic({ record: { nondeterministic } }: Job): boolean {
+  return nondeterministic !== undefined && nondeterministic.isReplaced !== true
+}
+
+/** False for a non-deterministic app, declared or detected. */
+export function isVerifiable(job: Job): boolean {
+  return job.record.spec.app.manifest.determinism !== 'none' && !provedNondeterministic(job)
+}
+
 export function comparesByClass({ record }: Job): boolean {
   return record.spec.app.manifest.determinism === 'class'
 }

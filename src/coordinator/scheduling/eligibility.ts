@@ -12,10 +12,18 @@ import type { Chunk, Expiries, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { hasResultChecker } from '../verification/checker-verdicts.ts'
-import { comparesByClass, fitsClassOf } from './comparability.ts'
+import { comparesByClass, fitsClassOf, provedNondeterministic } from './comparability.ts'
 import { longestVouchedMs, p90Ms, paceOf } from './estimates.ts'
 import { noLeaseLeft } from './leases-in-vain.ts'
-import { accuserIn, canRunReference, isProven, passesFor, reputationLevelOf, reputationOf } from './trust.ts'
+import {
+  accuserIn,
+  canRunReference,
+  decidesAlone,
+  isProven,
+  passesFor,
+  reputationLevelOf,
+  reputationOf
+} from './trust.ts'
 
 export const DISMISSAL = reason(
   'DISMISSED',
@@ -25,6 +33,11 @@ export const DISMISSAL = reason(
 export const FULL = reason(
   'COORDINATOR_FULL',
   'the disk of the coordinator has no room for results: free some space there, and it goes on by itself'
+)
+
+export const UNVERIFIABLE = reason(
+  'NOT_DETERMINISTIC',
+  'the app gave different results in two runs on the coordinator, so results of workers cannot be verified'
 )
 
 /** Why this coordinator gives out no work at all; undefined when it does. */
@@ -95,6 +108,7 @@ function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: n
       "this coordinator works with its owner's machines only, and this one has not joined them, or was taken out: " +
         '"nightshift join --new" prints a code to join with'
     )
+  if (provedNondeterministic(job) && !decidesAlone(state, job, worker, now)) return UNVERIFIABLE
   const isTrusted = reputationLevelOf(state, job, worker, now) === 'trusted'
   if (job.record.spec.app.manifest.determinism === 'none' && !isTrusted) {
     return reason(

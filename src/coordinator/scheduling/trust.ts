@@ -17,7 +17,13 @@ import {
 import { type Attempt, countedValue } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
-import { byNumericClass, comparesByClass, coordinatorClass } from './comparability.ts'
+import {
+  byNumericClass,
+  comparesByClass,
+  coordinatorClass,
+  isVerifiable,
+  provedNondeterministic
+} from './comparability.ts'
 
 export function reputationOf(state: CoordinatorState, worker: string): WorkerReputation {
   return state.reputations.get(worker) ?? newWorkerReputation(worker)
@@ -205,14 +211,12 @@ export function runsHere(state: CoordinatorState, job: Job): boolean {
     app,
     config: { trust }
   } = job.record.spec
-  return (
-    trust === 'local' ||
-    // apps for programs of machines have own machines to run them
-    (app.manifest.determinism === 'none' &&
-      app.manifest.platform !== 'host' &&
-      trust !== 'private' &&
-      canRunReference(state, job))
-  )
+  if (trust === 'local') return true
+  if (isVerifiable(job) || !canRunReference(state, job)) return false
+  // replicas would never agree, even on trusted workers
+  if (provedNondeterministic(job) && (fixedReplicas(job) ?? 1) > 1) return true
+  // host apps and private jobs have trusted workers to run them
+  return app.manifest.platform !== 'host' && trust !== 'private'
 }
 
 /**

@@ -22,6 +22,7 @@ import {
   tellAccepted
 } from '../scheduling/attempts.ts'
 import { comparesBytes } from '../scheduling/comparability.ts'
+import { UNVERIFIABLE } from '../scheduling/eligibility.ts'
 import { earnLeases, LEASES_FOR_RESULT } from '../scheduling/leases-in-vain.ts'
 import { accuserIn, isAdaptive, reputationOf } from '../scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
@@ -32,12 +33,15 @@ import type { Turn } from '../turn.ts'
 import { closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
 import { askForFiles, noteFilesHere } from './awaited-files.ts'
 import { checksEachResult, hasResultChecker } from './checker-verdicts.ts'
-import { decideAuditedResult, decideChunk, decideLateResults, isSuspect, type Plan } from './decide.ts'
+import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer, type Plan } from './decide.ts'
+import { markNondeterministic } from './nondeterminism.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
 import { revokeResult } from './second-looks.ts'
 import { chargeHost, doubtWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
+
+const REPEATED = reason('SUPERSEDED', 'it repeated a reference run, whose result stands')
 
 /** Decides on a chunk whose results have changed, and carries the decision out. */
 export function reviewChunk(turn: Turn, job: Job, chunk: Chunk): void {
@@ -80,11 +84,10 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       chunk.audit = 'trusted'
       requeue(turn, job, chunk)
       return false
-    case 'repeat-reference':
-      for (const { commitment } of plan.suspects) if (commitment !== undefined) commitment.auditBy = 'trusted'
-      chunk.audit = 'trusted'
-      endUnneeded(turn, { job, chunk, attempt: plan.reference })
-      return false
+    case 'end-repeat':
+      if (plan.differs) markNondeterministic(turn, job, chunk)
+      endAttempt(turn, { job, chunk, attempt: plan.repeat }, 'RECALLED', plan.differs ? UNVERIFIABLE : REPEATED)
+      return true
     case 'strike':
       for (const attempt of plan.attempts) {
         const text = `the app's checker finds its result ${attempt.result.value.slice(0, 12)} wrong`
@@ -125,11 +128,11 @@ function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>)
 }
 
 function noteComparison(turn: Turn, { record }: Job, { comparisons, disagreements }: PlanOf<'accept'>): void {
-  const wasSuspect = isSuspect(record)
+  const hasWarned = workersOftenDiffer(record)
   record.checks.comparisons += comparisons
   record.checks.disagreements += disagreements
-  if (disagreements === 0 || wasSuspect || !isSuspect(record)) return
-  turn.warn('the app gives different results each time: its results cannot be checked by comparing them', {
+  if (disagreements === 0 || hasWarned || !workersOftenDiffer(record)) return
+  turn.warn('workers often differ from each other and from the reference run', {
     job: record.id,
     app: record.spec.app.manifest.name
   })

@@ -24,7 +24,7 @@ import {
 } from '../attempt.ts'
 import { requeue } from '../scheduling/attempts.ts'
 import { pendingChunks } from '../scheduling/auction.ts'
-import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
+import { chunkNumericClass, comparesBytes, isVerifiable } from '../scheduling/comparability.ts'
 import { isFull } from '../scheduling/next-chunk.ts'
 import { canRunReference, isAdaptive, isProven, passesFor, reputationLevelOf } from '../scheduling/trust.ts'
 import { type Batch, chunksAt, type Found, idOf, type Job } from '../job-state.ts'
@@ -352,6 +352,7 @@ export function drawTrustedResult(turn: Turn, found: Found): void {
     chunk.audit !== undefined ||
     !isAdaptive(job) ||
     !comparesBytes(job) ||
+    !isVerifiable(job) ||
     !canRunReference(turn.state, job, chunkNumericClass(chunk)) ||
     !isAuditedThoughTrusted(lotOf(job.record.seed, idOf(found)), hashOf(attempt))
   )

@@ -19,7 +19,7 @@ import {
   type RevealedAttempt,
   revealedAttempts
 } from '../attempt.ts'
-import { chunkNumericClass, comparesBytes } from '../scheduling/comparability.ts'
+import { chunkNumericClass, comparesBytes, isVerifiable, provedNondeterministic } from '../scheduling/comparability.ts'
 import { attemptsWanted } from '../scheduling/eligibility.ts'
 import {
   canRunReference,
@@ -39,6 +39,7 @@ import {
   resultCheckerIsBroken,
   verdictAbout
 } from './checker-verdicts.ts'
+import { contradictsReference, isRepeatDue, referenceResult, repeatOf } from './repeat-runs.ts'
 import { failuresHere } from './unable-hosts.ts'
 import {
   areEnough,
@@ -69,8 +70,8 @@ export type Plan =
   | { readonly kind: 'run-again' }
   /** the coordinator runs the chunk itself */
   | { readonly kind: 'run-reference' }
-  /** it runs the chunk once more, to tell whether the app or these trusted peers are to blame */
-  | { readonly kind: 'repeat-reference'; readonly reference: Attempt; readonly suspects: readonly Attempt[] }
+  /** its second run of the chunk is done; if that differs from the first, the app is non-deterministic */
+  | { readonly kind: 'end-repeat'; readonly repeat: Attempt; readonly differs: boolean }
   /** the app's checker found these results wrong */
   | { readonly kind: 'strike'; readonly attempts: readonly RevealedAttempt[] }
   /** the value counts for the chunk; of the results that were compared, some may be wrong */
@@ -96,7 +97,7 @@ interface WrongResult {
 }
 
 /** Who is to blame for a result that differs from the accepted one. */
-export type Blame = 'worker' | 'own-machine' | 'app' | 'result-checker' | 'unclear' | 'none'
+export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'unclear' | 'none'
 
 /** Compares the results of a chunk that were shown. */
 export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
@@ -177,7 +178,7 @@ function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): P
 function compareResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
   if (checksEachResult(job)) return goByChecker(job, chunk)
   // the reference run decides, also over the result of a peer that it trusts
-  const reference = revealedAttempts(chunk).find(({ worker }) => worker === state.self)
+  const reference = referenceResult(state, chunk)
   if (reference !== undefined) return { kind: 'agreed', value: countedValue(reference) }
   return isAdaptive(job) ? goByCredibility(state, job, chunk, now) : goByQuorum(state, job, chunk, now)
 }
@@ -200,7 +201,7 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
   if (votes.some(vote => vote.trusted)) {
     if (isAuditedHere(chunk)) return { kind: 'wait', missing: 0 }
     // a trusted peer that was taken over must not have others struck
-    const isOpen = values > 1 && job.record.spec.app.manifest.determinism !== 'none' && hasReference
+    const isOpen = values > 1 && isVerifiable(job) && hasReference
     return isOpen ? { kind: 'dispute', values } : decideByQuorum(votes, 1)
   }
   if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
@@ -293,34 +294,31 @@ export function decideAuditedResult(
 
 /**
  * A value is agreed, others may be wrong. When the reference run gave something that none of several differing workers
- * gave, it is the app that is erratic.
+ * gave, the app's results may depend on the machine.
  */
 function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): Plan {
   const compared = attemptsIn(chunk, 'REVEALED')
+  const reference = referenceResult(state, chunk)
+  const repeat = reference === undefined ? undefined : repeatOf(chunk, reference)
+  if (reference !== undefined && repeat?.state === 'REVEALED')
+    return { kind: 'end-repeat', repeat, differs: contradictsReference(job, chunk, repeat, reference) }
+  if (repeat?.state === 'RUNNING' || isRepeatDue(state, job, chunk)) return { kind: 'wait', for: 'run' }
   const byWorkers = new Set(compared.filter(({ worker }) => worker !== state.self).map(countedValue))
   const comparisons = compared.length < 2 ? 0 : 1
   const disagreements = comparisons === 1 && byWorkers.size >= 2 && !byWorkers.has(value) ? 1 : 0
   const { checks } = job.record
   const isAppsFault =
-    disagreements === 1 || isSuspect({ checks: { ...checks, comparisons: checks.comparisons + comparisons } })
+    disagreements === 1 || workersOftenDiffer({ checks: { ...checks, comparisons: checks.comparisons + comparisons } })
   const differing = compared.filter(attempt => countedValue(attempt) !== value)
-  // with one more key a trusted peer can have the app look erratic, and all its lies that are not drawn would count
-  const canTell = isAppsFault && isAdaptive(job) && comparesBytes(job) && job.isErraticHere !== true
-  const reference = compared.find(({ worker }) => worker === state.self)
-  const suspects = canTell && reference !== undefined ? differing.filter(({ trusted, own }) => trusted && !own) : []
-  if (reference !== undefined && suspects.length > 0 && valuesHere(state, chunk).length < 2)
-    return { kind: 'repeat-reference', reference, suspects }
+  // with one more key a trusted peer could have the app blamed, and all its lies that are not drawn would count
+  const canTell = isAdaptive(job) && comparesBytes(job) && repeat?.result !== undefined
+  const suspects = canTell ? differing.filter(({ trusted, own }) => trusted && !own) : []
   const wrong = differing.map(attempt => ({
     attempt,
     fault: faultOf(state, job, chunk, attempt, value, isAppsFault && !suspects.includes(attempt), now)
   }))
   const risk = riskOf(state, job, without(revealedAttempts(chunk), wrong), value, now)
   return { kind: 'accept', value, risk, wrong, comparisons, disagreements }
-}
-
-/** What the reference runs of a chunk gave, also those that were repeated. */
-export function valuesHere({ self }: CoordinatorState, { attempts }: Chunk): readonly string[] {
-  return attempts.flatMap(({ worker, result }) => (worker === self ? (result?.value ?? []) : []))
 }
 
 function faultOf(
@@ -332,6 +330,7 @@ function faultOf(
   isAppsFault: boolean,
   now: number
 ): Blame {
+  if (provedNondeterministic(job)) return 'nondeterminism'
   if (hasResultChecker(job) && verdictAbout(job, chunk, attempt, accepted) !== 'no') return 'result-checker'
   if (job.record.spec.app.manifest.determinism === 'none') return 'none'
   if (isAppsFault) return 'app'
@@ -365,7 +364,7 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
   const canReopen =
     comparesBytes(job) &&
     differing.some(({ worker }) => worker !== state.self) &&
-    !attemptsIn(chunk, 'VERIFIED').some(({ worker }) => worker === state.self)
+    (!attemptsIn(chunk, 'VERIFIED').some(({ worker }) => worker === state.self) || isRepeatDue(state, job, chunk))
   if (canReopen && mayTurnOutWrong(state, job, chunk, differing, now)) return { kind: 'reopen' }
   const wrong = differing.map(attempt => ({
     attempt,
@@ -373,7 +372,7 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
     fault:
       attempt.worker === state.self || !comparesBytes(job)
         ? ('none' as const)
-        : faultOf(state, job, chunk, attempt, value, isSuspect(job.record), now)
+        : faultOf(state, job, chunk, attempt, value, workersOftenDiffer(job.record), now)
   }))
   const votes = without(revealedAttempts(chunk), wrong)
   const isSurer = risk !== undefined && late.length > wrong.length && votes.length > 1
@@ -418,9 +417,9 @@ const LEAST_COMPARISONS = 20
 const MOST_DISAGREEMENTS = 0.05
 
 /**
- * True when results differ so often from each other and from the reference run that it must be the app. Workers are not
- * struck for it then.
+ * True when workers differ so often from each other and from the reference run that results may depend on the machine.
+ * They are not struck then. Malicious workers can cause this too, so it proves nothing about the app.
  */
-export function isSuspect({ checks }: Pick<JobRecord, 'checks'>): boolean {
+export function workersOftenDiffer({ checks }: Pick<JobRecord, 'checks'>): boolean {
   return checks.comparisons >= LEAST_COMPARISONS && checks.disagreements > MOST_DISAGREEMENTS * checks.comparisons
 }

@@ -5,7 +5,7 @@ import { signAttestation } from '../../verification/commitment.ts'
 import { type Attempt, attemptsIn, openAttempts, revealAttempt } from '../attempt.ts'
 import type { ReferenceOutcome } from '../events.ts'
 import { endAttempt, findAttempt, requeue } from '../scheduling/attempts.ts'
-import { comparesByClass, isComparable, coordinatorClass } from '../scheduling/comparability.ts'
+import { comparesByClass, isComparable, coordinatorClass, provedNondeterministic } from '../scheduling/comparability.ts'
 import { hostsThere, outOfCredit } from '../scheduling/credit.ts'
 import { awardedWorkers, mayRun } from '../scheduling/eligibility.ts'
 import { mayCheck } from '../scheduling/checkers.ts'
@@ -22,15 +22,21 @@ import { type Chunk, chunksAt, type Found, idOf, type Job } from '../job-state.t
 import type { Turn } from '../turn.ts'
 import { reviewChunk } from './apply.ts'
 import { hasResultChecker } from './checker-verdicts.ts'
-import { isAuditedHere, valuesHere } from './decide.ts'
+import { isAuditedHere } from './decide.ts'
 import { onFailed } from './failures.ts'
+import { recallUnverifiable } from './nondeterminism.ts'
+import { isRepeatDue, referenceResult } from './repeat-runs.ts'
 import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from './votes.ts'
 
 /** Starts the reference runs that chunks wait for, as many as run at a time. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
+  if (provedNondeterministic(job)) for (const chunk of recallUnverifiable(turn, job)) reviewChunk(turn, job, chunk)
   if (!canRunReference(turn.state, job) || !mayRunReference(turn.state, job)) return
   const active = chunksAt(job, job.active)
+  // repeats first: until one is done, workers may get chunks that they cannot be paid for
+  const contradicted = active.find(chunk => chunk.state === 'ACTIVE' && isRepeatDue(turn.state, job, chunk))
+  if (contradicted !== undefined) return startReferenceRun(turn, job, contradicted)
   for (const chunk of active)
     if ((chunk.disputed || chunk.audit === 'trusted') && chunk.state === 'ACTIVE') startReferenceRun(turn, job, chunk)
   for (const chunk of active)
@@ -119,7 +125,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   if (
     !mayRunReference(state, job) ||
     !isComparable(chunk, coordinatorClass(state, job)) ||
-    openAttempts(chunk).some(({ worker }) => worker === state.self)
+    (openAttempts(chunk).some(({ worker }) => worker === state.self) && !isRepeatDue(state, job, chunk))
   )
     return
   chunk.epoch++
@@ -152,7 +158,8 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
   const { job, chunk, attempt } = found
   if (!outcome.ok) {
     const isTooLarge = lackedMemory(turn, job, outcome.reason)
-    if (isAuditedHere(chunk)) giveUpAudit(turn, found, outcome.reason)
+    if (referenceResult(turn.state, chunk) !== undefined) giveUpRepeat(turn, found, outcome.reason)
+    else if (isAuditedHere(chunk)) giveUpAudit(turn, found, outcome.reason)
     else if (isTooLarge && !hasResultChecker(job)) leaveToWorkers(turn, found, outcome.reason)
     else if (isTooLarge && mayBeginAgain(found)) dropDispute(turn, found)
     else onFailed(turn, found, outcome)
@@ -161,10 +168,15 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
   const { value, files } = outcome
   const attestation = signAttestation(attestationOf(self, found, { value, exitCode: 0 }), signer)
   revealAttempt(attempt, id, { value, files, attestation })
-  if (valuesHere(turn.state, chunk).some(other => other !== value)) job.isErraticHere = true
   turn.saveChunk(job, chunk)
   askForReveals(turn, job, chunk)
   reviewChunk(turn, job, chunk)
+}
+
+/** A failed repeat run shows nothing, so the first run decides the chunk. */
+function giveUpRepeat(turn: Turn, found: Found, why: Reason): void {
+  endAttempt(turn, found, 'FAILED', why)
+  reviewChunk(turn, found.job, found.chunk)
 }
 
 /** True when a run lacked memory that workers have. Many apps ask for more than they use, so it is tried first. */

@@ -30,7 +30,7 @@ import { accuserIn, canRunReference, isAdaptive, isProven, isTrusted, reputation
 import { type Chunk, chunksAt, type Found, type Job } from '../job-state.ts'
 import type { CoordinatorState, Incident } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { attemptsWanted, awardedWorkers, canBeTaken } from '../scheduling/eligibility.ts'
+import { attemptsWanted, awardedWorkers, canBeTaken, UNVERIFIABLE } from '../scheduling/eligibility.ts'
 import { noLeaseLeft, payForRefused } from '../scheduling/leases-in-vain.ts'
 import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
 import type { Blame } from './decide.ts'
@@ -42,6 +42,7 @@ import { outvotes } from './votes.ts'
  * Ends an attempt whose result differs from the accepted one. Its worker is shown why, and struck if it is to blame.
  */
 export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, accepted: string, fault: Blame): void {
+  if (fault === 'nondeterminism') return endAttempt(turn, found, 'RECALLED', UNVERIFIABLE)
   // without another worker's signature nothing would show the worker that it was wrong
   if (fault === 'none' || ((fault === 'worker' || fault === 'unclear') && !hasWitness(found, accepted))) {
     endUnneeded(turn, found)
@@ -58,7 +59,7 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
   if (fault === 'own-machine') {
     const { checks } = found.job.record
     checks.ownDiffered = (checks.ownDiffered ?? 0) + 1
-    turn.warn(`${text}: the app gives different results each time, or this machine of yours is broken`, {
+    turn.warn(`${text}: ${MACHINE_DEPENDENT}, or this machine of yours is faulty`, {
       worker: found.attempt.worker,
       job: found.job.record.id,
       chunk: found.chunk.index
@@ -185,10 +186,10 @@ function doubtHost(
   }
 }
 
-const ERRATIC = 'the app itself seems to give different results each time'
+const MACHINE_DEPENDENT = "the app's results may depend on the machine"
 const BLAMELESS = {
-  app: ERRATIC,
-  'own-machine': ERRATIC,
+  app: MACHINE_DEPENDENT,
+  'own-machine': MACHINE_DEPENDENT,
   'result-checker': "the app's result checker gave no answer about it",
   unclear: 'too few others vouch for the accepted one'
 }

@@ -76,6 +76,7 @@ const job = object({
     ownDiffered: optional(number)
   }),
   risk: number,
+  nondeterministic: optional(object({ chunk: number, isReplaced: flag })),
   doubted: optional(list(text)),
   areLotsKnown: flag,
   mostHosts: optional(number),
