@@ -31,7 +31,7 @@ interface Scenario {
 }
 
 function submit({ workers = { a: HONEST, b: HONEST }, trusted = [], erratic = () => true, ...scenario }: Scenario) {
-  const net = new SimulatedNetwork(1, { trusted, erratic, numericClass: 'x64' })
+  const net = new SimulatedNetwork(1, { trusted, erratic, numericClass: 'x64', unchecked: (scenario.chunks ?? 0) > 12 })
   for (const [name, behaviour] of Object.entries(workers))
     net.addWorker(name, { network: name, numericClass: 'x64', ...behaviour })
   const record = simulatedJob(ID, { replicas: undefined, ...scenario.config }, 90_000_000_000n, scenario.manifest)

@@ -1,9 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises'
+import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type Ended, endOf, until } from './command.ts'
+import { delegateCgroups, type DelegatedCgroups } from './delegated-cgroups.ts'
 import { Internet } from './netns.ts'
 
 const REPOSITORY = fileURLToPath(new URL('../..', import.meta.url))
@@ -11,7 +12,8 @@ const NOBODY = 65_534
 const IS_ROOT = process.getuid?.() === 0
 const MACHINES = ['laptop', 'desktop'] as const
 
-type Machine = (typeof MACHINES)[number]
+type Contributor = `contributor${number}`
+type Machine = (typeof MACHINES)[number] | Contributor
 
 interface ShellOptions {
   /** relative to the home directory; created if missing */
@@ -26,6 +28,7 @@ interface ShellOptions {
 export class UserMachines {
   readonly #dir: string
   readonly #internet: Internet | undefined
+  readonly #contributors = new Map<Machine, DelegatedCgroups>()
 
   private constructor(dir: string, internet: Internet | undefined) {
     this.#dir = dir
@@ -50,6 +53,31 @@ export class UserMachines {
     return new UserMachines(dir, internet)
   }
 
+  /** Adds another person's machine that meets the prerequisites of `--containers-of-others`. Needs root. */
+  async addContributor(name: Contributor): Promise<void> {
+    if (this.#internet === undefined) throw new Error('network namespaces and cgroups need root')
+    for (const dir of [name, 'proc']) await mkdir(join(this.#dir, dir), { recursive: true })
+    await chown(join(this.#dir, name), NOBODY, NOBODY)
+    await writeFile(join(this.#dir, 'max_user_watches'), '1000000000\n')
+    this.#contributors.set(name, await delegateCgroups(`${basename(this.#dir)}-${name}`, NOBODY))
+    await this.#internet.host(name, MACHINES.length + this.#contributors.size)
+  }
+
+  /** Prefix that runs a command as root on a machine. */
+  #enter(internet: Internet, on: Machine): readonly string[] {
+    const cgroups = this.#contributors.get(on)
+    if (cgroups === undefined) return internet.on(on)
+    const script = [
+      cgroups.enter,
+      // The sysctl is global, so a file stands in for it. Bubblewrap needs one procfs without mounts on it.
+      `mount -t proc proc ${this.#dir}/proc`,
+      `mount --bind ${this.#dir}/max_user_watches /proc/sys/fs/epoll/max_user_watches`,
+      'exec "$@"'
+    ].join(' && ')
+    // `ip netns exec` would hide /sys/fs/cgroup
+    return ['nsenter', `--net=/run/netns/${internet.of(on)}`, 'unshare', '--mount', 'sh', '-c', script, 'sh']
+  }
+
   /** A path in the home directory of `laptop`. */
   path(...parts: readonly string[]): string {
     return join(this.#dir, 'laptop', ...parts)
@@ -62,7 +90,7 @@ export class UserMachines {
     const dropRoot = `mount --rbind "$0" ${this.#dir}/program && exec setpriv --reuid ${NOBODY} --regid ${NOBODY} --clear-groups "$@"`
     const hideLaptop = `bwrap --dev-bind / / --tmpfs ${this.path()} --perms 1777 --tmpfs /tmp --unshare-uts --hostname desktop`
     const [program = '', ...args] = [
-      ...(this.#internet === undefined ? [] : [...this.#internet.on(on), 'sh', '-c', dropRoot, REPOSITORY]),
+      ...(this.#internet === undefined ? [] : [...this.#enter(this.#internet, on), 'sh', '-c', dropRoot, REPOSITORY]),
       ...(on === 'desktop' ? hideLaptop.split(' ') : []),
       'bash',
       '-c',
@@ -123,6 +151,7 @@ export class UserMachines {
   async close(): Promise<void> {
     await this.kill()
     await this.#internet?.close()
+    for (const cgroups of this.#contributors.values()) await cgroups.remove()
     // overlay work directories have no permissions
     if (!IS_ROOT) await this.run(`chmod -R u+rwX ${this.#dir}`)
     await rm(this.#dir, { recursive: true, force: true, maxRetries: 5 })
