@@ -33,6 +33,7 @@ export async function benchWarm(): Promise<void> {
   const secondsOf = async (command: string, check = ''): Promise<number> => {
     const output = await machines.output(`echo $EPOCHREALTIME; ${command}; echo $EPOCHREALTIME; ${check}`)
     const [start = NaN, end = NaN] = output.split('\n').map(Number)
+    console.error(`${(end - start).toFixed(2)} s: ${command}`)
     return end - start
   }
   try {
