@@ -13,7 +13,7 @@ import {
   sampleBits,
   type Size
 } from './pixels.ts'
-import { CARRIED_TAGS, isDescriptive, validTags } from './tags.ts'
+import { isDescriptive, isPortableTag, tagList, validTags } from './tags.ts'
 import { readTags, type Tags, type TiffPage } from './tiff.ts'
 import { type Cell, cellsOf, type Grid } from './tiles.ts'
 
@@ -30,7 +30,9 @@ export async function joinMosaic(group: Group): Promise<void> {
   const grid = cut as typeof cut & Grid & Size
   const sizes = grid.pages ?? [grid]
   const first = await Page.open(source)
-  const tags = first.metadata.format === 'tiff' ? readTags(source.path, sizes.length, CARRIED_TAGS) : []
+  const tags = first.metadata.format === 'tiff' ? readTags(source.path, sizes.length, isPortableTag) : []
+  const lost = tags.flatMap(({ skipped }) => skipped.filter(isDescriptive))
+  if (lost.length > 0) warn(`${source.name} has TIFF tags that cannot be copied to a mosaic: ${tagList(lost)}`)
   const results = new Map(pieces.map(piece => [piece.index, piece]))
   const pages: TiffPage[] = []
   let index = 0
@@ -41,7 +43,7 @@ export async function joinMosaic(group: Group): Promise<void> {
       if (piece !== undefined) tiles.push({ ...cell, page: await Page.open(piece) })
     }
     const original = number === 0 ? first : await Page.open(source, number)
-    pages.push(await planPage(original, tags[number] ?? new Map(), tiles, grid, scratch))
+    pages.push(await planPage(original, tags[number]?.tags ?? new Map(), tiles, grid, scratch))
   }
   await writePicture(group, pages, first)
 }
@@ -68,8 +70,9 @@ async function planPage(
     warn(`${name} has ${sampleBits(original.format)} bits a sample, but the app wrote ${sampleBits(format)}`)
   const geometry = scale === 1 && (original.metadata.orientation ?? 1) === 1
   const valid = validTags(tags, { geometry, format: isSameFormat(format, original.format) })
-  if ([...tags.keys()].some(tag => !valid.has(tag) && isDescriptive(tag)))
-    warn(`${name}: its description or map coordinates are left out, as the app changed its size or pixel format`)
+  const stale = [...tags.keys()].filter(tag => !valid.has(tag) && isDescriptive(tag))
+  if (stale.length > 0)
+    warn(`${name} changed its size, orientation or pixel format, and loses the TIFF tags ${tagList(stale)}`)
   const hasSameColours = grid.pages !== undefined && format.model === original.format.model
   const [x, y] = await original.resolution(scratch)
   return {

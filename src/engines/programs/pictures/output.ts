@@ -4,8 +4,9 @@ import type { Group } from '../joining.ts'
 import { ReportedFailure, warn } from '../program.ts'
 import type { Page } from './page.ts'
 import { extraChannels, fitsPng, formatName, type PixelFormat, sampleBits } from './pixels.ts'
-import { isDescriptive } from './tags.ts'
+import { isDescriptive, tagList } from './tags.ts'
 import { type TiffPage, writeTiff } from './tiff.ts'
+import { unreadMetadata } from './unread-metadata.ts'
 
 interface Encoder {
   readonly holds: (format: PixelFormat) => boolean
@@ -54,8 +55,10 @@ export async function writePicture(group: Group, pages: readonly TiffPage[], sou
   if (metadata.exif !== undefined) warn('EXIF data, such as camera, date and place, is not copied to a mosaic')
   const isTiff = /\.tiff?$/i.test(name)
   const xmp = isTiff && metadata.format === 'tiff' ? undefined : metadata.xmp
-  for (const [kind, data] of Object.entries({ IPTC: metadata.iptc, XMP: xmp, 'PNG text': metadata.comments }))
+  for (const [kind, data] of Object.entries({ IPTC: metadata.iptc, XMP: xmp }))
     if (data !== undefined) warn(`${kind} metadata is not copied to a mosaic`)
+  const unread = unreadMetadata(source.file.path, metadata.format)
+  if (unread.length > 0) warn(`metadata that is not copied to a mosaic: ${unread.join(', ')}`)
   if (isTiff) return await writeTiff(path, pages)
 
   const encoder = encoderOf(name)
@@ -73,8 +76,8 @@ export async function writePicture(group: Group, pages: readonly TiffPage[], sou
     warn(`${name} cannot hold ${formatName(format)}, and is reduced to 8-bit RGB; ${AS_TIFF}`)
   }
   if (encoder.isLossy === true) warn(`${extname(name)} is a lossy format; ${AS_TIFF}`)
-  if (pages.some(({ tags }) => [...(tags?.keys() ?? [])].some(isDescriptive)))
-    warn(`${name} lacks the description or map coordinates of ${source.file.name}; ${AS_TIFF}`)
+  const lost = pages.flatMap(({ tags }) => [...(tags?.keys() ?? [])].filter(isDescriptive))
+  if (lost.length > 0) warn(`${name} cannot hold the TIFF tags ${tagList(lost)}; ${AS_TIFF}`)
 
   // libvips streams from a file, so the picture may be larger than memory
   const whole = join(group.scratch, 'whole.tif')

@@ -1,4 +1,4 @@
-import { closeSync, openSync, readSync, writeFileSync, writeSync } from 'node:fs'
+import { closeSync, fstatSync, openSync, readSync, writeFileSync, writeSync } from 'node:fs'
 import { deflateSync } from 'node:zlib'
 import type { Resolution } from './page.ts'
 import { extraChannels, pixelBytes, type PixelFormat, sampleBits, type Size } from './pixels.ts'
@@ -43,8 +43,12 @@ const STRIP_BYTES = 256 * 1024
 /** Classic TIFF ends at 4 GiB, and tags need room too. */
 const MAX_CLASSIC_BYTES = 3.5 * 1024 ** 3
 
-/** The wanted tags of each page. */
-export function readTags(path: string, pages: number, wanted: readonly number[]): readonly Tags[] {
+/** The wanted tags of each page, and the numbers of its other ones. */
+export function readTags(
+  path: string,
+  pages: number,
+  isWanted: (tag: number, type: number) => boolean
+): readonly { readonly tags: Tags; readonly skipped: readonly number[] }[] {
   const fd = openSync(path, 'r')
   let isBigEndian = false
   const read = (at: number, length: number, unit = length): Buffer => {
@@ -57,20 +61,22 @@ export function readTags(path: string, pages: number, wanted: readonly number[])
   try {
     isBigEndian = read(0, 2).toString() === 'MM'
     const [word, countBytes] = integer(2, 2) === BIG ? [8, 8] : [4, 2]
+    const fileBytes = fstatSync(fd).size
     let at = word
     return Array.from({ length: pages }, () => {
       const tags = new Map<number, TiffField>()
+      const skipped: number[] = []
       const directory = integer(at, word)
       at = directory + countBytes
       for (let left = integer(directory, countBytes); left > 0; left--, at += 4 + 2 * word) {
         const [tag, type] = [integer(at, 2), integer(at + 2, 2)]
         const size = TYPE_BYTES[type] ?? 0
-        if (!wanted.includes(tag) || size === 0) continue
         const length = size * integer(at + 4, word)
         const start = length <= word ? at + 4 + word : integer(at + 4 + word, word)
-        tags.set(tag, { type, bytes: read(start, length, type === RATIONAL || type === SRATIONAL ? 4 : size) })
+        if (!isWanted(tag, type) || size === 0 || start + length > fileBytes) skipped.push(tag)
+        else tags.set(tag, { type, bytes: read(start, length, type === RATIONAL || type === SRATIONAL ? 4 : size) })
       }
-      return tags
+      return { tags, skipped }
     })
   } finally {
     closeSync(fd)

@@ -68,7 +68,9 @@ function warnOfLosses({ file: { name, path }, metadata }: Page): void {
   if (metadata.gainMap !== undefined) warn(`${name}: its HDR gain map is left out`)
   if (metadata.format !== 'tiff') return
   if ((metadata.subifds ?? 0) > 0) warn(`${name}: its sub-images, such as the levels of a pyramid, are left out`)
-  const photometric = readTags(path, 1, [TAG.photometric])[0]?.get(TAG.photometric)?.bytes[0]
-  if (photometric === PHOTOMETRIC.palette) warn(`${name}: its palette indices become colours`)
-  if (photometric === PHOTOMETRIC.inverted) warn(`${name} stores white as 0; in its tiles, 0 is black`)
+  for (const { tags } of readTags(path, metadata.pages ?? 1, tag => tag === TAG.photometric)) {
+    const photometric = tags.get(TAG.photometric)?.bytes[0]
+    if (photometric === PHOTOMETRIC.palette) warn(`${name}: its palette indices become colours`)
+    if (photometric === PHOTOMETRIC.inverted) warn(`${name} stores white as 0; in its tiles, 0 is black`)
+  }
 }
