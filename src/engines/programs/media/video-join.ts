@@ -10,6 +10,8 @@ import type { VideoNotes } from './video-cut.ts'
 
 /** Viewers notice when sound and pictures are further apart. */
 const MAX_DRIFT_SECONDS = 0.1
+/** Encoders start their audio about this much early. */
+const MAX_PRIMING_SECONDS = 0.07
 
 export async function joinVideo(group: Group): Promise<void> {
   const { sound } = paramsOf('ASSEMBLER')
@@ -38,6 +40,15 @@ export async function joinVideo(group: Group): Promise<void> {
     ...['-map', `0:${result.video.index}`, '-c:0', 'copy', '-output_ts_offset', (-origin).toFixed(6)]
   ]
   await mux(output, main, tracks)
+  if (sound !== 'results' || source === undefined || audioLead(source) <= MAX_PRIMING_SECONDS) return
+  const lost = audioLead(source) - audioLead(await probe(output))
+  if (lost > MAX_PRIMING_SECONDS)
+    warn(`${output.name} lacks ${lost.toFixed(2)} s of audio before the first frame; sound=source keeps it`)
+}
+
+/** Seconds by which the audio starts before the video. */
+function audioLead({ audio, video }: Media): number {
+  return Math.max(0, ...audio.map(track => Number(video?.start_time) - Number(track.start_time) || 0))
 }
 
 /** Input 0 has the results, and input 1 is the source, which gives every track that the app did not replace. */
