@@ -20,6 +20,8 @@ export interface Stream {
   readonly codec_type: string
   readonly time_base: string
   readonly start_time?: string
+  readonly start_pts?: number
+  readonly nb_frames?: string
   readonly has_b_frames?: number
   readonly width?: number
   readonly height?: number

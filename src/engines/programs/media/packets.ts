@@ -1,6 +1,5 @@
 import { createReadStream } from 'node:fs'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { withScratch } from '../joining.ts'
 import type { ProgramFile } from '../program.ts'
 import { batches, ffmpeg, inputs, local } from './ffmpeg.ts'
@@ -19,6 +18,8 @@ export interface Packet {
   /** decoded but not shown: it lies outside the edit list */
   readonly isHidden: boolean
 }
+
+export type PacketTiming = Pick<Packet, 'pts' | 'dts' | 'isKey' | 'isHidden'>
 
 /** One stream of a file. Times are in seconds and cover the packets that are shown. */
 export interface Scan {
@@ -73,26 +74,37 @@ async function read(path: string, onPacket: (packet: Packet) => void): Promise<O
   const header: Record<string, string> = {}
   const sum = { first: Infinity, last: -Infinity, end: -Infinity, count: 0, hidden: 0, bytes: 0 }
   let tick: number | undefined
-  for await (const line of createInterface({ input: createReadStream(path) })) {
-    if (line.startsWith('#')) {
-      const [, name = '', value = ''] = /^#(\w+) 0: *(.*)/.exec(line) ?? []
-      header[name] = value
-      continue
+  for await (const lines of lineBatches(path))
+    for (const line of lines) {
+      if (line.startsWith('#')) {
+        const [, name = '', value = ''] = /^#(\w+) 0: *(.*)/.exec(line) ?? []
+        header[name] = value
+        continue
+      }
+      tick ??= (header['tb'] ?? '')
+        .split('/')
+        .map(Number)
+        .reduce((a, b) => a / b)
+      const packet = parsePacket(line, tick)
+      onPacket(packet)
+      sum.bytes += packet.size
+      sum[packet.isHidden ? 'hidden' : 'count']++
+      if (packet.isHidden) continue
+      const time = Number.isNaN(packet.pts) ? packet.dts : packet.pts
+      sum.first = Math.min(sum.first, time)
+      if (time >= sum.last) [sum.last, sum.end] = [time, time + packet.duration]
     }
-    tick ??= (header['tb'] ?? '')
-      .split('/')
-      .map(Number)
-      .reduce((a, b) => a / b)
-    const packet = parsePacket(line, tick)
-    onPacket(packet)
-    sum.bytes += packet.size
-    sum[packet.isHidden ? 'hidden' : 'count']++
-    if (packet.isHidden) continue
-    const time = Number.isNaN(packet.pts) ? packet.dts : packet.pts
-    sum.first = Math.min(sum.first, time)
-    if (time >= sum.last) [sum.last, sum.end] = [time, time + packet.duration]
-  }
   return { header, ...sum }
+}
+
+/** A promise for each line would cost more than parsing it. */
+async function* lineBatches(path: string): AsyncIterable<readonly string[]> {
+  let rest = ''
+  for await (const text of createReadStream(path, 'latin1')) {
+    const lines = (rest + String(text)).split('\n')
+    rest = lines.pop() ?? ''
+    yield lines
+  }
 }
 
 function parsePacket(line: string, tick: number): Packet {

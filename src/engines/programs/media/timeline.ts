@@ -1,4 +1,4 @@
-import type { Packet } from './packets.ts'
+import type { PacketTiming } from './packets.ts'
 
 // Decides where a video is cut, and where its pieces go when they come back. Times are in seconds.
 
@@ -8,29 +8,29 @@ export type VideoSpan = readonly [first: number, last: number]
 /** Matroska rounds timestamps to milliseconds. */
 export const EPSILON = 0.0006
 
-export const frameTimes = (packets: readonly Packet[]): readonly number[] =>
+export const frameTimes = (packets: readonly PacketTiming[]): readonly number[] =>
   packets
     .filter(({ isHidden }) => !isHidden)
     .map(({ pts }) => pts)
     .sort((a, b) => a - b)
 
 /** False where copying would change the video: timestamps are missing, or an edit list skips a part. */
-export function isCopyable(packets: readonly Packet[]): boolean {
+export function isCopyable(packets: readonly PacketTiming[]): boolean {
   const times = frameTimes(packets)
   const [first = 0, last = 0] = [times[0], times.at(-1)]
   return !packets.some(({ pts, isHidden }) => Number.isNaN(pts) || (isHidden && pts > first && pts < last))
 }
 
 /** After a jump back, ffmpeg repeats the latest timestamp until the stream has caught up. */
-export const jumpsBack = (packets: readonly Packet[]): boolean =>
+export const jumpsBack = (packets: readonly PacketTiming[]): boolean =>
   packets.some(({ dts }, i) => dts === packets[i - 5]?.dts)
 
 /**
  * The key frames that start a closed GOP. After any other come frames that are shown before it: they refer to the
  * previous chunk, and an app could not decode them.
  */
-export function closedKeyFrames(packets: readonly Packet[]): readonly Packet[] {
-  const found: Packet[] = []
+export function closedKeyFrames(packets: readonly PacketTiming[]): readonly PacketTiming[] {
+  const found: PacketTiming[] = []
   let earliest = Infinity
   for (const packet of packets.toReversed()) {
     if (packet.isKey && !packet.isHidden && packet.pts < earliest) found.push(packet)
@@ -40,7 +40,7 @@ export function closedKeyFrames(packets: readonly Packet[]): readonly Packet[] {
 }
 
 /** The first candidate at or after each wanted time. Both lists ascend. */
-export function nearestAfter(candidates: readonly Packet[], wanted: readonly number[]): readonly Packet[] {
+export function nearestAfter(candidates: readonly PacketTiming[], wanted: readonly number[]): readonly PacketTiming[] {
   let next = 0
   return candidates.filter(({ pts }) => {
     const before = next

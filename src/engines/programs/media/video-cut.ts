@@ -5,7 +5,8 @@ import { withScratch } from '../joining.ts'
 import { call, type Chunks, filesBelow, paramsOf, type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { copyCodec } from './codecs.ts'
 import { cutList, ffmpeg, inputs, local, probeVideo, trackName } from './ffmpeg.ts'
-import { type Packet, scan } from './packets.ts'
+import { indexedPackets } from './mp4-index.ts'
+import { type PacketTiming, scan } from './packets.ts'
 import {
   closedKeyFrames,
   EPSILON,
@@ -23,7 +24,7 @@ export type VideoNotes = { readonly frameSpans?: readonly VideoSpan[] }
 type Probed = Awaited<ReturnType<typeof probeVideo>>
 
 interface Video extends ProgramFile, Probed {
-  readonly packets: readonly Packet[]
+  readonly packets: readonly PacketTiming[]
   /** added to its timestamps, gives those of the source; 0 unless it was encoded again */
   readonly offset: number
 }
@@ -92,8 +93,9 @@ async function cutVideo(
 
 async function openVideo(file: ProgramFile): Promise<Video> {
   const media = await probeVideo(file)
-  const packets: Packet[] = []
-  await scan([file], String(media.video.index), packet => packets.push(packet))
+  const indexed = media.format === 'mov' ? indexedPackets(file.path, media.video) : undefined
+  const packets = [...(indexed ?? [])]
+  if (indexed === undefined) await scan([file], String(media.video.index), packet => packets.push(packet))
   if (packets.every(({ isHidden }) => isHidden))
     throw new ReportedFailure(`${file.name} has no frames`, 'leave it out of the input')
   if (media.format.startsWith('mpeg') && jumpsBack(packets))
@@ -120,7 +122,7 @@ function copiedStreams({ video, audio }: Probed): readonly string[] {
 }
 
 /** Cuts by packet number, which no rounding can move to another key frame. */
-async function split(video: Video, cuts: ReadonlySet<Packet>, chunks: Chunks): Promise<readonly VideoSpan[]> {
+async function split(video: Video, cuts: ReadonlySet<PacketTiming>, chunks: Chunks): Promise<readonly VideoSpan[]> {
   const { name, packets, offset } = video
   // what an edit list hides at the end goes into one more piece, which is dropped
   const length = packets.findLastIndex(({ isHidden }) => !isHidden) + 1
