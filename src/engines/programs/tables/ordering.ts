@@ -61,7 +61,7 @@ export async function sortedRows(
       terms.push(...sql.map(term => `${term}${isDescending ? ' desc' : ''} nulls last`))
     const bailout = session.bailout(field)
     if (field.typed !== undefined || bailout === undefined) {
-      add(field.typed ?? (await exactKey(session, key)))
+      add(field.typed ?? session.formattedTime(field) ?? (await exactKey(session, key)))
       continue
     }
     const [text, rank] = [`nightshift_text_${i}`, `nightshift_rank_${i}`]

@@ -122,12 +122,12 @@ const MAX_MILLIONTHS = 10n ** 18n
 
 function fastRange(session: TableSession, field: Field, step: Period | Decimal): string | undefined {
   const { text } = field
+  const time = session.formattedTime(field)
+  if (time !== undefined && typeof step === 'string') return periodNumber(step, type => `${time}::${type}`)
   const bailout = session.bailout(field)
   if (bailout === undefined) return undefined
   const otherwise = `case when ${text} is not null then ${bailout} end`
-  if (step === 'month' || step === 'year')
-    return `coalesce(date_diff('${step}', date '0001-01-01', ${isoTimestamp(text, 'date')}), ${otherwise})`
-  if (typeof step === 'string') return `coalesce(epoch_ms(date_trunc('${step}', ${isoTimestamp(text)})), ${otherwise})`
+  if (typeof step === 'string') return `coalesce(${periodNumber(step, type => isoTimestamp(text, type))}, ${otherwise})`
   const width = unitsAt(step, 6)
   if (step.scale > 6 || width > MAX_MILLIONTHS) return undefined
   const millionths =
@@ -136,6 +136,12 @@ function fastRange(session: TableSession, field: Field, step: Period | Decimal):
     `else ${otherwise} end`
   // division truncates towards zero, so negative values are first shifted by whole steps
   return `((${millionths}) + ${(MAX_MILLIONTHS / width + 1n) * width}) // ${width}`
+}
+
+function periodNumber(period: Period, timeAs: (type: 'date' | 'timestamp') => string): string {
+  return period === 'month' || period === 'year'
+    ? `date_diff('${period}', date '0001-01-01', ${timeAs('date')})`
+    : `epoch_ms(date_trunc('${period}', ${timeAs('timestamp')}))`
 }
 
 async function exactRange(session: TableSession, field: Field, step: Period | Decimal): Promise<string> {

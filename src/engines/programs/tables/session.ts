@@ -9,6 +9,7 @@ import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { Duckdb, QueryFailure, sqlText } from './database.ts'
 import { openParquet } from './open-parquet.ts'
 import { openCsv, openJsonCells, openJsonLines, type OpenOptions } from './open-text.ts'
+import { sqlStrptime } from './strptime.ts'
 import { cellText, type SqlColumn, columnOf, noColumn, type Table } from './table.ts'
 
 type Params = Readonly<Record<string, unknown>>
@@ -28,7 +29,7 @@ const SAMPLE_RECORDS = 1000
 /**
  * One engine run over a table.
  *
- * Values in program notation are interpreted in SQL, at DuckDB's speed. At the first other value the query bails out,
+ * Values in program notation or the given format are interpreted in SQL. At the first other value the query bails out,
  * and is run again with that field read by the value layer, which looks at the whole column first.
  */
 export class TableSession {
@@ -64,7 +65,18 @@ export class TableSession {
 
   /** SQL that abandons the fast path for a field; undefined if the field must take the slow one. */
   bailout({ name }: Field): string | undefined {
-    if (this.#irregular.has(name) || (this.#formatOf(name) ?? this.#params['timezone']) !== undefined) return undefined
+    return this.#formatOf(name) === undefined ? this.#bailout(name) : undefined
+  }
+
+  /** SQL for the timestamp of a field with a date `format`, which bails out at a value in any other. */
+  formattedTime({ name, text }: Field): string | undefined {
+    const time = sqlStrptime(text, this.#formatOf(name) ?? '')
+    const bailout = time && this.#bailout(name)
+    return bailout && `coalesce(${time}, case when ${text} is not null then ${bailout} end)`
+  }
+
+  #bailout(name: string): string | undefined {
+    if (this.#irregular.has(name) || this.#params['timezone'] !== undefined) return undefined
     return `error('${BAILOUT} ${this.#fields.push(name) - 1}')`
   }
 
