@@ -226,9 +226,20 @@ interface ChunkPlace {
 export interface ChunkData extends AsyncIterable<Uint8Array> {
   /** where the same bytes are in the input, once all are read; left out where they are not there as they are */
   readonly place?: () => ChunkPlace
+  /** the same bytes as streams in order; those of `SourceFile.open` need not pass through the engine's process */
+  readonly segments?: () => Iterable<AsyncIterable<Uint8Array> | Iterable<Uint8Array>>
+}
+
+/** Where an engine keeps temporary files. */
+export interface ScratchDisk {
+  readonly dir: string
+  /** To be called before each write. Throws NS_E_DISK when there is no space to spare. */
+  readonly admit: (bytes: number) => Promise<void>
 }
 
 interface EngineContext {
+  /** default: the system's temporary directory */
+  readonly scratch?: ScratchDisk | undefined
   readonly signal: AbortSignal
   /** size of chunks where the submitter names none; default 1 MiB */
   readonly usualBytes?: number

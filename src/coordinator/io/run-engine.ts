@@ -201,6 +201,7 @@ const PROCESS_SILENT_MS = 120_000
 export function processLimits(io: CoordinatorIo, user: string): ProcessLimits {
   return {
     memoryMiB: Math.min(PROCESS_MEMORY_MIB, io.memoryMiB),
+    scratch: io.reserve,
     silentMs: PROCESS_SILENT_MS,
     enter: async signal => await takeTurn(io, `process ${user}`, PROCESSES_OF_USER, signal)
   }

@@ -1,4 +1,3 @@
-import { chomp } from '../input/records.ts'
 import { badInput } from '../input/streams.ts'
 import type { Warn } from '../warnings.ts'
 import type { TextOptions } from '../input/text.ts'
@@ -33,7 +32,7 @@ export interface LogContext {
 export interface LogClock {
   /** of the first line with a time */
   readonly start: Instant | undefined
-  /** Call it for each line in order. Undefined for a line without a time. */
+  /** Call it for each line in order, without its ending. Undefined for a line without a time. */
   readonly timeOf: (line: string) => Instant | undefined
 }
 
@@ -143,6 +142,7 @@ async function settleOrder(
 }
 
 const firstDay = ({ first, order }: Sampled, year?: number): number => dayOf(first, order, year) ?? 0
+const dayName = (day: number): string => new Date(day * DAY_SECONDS * 1000).toUTCString().slice(5, 11)
 const YEAR_DAYS = 365.25
 
 /** Logs without years lie near those that have them, or else as close to each other as possible. */
@@ -159,7 +159,7 @@ function settleYears(logs: readonly Sampled[], warn: Warn | undefined): void {
   const [widest] = days.map((day, i) => ({ day, gap: day - (days[i - 1] ?? day) })).sort((a, b) => b.gap - a.gap)
   if (widest === undefined || widest.gap < 1.5 * overNewYear) return
   for (const log of yearless) if (firstDay(log) >= widest.day) log.year--
-  const from = new Date(widest.day * DAY_SECONDS * 1000).toUTCString().slice(5, 11)
+  const from = dayName(widest.day)
   if (overNewYear > MAX_LATE_DAYS)
     warn?.(`the logs have no years, and were read as running from ${from} into the next year; "year" puts them in one`)
 }
@@ -177,17 +177,23 @@ function clockOf(log: Sampled, detector: LayoutDetector, zone: TimeZone, warn: W
     if (isSameDate(fields, last)) return day
     const found = dayOf(fields, order, year)
     if (found === undefined) return undefined
-    if (found < day - YEAR_DAYS / 2) year++
+    const isNextYear = found < day - YEAR_DAYS / 2
+    if (!hasYear(fields) && day - found > MAX_LATE_DAYS && day - found < YEAR_DAYS - MAX_LATE_DAYS)
+      warn?.(
+        `${file.path} has no years, and goes from ${dayName(day)} to ${dayName(found)}, ` +
+          `which was read as in the ${isNextYear ? 'next' : 'same'} year`
+      )
+    if (isNextYear) year++
     else if (found > day + YEAR_DAYS - MAX_LATE_DAYS) year--
     last = fields
     return (day = dayOf(fields, order, year) ?? found)
   }
   const timeOf = (line: string): Instant | undefined => {
-    const fields = layout(chomp(line))
+    const fields = layout(line)
     const instant = fields && instantOf(fields, dayAt(fields), zone)
     if (instant === undefined && !hasWarned && (fields !== undefined || detector.startsWithTime(line))) {
       hasWarned = true
-      const text = JSON.stringify(chomp(line).slice(0, 60))
+      const text = JSON.stringify(line.slice(0, 60))
       warn?.(`${file.path} has times in another format, such as ${text}; these lines stay with the line before`)
     }
     return instant
@@ -196,4 +202,6 @@ function clockOf(log: Sampled, detector: LayoutDetector, zone: TimeZone, warn: W
 }
 
 const isSameDate = (x: TimeFields, y: TimeFields): boolean =>
-  x.day !== undefined && x.day === y.day && x.month === y.month && x.year === y.year
+  x.day === undefined
+    ? x.a !== undefined && x.a === y.a && x.b === y.b && x.c === y.c
+    : x.day === y.day && x.month === y.month && x.year === y.year

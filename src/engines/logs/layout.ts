@@ -2,7 +2,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { findColumn } from '../input/fields.ts'
 import { jsonAt, jsonFields, jsonText } from '../values/json.ts'
 import { compileFormat, EPOCH, escapeRegExp, LOG_FORMATS } from '../values/time-formats.ts'
-import { hasYear, isPossible, type TimeFields, timeScanner } from '../values/times.ts'
+import { clockOf, hasYear, isPossible, type TimeFields, timeScanner } from '../values/times.ts'
 
 // Detects from a sample where the lines of a log have their time, and how it is written.
 
@@ -25,6 +25,8 @@ const BOUNDARY = raw`(?<![\w.]|\d[-/])`
 const LINE_START = raw`^(?:<\d{1,3}>(?:1 )?|\x1b\[[\d;]*m|[[("']){0,3}`
 const IS_LINE_START = new RegExp(`${LINE_START}$`)
 const MAX_CANDIDATES = 12
+/** Zones differ by multiples of this. */
+const ZONE_STEP_SECONDS = 900
 
 /** Field names that loggers use, the most telling first. */
 const TIME_FIELDS = [
@@ -38,6 +40,8 @@ interface Candidate {
   readonly anchor: string
   readonly format: string
   votes: number
+  /** lines in which this epoch number has the minutes and seconds of a written-out time */
+  confirmations: number
 }
 
 export class LayoutDetector {
@@ -114,7 +118,10 @@ export class LayoutDetector {
       const key = `${LOG_FORMATS.indexOf(candidate.format)} ${candidate.anchor}`
       const known = candidates.get(key)
       if (known === undefined) candidates.set(key, candidate)
-      else known.votes++
+      else {
+        known.votes++
+        known.confirmations += candidate.confirmations
+      }
     }
     const [best] = [...candidates.values()]
       .sort((a, b) => b.votes - a.votes)
@@ -126,21 +133,24 @@ export class LayoutDetector {
 
   /** The first written-out time of a line, and the numbers before it that could be one. */
   #candidatesOf(line: string): readonly Candidate[] {
-    const found: { format: string; index: number }[] = []
+    const found: { format: string; index: number; time: TimeFields }[] = []
     for (const { format, search } of this.#formats) {
       search.lastIndex = 0
       for (let match = search.exec(line); match !== null; match = search.exec(line)) {
         const { index, groups = {} } = match
         const isPlausible = format !== EPOCH || index === 0 || /^(1|2[01])/.test(match[0])
-        if (isPlausible && isPossible(groups)) found.push({ format, index })
+        if (isPlausible && isPossible(groups)) found.push({ format, index, time: groups })
         if (match[0] === '') break
       }
       if (found.some(({ index }) => index === 0)) break
     }
     found.sort((a, b) => a.index - b.index)
-    return found
-      .slice(0, found.findIndex(({ format }) => format !== EPOCH) + 1 || undefined)
-      .flatMap(({ format, index }) => anchorsOf(line.slice(0, index)).map(anchor => ({ anchor, format, votes: 1 })))
+    const written = found.find(({ format }) => format !== EPOCH)
+    const clock = written && clockOf(written.time)
+    return found.slice(0, written && found.indexOf(written) + 1).flatMap(({ format, index, time }) => {
+      const confirmations = Number((Number(time.epoch) - Number(clock)) % ZONE_STEP_SECONDS === 0)
+      return anchorsOf(line.slice(0, index)).map(anchor => ({ anchor, format, votes: 1, confirmations }))
+    })
   }
 }
 
@@ -164,11 +174,11 @@ function anchorsOf(prefix: string): readonly string[] {
 }
 
 function evaluate(
-  { anchor, format, votes }: Candidate,
+  { anchor, format, votes, confirmations }: Candidate,
   lines: readonly string[]
 ): { layout: LogLayout; score: number } {
   const scan = timeScanner(anchor + (anchor === LINE_START ? '' : BOUNDARY) + format)
-  const find: LogLayout = line => scan(line.slice(0, MAX_TIME_OFFSET))
+  const find: LogLayout = line => scan(line.length > MAX_TIME_OFFSET ? line.slice(0, MAX_TIME_OFFSET) : line)
   const times = lines.flatMap(line => find(line) ?? [])
   const share = (test: (time: TimeFields, i: number) => boolean): number =>
     times.filter(test).length / times.length || 0
@@ -177,7 +187,9 @@ function evaluate(
     // ids look the same, but are rare or unordered
     const rising = share(({ epoch = '' }, i) => epoch >= (times[i - 1]?.epoch ?? ''))
     const isConstant = times.length > 1 && share(({ epoch }) => epoch === times[0]?.epoch) === 1
-    weight = rising * (isConstant ? 0.5 : 1) * (anchor === LINE_START ? 1 : 4 * votes < lines.length ? 0 : 0.9)
+    // of two spellings of one time, all files must choose the same, whatever the order of their lines
+    const trust = 2 * confirmations > votes ? 1 : rising * (isConstant ? 0.5 : 1)
+    weight = trust * (anchor === LINE_START ? 1 : 4 * votes < lines.length ? 0 : 0.9)
   }
   // what only a few lines have after their time, such as "-12" or "PM:", is the start of their message
   const hasZone = share(({ zone }) => zone !== undefined) > 0.5

@@ -1,3 +1,4 @@
+import { isAscii } from 'node:buffer'
 import { skipBytes } from '../../util/skip-bytes.ts'
 import { CR, hasCrEndings, LF, lineBlocks, type RecordBlock } from '../input/records.ts'
 import { type Bytes } from '../input/streams.ts'
@@ -41,4 +42,23 @@ export async function* logLines(file: LogFile, options: TextOptions): AsyncItera
       .toString('utf8')
       .split(/\r?\n/)
       .filter(line => /\S/.test(line))
+}
+
+/** V8 maps fresh pages for each string above 128 KiB. */
+const DECODED_BYTES = 32 * 1024
+
+/** Visits the lines of a block without their endings. `end` is the offset of the next line. */
+export function forEachLine(bytes: Buffer, visit: (line: string, end: number) => void): void {
+  for (let at = 0; at < bytes.length;) {
+    const piece = bytes.subarray(at, bytes.indexOf(LF, at + DECODED_BYTES) + 1 || bytes.length)
+    const [text, isDecoded] = [piece.toString('latin1'), isAscii(piece)]
+    for (let start = 0; start < text.length;) {
+      const end = text.indexOf('\n', start) + 1 || text.length
+      let stop = piece[end - 1] === LF ? end - 1 : end
+      if (piece[stop - 1] === CR) stop--
+      visit(isDecoded ? text.slice(start, stop) : piece.toString('utf8', start, stop), at + end)
+      start = end
+    }
+    at += piece.length
+  }
 }

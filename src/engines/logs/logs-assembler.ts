@@ -1,7 +1,7 @@
 import { listGuard } from '../../blocks/task-files.ts'
 import type { Assembler, ResultSet } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { isBlank, LF, type RecordBlock } from '../input/records.ts'
+import { chomp, isBlank, LF, type RecordBlock } from '../input/records.ts'
 import type { Bytes } from '../input/streams.ts'
 import type { Warn } from '../warnings.ts'
 import { describe, SELECTION } from '../parameters.ts'
@@ -146,7 +146,7 @@ class Cursor {
   /** A line without a time, or with an earlier one, stays with the line before. */
   #readLine(): void {
     this.#end = this.#bytes.indexOf(LF, this.#start) + 1 || this.#bytes.length
-    const time = this.#clock?.timeOf(this.#bytes.toString('utf8', this.#start, this.#end))
+    const time = this.#clock?.timeOf(chomp(this.#bytes.toString('utf8', this.#start, this.#end)))
     if (time === undefined) return
     if (compareTimes(time, this.time) > 0) this.time = time
     else if (time.seconds < this.time.seconds - MAX_LATE_SECONDS) this.#isUnordered = true

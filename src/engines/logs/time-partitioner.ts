@@ -1,14 +1,13 @@
-import { isAscii } from 'node:buffer'
 import type { ChunkData, Partitioner, SourceFile } from '../../model/block.ts'
 import { dataFiles } from '../input/file-names.ts'
 import { LF } from '../input/records.ts'
-import { badInput } from '../input/streams.ts'
+import { badInput, type Bytes } from '../input/streams.ts'
 import { describe } from '../parameters.ts'
 import { DURATION, parseSeconds } from '../quantities.ts'
 import type { Instant } from '../values/times.ts'
 import { DAY_SECONDS, TimeZone } from '../values/zones.ts'
 import { logClocks, type LogContext, type LogParams } from './clock.ts'
-import { logLines, openLog } from './log-file.ts'
+import { forEachLine, logLines, openLog } from './log-file.ts'
 import { ABOUT_TIMES, LOG_PARAMS, TIME_REMEDY } from './parameters.ts'
 import { Spool } from './spool.ts'
 
@@ -28,7 +27,7 @@ ${ABOUT_TIMES}`,
     example: '--partitioner time --param partitioner.every=1d --input logs/'
   }),
   async *partition(source, params, context) {
-    const spool = new Spool()
+    const spool = new Spool(context.scratch)
     try {
       const windows = byWindow(await findRuns(dataFiles(source), params, spool, context))
       for (const runs of windows) {
@@ -79,18 +78,16 @@ async function findRuns(
     let at = offset ?? spool.size
     let run: Run = { source, window: undefined, start: at, end: at, lacksNewline: false }
     runs.push(run)
-    for await (const { bytes, ends } of blocks) {
+    for await (const { bytes } of blocks) {
       context.signal.throwIfAborted()
       if (source === spool) await spool.append(bytes)
-      // decoding a block once is faster, but only in ASCII are bytes and characters at the same offsets
-      const text = isAscii(bytes) ? bytes.toString('latin1') : undefined
-      for (const end of ends) {
-        const time = clock.timeOf(text?.slice(run.end - at, end) ?? bytes.toString('utf8', run.end - at, end))
+      forEachLine(bytes, (line, end) => {
+        const time = clock.timeOf(line)
         const window: number | undefined = time === undefined ? run.window : windowOf(time)
         run.window ??= window
         if (window !== run.window) runs.push((run = { source, window, start: run.end, end: 0, lacksNewline: false }))
         run.end = at + end
-      }
+      })
       if (runs.length > MAX_RUNS)
         throw badInput(
           `the lines of ${file.path} are not in order of time: they change windows more than ${MAX_RUNS} times`,
@@ -132,9 +129,15 @@ function byWindow(runs: Run[]): readonly (readonly Run[])[] {
   return windows
 }
 
-async function* linesOf(runs: readonly Run[], isLastWindow: boolean): ChunkData {
-  for (const run of runs) {
-    yield* run.source.open({ start: run.start, end: run.end })
-    if (run.lacksNewline && !(isLastWindow && run === runs.at(-1))) yield Buffer.of(LF)
+function linesOf(runs: readonly Run[], isLastWindow: boolean): ChunkData {
+  function* segments(): Iterable<Bytes | readonly Uint8Array[]> {
+    for (const run of runs) {
+      yield run.source.open({ start: run.start, end: run.end })
+      if (run.lacksNewline && !(isLastWindow && run === runs.at(-1))) yield [Buffer.of(LF)]
+    }
   }
+  async function* bytes(): Bytes {
+    for (const segment of segments()) yield* segment
+  }
+  return Object.assign(bytes(), { segments })
 }

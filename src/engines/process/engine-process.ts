@@ -1,5 +1,13 @@
 import { resolve as resolvePath } from 'node:path'
-import type { Assembler, ByteRange, ChunkData, Partitioner, ResultSet, SourceFile } from '../../model/block.ts'
+import type {
+  Assembler,
+  ByteRange,
+  ChunkData,
+  Partitioner,
+  ResultSet,
+  ScratchDisk,
+  SourceFile
+} from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { ChunkRef } from '../../model/pending-hash.ts'
@@ -19,6 +27,7 @@ export const ENGINE_PROCESS = 'engines/process/main.js'
 
 export interface ProcessLimits {
   readonly memoryMiB: number
+  readonly scratch?: ScratchDisk
   /** longest time that it may compute without a break, milliseconds */
   readonly silentMs: number
   /** Resolves when it may start, with what is to be called at its end. */
@@ -26,7 +35,15 @@ export interface ProcessLimits {
 }
 
 /** What a partitioner's process sends before the bytes of a chunk, and after them. */
-export type ChunkEnd = 'chunk' | 'end'
+type ChunkEnd = 'chunk' | 'end'
+
+/** Stands for bytes of a chunk that the node reads from an input file itself. */
+export interface SourceRange {
+  readonly file: number
+  readonly range: ByteRange | undefined
+}
+
+export type ChunkItem = Uint8Array | SourceRange | ChunkEnd
 
 /** A list, so that a batch is weighed by its files. */
 export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
@@ -39,10 +56,14 @@ export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Pa
       yield* engine.partition(source, params, { signal, warn, ...options })
       return
     }
-    const { link, end } = await start(engine.name, limits, signal, sourceMethods(source, warn))
+    const { link, end } = await start(engine.name, limits, signal, {
+      ...sourceMethods(source, warn),
+      admit: async (bytes: number) => await limits.scratch?.admit(bytes)
+    })
     try {
       const files = source.map(({ path, size }) => ({ path, size }))
-      const items = link.stream<Uint8Array | ChunkEnd>('partition', engine.name, files, params, options)
+      const dir = limits.scratch && resolvePath(limits.scratch.dir)
+      const items = readRanges(link.stream('partition', engine.name, files, params, options, dir), source, signal)
       for await (const _start of items) {
         const chunk = chunkFrom(items)
         yield chunk
@@ -93,6 +114,20 @@ function sourceMethods(source: readonly SourceFile[], warn: Warn | undefined): M
       yield* source[i]?.open(range) ?? []
     }
   }
+}
+
+async function* readRanges(
+  items: AsyncIterable<ChunkItem>,
+  source: readonly SourceFile[],
+  signal: AbortSignal
+): AsyncGenerator<Uint8Array | ChunkEnd> {
+  for await (const item of items)
+    if (typeof item === 'string' || !('range' in item)) yield item
+    else
+      for await (const bytes of source[item.file]?.open(item.range) ?? []) {
+        signal.throwIfAborted()
+        yield bytes
+      }
 }
 
 /** Finding the line ends of uncompressed text needs no process either. */

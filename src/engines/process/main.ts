@@ -13,7 +13,7 @@ import type { FileRef } from '../../model/files.ts'
 import type { ChunkRef } from '../../model/pending-hash.ts'
 import { builtinEngines } from '../engines.ts'
 import { Warnings } from '../warnings.ts'
-import type { ChunkEnd, ListedResult } from './engine-process.ts'
+import type { ChunkItem, ListedResult, SourceRange } from './engine-process.ts'
 import { ProcessLink, type LinkMessage } from './link.ts'
 import { scanChunks } from './scan.ts'
 
@@ -44,19 +44,29 @@ type PartitionCall = [
   name: string,
   files: readonly Omit<SourceFile, 'open'>[],
   params: Params,
-  options: { readonly usualBytes?: number }
+  options: { readonly usualBytes?: number },
+  scratchDir?: string
 ]
 
 const READ_BYTES = 1024 ** 2
+/** The streams of input files, which the node can read itself. */
+const ranges = new WeakMap<object, SourceRange>()
 
-function chunksOf(...[name, files, params, options]: PartitionCall): AsyncIterable<ChunkData> {
+function chunksOf(...[name, files, params, options, dir]: PartitionCall): AsyncIterable<ChunkData> {
   const source = files.map(({ path, size, hostPath }, i): SourceFile => ({
     path,
     size,
-    open: range => (hostPath === undefined ? link.stream('source', i, range) : readRange(hostPath, size, range))
+    open: range => {
+      const stream =
+        hostPath === undefined ? link.stream<Uint8Array>('source', i, range) : readRange(hostPath, size, range)
+      ranges.set(stream, { file: i, range })
+      return stream
+    }
   }))
   const engine = builtinEngines.partitioner(name, source) as Partitioner
-  return engine.partition(source, params, { ...options, signal, warn })
+  const admit = async (bytes: number): Promise<void> => void (await link.call('admit', bytes))
+  const scratch = dir === undefined ? undefined : { dir, admit }
+  return engine.partition(source, params, { ...options, scratch, signal, warn })
 }
 
 async function* readRange(
@@ -67,10 +77,14 @@ async function* readRange(
   if (start < end) yield* createReadStream(path, { start, end: end - 1, highWaterMark: READ_BYTES })
 }
 
-async function* partition(...call: PartitionCall): AsyncGenerator<Uint8Array | ChunkEnd> {
+async function* partition(...call: PartitionCall): AsyncGenerator<ChunkItem> {
   for await (const chunk of chunksOf(...call)) {
     yield 'chunk'
-    yield* chunk
+    for (const segment of chunk.segments?.() ?? [chunk]) {
+      const range = ranges.get(segment)
+      if (range === undefined) yield* segment
+      else yield range
+    }
     yield 'end'
   }
 }

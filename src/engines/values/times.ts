@@ -84,9 +84,18 @@ export function dayOf(fields: TimeFields, order: DateOrder, missingYear = DEFAUL
   return Date.UTC(year + 400, month - 1, Number(ordinal ?? day)) / (DAY_SECONDS * 1000) - CYCLE_DAYS
 }
 
+/** `Number` calls into V8's runtime for each new string. */
+function digits(text: string): number {
+  let value = 0
+  for (let i = 0; i < text.length; i++) value = 10 * value + text.charCodeAt(i) - 0x30
+  return value
+}
+
 /** Seconds since midnight; undefined for a time that does not exist. */
 export function clockOf({ hour = '0', minute = '0', second = '0', meridiem }: TimeFields): number | undefined {
-  const [hours, minutes, seconds] = [Number(hour), Number(minute), Number(second)]
+  const hours = digits(hour)
+  const minutes = digits(minute)
+  const seconds = digits(second)
   if (hours > 24 || minutes > 59 || seconds > 60) return undefined
   const isPm = meridiem === 'P' || meridiem === 'p'
   return (meridiem === undefined || hours > 12 ? hours : (hours % 12) + (isPm ? 12 : 0)) * 3600 + minutes * 60 + seconds
@@ -105,7 +114,7 @@ export function instantOf(fields: TimeFields, day: number | undefined, zone: Tim
     nanos:
       fraction === undefined
         ? Number(millis ?? 0) * 1e6
-        : Number(fraction.slice(0, 9)) * (NANOS_PER_UNIT[fraction.length] ?? 1)
+        : digits(fraction.slice(0, 9)) * (NANOS_PER_UNIT[fraction.length] ?? 1)
   }
 }
 

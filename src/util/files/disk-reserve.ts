@@ -73,6 +73,10 @@ export class DiskReserve {
     this.#bytes = bytes
   }
 
+  get dir(): string {
+    return this.#dir
+  }
+
   /**
    * To be called before content is written.
    * @param share of the reserve that stays free
