@@ -139,7 +139,7 @@ does not fit ends the job with its place, or goes where "invalid" says.`,
       params: {
         schema: {
           type: 'object',
-          description: 'JSON Schema of a record. Numbers and dates in CSV are read as the schema asks'
+          description: 'JSON Schema of a record. In CSV, write numbers as 1234.5 and dates in ISO 8601'
         },
         invalid: {
           enum: ['fail', 'drop', 'separate'],

@@ -22,6 +22,8 @@ interface Place {
 interface Found extends Place {
   readonly text: string
   readonly value: unknown
+  /** set for a line of JSON Lines that is not JSON; `value` is its text then */
+  readonly syntaxError?: string
 }
 
 async function schema(): Promise<void> {
@@ -39,18 +41,20 @@ async function schema(): Promise<void> {
   let invalidCount = 0
   let bad: Output | undefined
   const options = inputOptions(params, warn)
-  for await (const record of isTable ? rowsOf(files, params.schema, options) : recordsOf(files, options)) {
+  for await (const record of isTable
+    ? rowsOf(files, params.schema, options)
+    : recordsOf(files, options, params.invalid !== 'fail')) {
     if (typeof record === 'string') {
       await good.write(record)
       continue
     }
-    const { file } = record
-    if (check(isTable ? { ...(record.value as object) } : record.value)) {
+    const { file, syntaxError } = record
+    if (syntaxError === undefined && check(isTable ? { ...(record.value as object) } : record.value)) {
       await good.write(record.text)
       continue
     }
     const [problem] = check.errors ?? []
-    const why = `${problem?.instancePath ?? ''} ${problem?.message ?? 'is wrong'}`.trim()
+    const why = syntaxError ?? `${problem?.instancePath ?? ''} ${problem?.message ?? 'is wrong'}`.trim()
     if (params.invalid === 'fail')
       throw new ReportedFailure(
         `line ${record.line} of ${file.name} does not fit the schema: ${why}, in ${record.text.slice(0, 200)}`,
@@ -60,7 +64,8 @@ async function schema(): Promise<void> {
     if (params.invalid === 'drop') continue
     bad ??= new Output('invalid.jsonl')
     const place = JSON.stringify({ file: file.name, line: record.line, problem: why }).slice(0, -1)
-    await bad.write(`${place},"record":${isTable ? JSON.stringify(record.value) : compactJson(record.text)}}`)
+    const json = isTable || syntaxError !== undefined ? JSON.stringify(record.value) : compactJson(record.text)
+    await bad.write(`${place},"record":${json}}`)
   }
   if (invalidCount > 0) warn(`records left out of ${name} because they do not fit the schema: ${invalidCount}`)
   await good.close()
@@ -82,15 +87,23 @@ function compile(schema: object, isTable: boolean): ValidateFunction {
 }
 
 /** The values of JSON Lines and JSON documents; of an array, its elements. */
-async function* recordsOf(files: readonly ProgramFile[], options: TableOptions): AsyncIterable<Found> {
+async function* recordsOf(
+  files: readonly ProgramFile[],
+  options: TableOptions,
+  isLenient: boolean
+): AsyncIterable<Found> {
   for (const file of files) {
     let line = 0
+    let isFirst = true
+    const keepsBadLines = isLenient && extensionOf(file.path) !== '.json'
     /** of a file whose first value spans lines */
     let document: string | undefined
     for await (const lines of readLines(createReadStream(file.path), file.name, options))
       for (const text of lines) {
-        if (++line === 1 && /[[{,]$/.test(text.trimEnd())) document = ''
-        if (document === undefined) yield* parse(text, { file, line })
+        line++
+        if (isFirst && /[[{,]$/.test(text.trimEnd())) document = ''
+        isFirst &&= text.trim() === ''
+        if (document === undefined) yield* parse(text, { file, line }, keepsBadLines)
         else if ((document += `${text}\n`).length > MAX_RECORD_BYTES)
           throw new ReportedFailure(
             `${file.name} is one value of more than ${MAX_RECORD_BYTES} bytes`,
@@ -101,7 +114,7 @@ async function* recordsOf(files: readonly ProgramFile[], options: TableOptions):
   }
 }
 
-function parse(text: string, place: Place): readonly Found[] {
+function parse(text: string, place: Place, isLenient = false): readonly Found[] {
   if (text.trim() === '') return []
   try {
     const value: unknown = JSON.parse(text)
@@ -112,6 +125,7 @@ function parse(text: string, place: Place): readonly Found[] {
       value: value[i] as unknown
     }))
   } catch (error) {
+    if (isLenient) return [{ ...place, text, value: text, syntaxError: `is not JSON: ${(error as Error).message}` }]
     throw new ReportedFailure(
       `line ${place.line} of ${place.file.name} is not JSON: ${(error as Error).message}`,
       'let the app write a record a line, or one list of records'
