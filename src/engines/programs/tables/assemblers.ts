@@ -2,6 +2,8 @@ import { writeFileSync } from 'node:fs'
 import { dataFiles, extensionOf } from '../../input/file-names.ts'
 import { listedResults, outputPath, paramsOf, ReportedFailure, warn } from '../program.ts'
 import { type Combine, combined, identityOf } from './combine.ts'
+import { DUCKDB_MEMORY_MB } from './database.ts'
+import type { OpenOptions } from './open-text.ts'
 import { sortedRows, type SortKey } from './ordering.ts'
 import { type TableSession, tableFiles, withTable } from './session.ts'
 import { columnOf, type Table } from './table.ts'
@@ -10,7 +12,7 @@ import { writeTable } from './write.ts'
 const TABLES = /\.((csv|tsv|tab|txt|jsonl|ndjson)(\.gz|\.zst)?|parquet)$/i
 
 /** Opens the results as one table, and writes the rows of the query that `select` builds. */
-async function assemble(isMerge: boolean, select: (session: TableSession) => Promise<string>): Promise<void> {
+async function assemble(options: OpenOptions, select: (session: TableSession) => Promise<string>): Promise<void> {
   const params = paramsOf('ASSEMBLER')
   // a workbook beside other tables is a report, not one of them
   const files =
@@ -23,7 +25,7 @@ async function assemble(isMerge: boolean, select: (session: TableSession) => Pro
   const target = outputPath(output)
   const write = async (session: TableSession): Promise<void> =>
     await writeTable(session.db, { ...session.table, from: `(${await select(session)})` }, target, first.path)
-  if (await withTable(files, params, { isMerge }, write)) return
+  if (await withTable(files, params, options, write)) return
   warn(`all results are empty, and so is ${output}`)
   writeFileSync(target, '')
 }
@@ -35,7 +37,7 @@ const columnList = ({ columns }: Table): string => columns.map(({ sql }) => sql)
 /** Result tables, one below the other, in order of some columns. */
 export async function sorted(): Promise<void> {
   const { by } = paramsOf('ASSEMBLER') as { by: string | string[] }
-  await assemble(false, async session => {
+  await assemble({ memoryMB: DUCKDB_MEMORY_MB.sort }, async session => {
     const keys: SortKey[] = []
     for (const term of [by].flat()) {
       const [, column = '', direction] = /^(.*?)(?:\s+(asc|desc))?$/i.exec(term.trim()) ?? []
@@ -56,7 +58,7 @@ export async function merge(): Promise<void> {
     key: string | string[]
     combine: Combine | Record<string, Combine>
   }
-  await assemble(true, async session => {
+  await assemble({ isMerge: true }, async session => {
     const { table } = session
     const keys = [key].flat().map(name => columnOf(table, name))
     const [fallback, named] = typeof combine === 'string' ? [combine, {}] : ['same' as const, combine]

@@ -9,8 +9,8 @@ const { DuckDBInstance, DuckDBScalarFunction, VARCHAR } = createRequire(import.m
   '@duckdb/node-api'
 ) as typeof DuckDB
 
-/** With Node and what DuckDB does not count, a large sort takes about 1 GiB. */
-const MEMORY = '600MB'
+/** DuckDB spills to disk above its limit. Where that is not enough, as with very long rows, the engine takes `max`. */
+export const DUCKDB_MEMORY_MB = { sort: 256, default: 600, max: 1000 }
 /** Results that a function remembers: dates and categories repeat. */
 const MAX_CACHED_VALUES = 10_000
 const MAX_CACHED_CHARS = 64
@@ -29,11 +29,13 @@ export const scratchFile = (): string => join(tmpdir(), `table-${scratchFiles++}
 export class QueryFailure extends ReportedFailure {
   /** whether its parsers rejected a file; the internal error is how invalid UTF-8 shows in some queries */
   readonly isSyntax: boolean
+  readonly isOutOfMemory: boolean
 
   constructor({ message }: Error) {
     const [cause = ''] = message.split(/\n\s*(?:Possible|Potential) (?:solutions?|fix(?:es)?)|\n\s*LINE \d/i)
     const folders = [process.env['SOURCE_DIR'], process.env['TASK_RESULTS_DIR']].filter(dir => dir !== undefined)
     const text = folders.reduce((rest, dir) => rest.replaceAll(`${dir}/`, ''), cause)
+    const isOutOfMemory = message.startsWith('Out of Memory')
     super(
       text
         .replace(/^[A-Z][\w ]*Error: /, '')
@@ -42,8 +44,11 @@ export class QueryFailure extends ReportedFailure {
         .slice(0, 600),
       text.includes('has different values')
         ? 'say how they become one value with "combine": sum, min, max, first or last'
-        : 'correct the table or the parameter'
+        : isOutOfMemory
+          ? 'the table needs too much memory: divide it among several jobs'
+          : 'correct the table or the parameter'
     )
+    this.isOutOfMemory = isOutOfMemory
     this.isSyntax = /CSV|Malformed JSON|state machine|Invalid unicode|INTERNAL Error/.test(message)
   }
 }
@@ -58,12 +63,12 @@ export class Duckdb {
     this.#connection = connection
   }
 
-  static async open(): Promise<Duckdb> {
+  static async open(memoryMB = DUCKDB_MEMORY_MB.default): Promise<Duckdb> {
     const instance = await DuckDBInstance.create(':memory:', {
       // several threads, or a join with its sides swapped, would reorder the rows of a chunk
       threads: '1',
       disabled_optimizers: 'join_order,build_side_probe_side',
-      memory_limit: MEMORY,
+      memory_limit: `${memoryMB}MB`,
       temp_directory: scratchFile()
     })
     return new Duckdb(instance, await instance.connect())

@@ -8,7 +8,8 @@ import { columnNames, openTextTable, type TableOptions, tableRows, type TextTabl
 import { bomLength, openText } from '../../input/text.ts'
 import { compactJson, jsonEntries } from '../../values/json.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
-import { scratchFile, sqlFiles, sqlText } from './database.ts'
+import { DUCKDB_MEMORY_MB, scratchFile, sqlFiles, sqlText } from './database.ts'
+import { maxRowBytes } from './row-length.ts'
 import { type SqlColumn, type Table, textColumns } from './table.ts'
 
 // DuckDB reads regular files in place. The input layer rewrites all others into regular ones first.
@@ -18,6 +19,7 @@ export interface OpenOptions extends TableOptions {
   readonly rewritesAll?: boolean
   /** whether the files are expected to have different columns */
   readonly isMerge?: boolean
+  readonly memoryMB?: number
 }
 
 const bytesOf = ({ path }: ProgramFile) => createReadStream(path, { highWaterMark: 256 * 1024 })
@@ -56,18 +58,28 @@ export async function openCsv(files: readonly ProgramFile[], options: OpenOption
   if (usual === undefined) return undefined
   const { delimiter } = usual
   const paths: string[] = []
+  const isSort = options.memoryMB === DUCKDB_MEMORY_MB.sort
+  let lineBytes = 0
   for (const { file, positions, isRegular, isInPlace } of heads) {
     if (positions.length < union.names.length && options.isMerge !== true)
       warnOfMissing(
         file,
         union.names.filter((_, i) => !positions.includes(i))
       )
-    if (isRegular && union.isInOrder(positions) && options.rewritesAll !== true)
-      paths.push(isInPlace ? file.path : await rewritten(decoded(await open(file))))
-    else paths.push(await rewritten(rearranged(await open(file), union, positions, delimiter)))
+    let { path } = file
+    if (!isRegular || !union.isInOrder(positions) || options.rewritesAll === true)
+      path = await rewritten(rearranged(await open(file), union, positions, delimiter))
+    else if (!isInPlace) path = await rewritten(decoded(await open(file)))
+    paths.push(path)
+    lineBytes = Math.max(lineBytes, await maxRowBytes({ ...file, path }, delimiter, isSort))
   }
   const columns = textColumns(union.names)
-  const rows = readCsv(paths, columns, `header = true, delim = ${sqlText(delimiter)}, quote = '"', escape = '"'`)
+  const rows = readCsv(
+    paths,
+    columns,
+    `header = true, delim = ${sqlText(delimiter)}, quote = '"', escape = '"'`,
+    lineBytes
+  )
   // in a table of one column, DuckDB reads a blank line as a row
   const from = columns.length > 1 ? rows : `(from ${rows} where ${columns[0]?.sql} is not null)`
   return { format: 'csv', delimiter, columns, from }
@@ -93,11 +105,16 @@ async function* rearranged(
     yield rows.map(row => `${joinFields(union.arrange(row, positions), delimiter)}\n`).join('')
 }
 
-function readCsv(paths: readonly string[], columns: readonly SqlColumn[], dialect: string): string {
+function readCsv(
+  paths: readonly string[],
+  columns: readonly SqlColumn[],
+  dialect: string,
+  lineBytes = MAX_RECORD_BYTES
+): string {
   return (
     `read_csv(${sqlFiles(paths)}, columns = {${columns.map(({ sql }) => `${sql}: 'VARCHAR'`).join(', ')}}, ` +
     `${dialect}, auto_detect = false, hive_partitioning = false, allow_quoted_nulls = false, compression = 'none', ` +
-    `max_line_size = ${MAX_RECORD_BYTES}, buffer_size = ${2 * MAX_RECORD_BYTES})`
+    `max_line_size = ${lineBytes}, buffer_size = ${2 * lineBytes})`
   )
 }
 
