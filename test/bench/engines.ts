@@ -9,6 +9,7 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { engineLimits, runEngineProgram } from '../../src/coordinator/io/run-engine.ts'
 import { builtinEngines } from '../../src/engines/engines.ts'
+import { DUCKDB_MEMORY_MB } from '../../src/engines/programs/tables/database.ts'
 import { createHostExecutor } from '../../src/execution/host/host-executor.ts'
 import { detectIsolation } from '../../src/execution/sandbox/isolation.ts'
 import type { Executor, InputFile } from '../../src/model/task.ts'
@@ -23,6 +24,8 @@ const GOAL = 1 / 1.3
 const MIB = 1024 ** 2
 /** However large the input is. */
 const MOST_MIB = 1024
+/** The sandbox kills a sort above this. The peak that it reports can include the page cache. */
+const MAX_SORT_MIB = 512
 const MOST_SILENCE_S = 5
 
 interface Spent {
@@ -44,7 +47,8 @@ export async function benchEngines(): Promise<readonly Figure[]> {
       ...(await tables(executor, dir)),
       ...(await benchLogs(dir, TABLE_BYTES)),
       ...(await pictures(executor, dir)),
-      ...(await media(executor, dir))
+      ...(await media(executor, dir)),
+      ...(await video(executor, dir))
     ]
   } finally {
     await executor.close()
@@ -86,8 +90,7 @@ async function engine(
       ...(kind === 'partitioner'
         ? {}
         : { extraFiles: { RESULTS_INDEX: { path: 'index.json', size: index.length, content: index } } }),
-      // a run just above the goal is reported instead of killed
-      limits: { ...engineLimits(3600), memoryMiB: name === 'sorted' ? 1.25 * MOST_MIB : MOST_MIB },
+      limits: { ...engineLimits(3600), memoryMiB: name === 'sorted' ? MAX_SORT_MIB : MOST_MIB },
       signal: new AbortController().signal,
       collect: async ({ path, data }) => {
         await pipeline(Readable.from(data), createWriteStream(join(output, path)))
@@ -128,11 +131,11 @@ const TABLE_BYTES = TABLE_MB * 1e6
 async function tables(executor: Executor, dir: string): Promise<readonly Figure[]> {
   const table = join(dir, 'table.csv')
   await pipeline(Readable.from(rowsOf(TABLE_BYTES)), createWriteStream(table))
-  const duckdb = async (sql: string): Promise<Spent> =>
+  const duckdb = async (sql: string, mb = DUCKDB_MEMORY_MB.default): Promise<Spent> =>
     await directly(
       dir,
       `const { DuckDBInstance } = require('@duckdb/node-api'); ` +
-        `const db = await (await DuckDBInstance.create(':memory:', { threads: '1', memory_limit: '600MB', ` +
+        `const db = await (await DuckDBInstance.create(':memory:', { threads: '1', memory_limit: '${mb}MB', ` +
         `temp_directory: ${JSON.stringify(join(dir, 'duck'))} })).connect(); await db.run(${JSON.stringify(sql)})`
     )
   const cut = await engine(executor, dir, ['partitioner', 'range'], { column: 'day', every: 'month' }, [table])
@@ -153,7 +156,8 @@ async function tables(executor: Executor, dir: string): Promise<readonly Figure[
   )
   const sorted = await engine(executor, dir, ['assembler', 'sorted'], { by: ['place', 'id'] }, named)
   const sortedDirectly = await duckdb(
-    `copy (select * from read_csv('${results}/*.csv') order by place, id) to '${join(dir, 'sorted.csv')}' (header)`
+    `copy (select * from read_csv('${results}/*.csv') order by place, id) to '${join(dir, 'sorted.csv')}' (header)`,
+    DUCKDB_MEMORY_MB.sort
   )
   return [
     ...figures(`range: a table of ${TABLE_MB} MB cut by month`, cut, cutDirectly),
@@ -207,6 +211,16 @@ async function media(executor: Executor, dir: string): Promise<readonly Figure[]
   const tool = { cpuSeconds: found.cpuSeconds + copied.cpuSeconds, peakMiB: Math.max(found.peakMiB, copied.peakMiB) }
   const name = 'audio-silence: a recording of 60 minutes'
   return [...figures(name, cut, tool), atMost(`${name}, processor time`, cut.cpuSeconds, MOST_SILENCE_S, 's')]
+}
+
+async function video(executor: Executor, dir: string): Promise<readonly Figure[]> {
+  const [clip, film] = [join(dir, 'clip.mp4'), join(dir, 'film.mp4')]
+  const sources = ['testsrc2=d=2:s=1280x720:r=30', 'sine=d=2:r=48000'].flatMap(source => ['-f', 'lavfi', '-i', source])
+  await ffmpeg(...sources, '-c:v', 'libx264', '-preset', 'superfast', '-b:v', '4M', clip)
+  await ffmpeg('-stream_loop', '299', '-i', clip, '-c', 'copy', film)
+  const cut = await engine(executor, dir, ['partitioner', 'video-time'], { every: 30 }, [film])
+  const pieces = ['-f', 'segment', '-segment_time', '30', '-reset_timestamps', '1', join(dir, 'piece%d.mp4')]
+  return figures('video-time: 10 minutes of MP4 at 4 Mbit/s', cut, await ffmpeg('-i', film, '-c', 'copy', ...pieces))
 }
 
 /** The shell counts the start of ffmpeg too, as the sandbox does for the engine. */

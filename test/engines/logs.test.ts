@@ -30,6 +30,9 @@ const FAMILIES = {
   csv: "'7,web 1,'yyyy-MM-dd HH:mm:ss',MSG'",
   epoch: "x 'MSG'",
   epochField: "'134681 node-246 unix.hw' X '1 MSG'",
+  twoSpellings: "'-' X yyyy.MM.dd 'rack-4' yyyy-MM-dd-HH.mm.ss.SSS'000 MSG'",
+  relayed: "'-' X yyyy.MM.dd 'web3' MMM d HH:mm:ss 'MSG'",
+  trailingComma: "yyyy-MM-dd HH:mm:ss', Info   MSG'",
   audit: "'type=SYSCALL msg=audit('X.SSS':42): MSG'",
   json: `'{"msg":"MSG","expires":"2027-06-01T12:00:00Z","ts":'X'}'`,
   mongo: `'{"t":{"$date":"'yyyy-MM-dd'T'HH:mm:ssZZ'"},"msg":"MSG"}'`
@@ -89,6 +92,7 @@ describe('logs', () => {
     ['2026-01-05 10:00:00.000 +02 a', '2026-01-05 09:00:00.000 UTC b'],
     ['2026-10-25 02:30:00 CEST a', '2026-10-25 02:10:00 CET b'],
     ['2026-01-05T10:00:00.000000001Z', '{"ts":1767607200000000002}'],
+    ['- 1772532000 web Mar 3 02:00:00 a', '- 1772532005 db Mar 3 02:00:05 b\n- 1772532005 db Mar 3 02:00:05 c'],
     ['2026-03-03T09:00:00Z a', 'Mar  3 10:00:00 box'],
     ['Mar  3 10:00:00 box', '2026-03-03T09:30:00Z a', { timezone: 'Europe/Berlin' }],
     ['Jan  1 00:01:00 box', 'Dec 31 23:59:00 box', { year: 2026 }],
@@ -115,6 +119,8 @@ describe('logs', () => {
 describe('time', () => {
   it.each([
     ['26/03/03 10:00:00 one\n26/03/03 11:00:00 two\n', 2, 1],
+    ['[11.20 10:00:00] a\n[08.15 10:00:00] b\n', 2, 1],
+    ['Dec 31 10:00:00 a\nJan  2 10:00:00 b\n', 2, 0],
     ['03-03 10:00:00.000 one\n03-03 11:00:00.000 two\n', 2, 0],
     ['Mar  3 10:00:00 a\nMar  3 10:00:01 -12 degrees\nMar  3 10:00:02 PM: suspend\n', 1, 0],
     ['Mar  3 10:00:00 a\nMar  3 10:00:01 b\n2026-03-03T12:00:00Z c\n', 1, 1]

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -197,3 +198,23 @@ describe('Parquet', () => {
     expect((await readParquet(bytes[0])).rows).toEqual([[1, '9007199254740995']])
   })
 })
+
+it.each(['%d/%m/%Y', '%m/%d/%y %I:%M %p', '%d%m%Y', '%d %b %Y %T.%f', '%B %-d, %Y'])(
+  'orders and cuts by %s',
+  async format => {
+    const times = ['1969-01-02 12:05', '1999-12-31 00:10', '1999-12-31 13:00', '2024-02-29 23:59', '2068-01-01 01:00']
+    const written = execFileSync('date', ['-uf-', `+${format.replace('%f', '%6N')}`], {
+      input: times.join('\n'),
+      env: { PATH: process.env['PATH'] }
+    })
+    const values = [...new Set(String(written).trim().split('\n'))]
+    // the second table has a value that only the value layer reads
+    for (const all of [values, [...values, '2068-01-31']]) {
+      const sorted = await runTables('sorted', column(all), { by: 'v', format })
+      expect(numbersIn(sorted.texts[0])).toEqual([...all.keys()])
+      const { texts } = await runTables('range', column(all), { column: 'v', every: 'month', format })
+      expect(texts).toHaveLength(4)
+      expect(texts.flatMap(text => numbersIn(text).reverse())).toEqual([...all.keys()])
+    }
+  }
+)

@@ -12,6 +12,7 @@ import tifffile
 from PIL import Image, ImageCms, ImageOps, ImageSequence
 
 PIXEL_SCALE = 33550
+PRIVATE_TEXT = 65000
 
 
 def noise(spec: dict[str, Any], page: int) -> np.ndarray:
@@ -36,7 +37,11 @@ def write(path: Path, spec: dict[str, Any]) -> None:
                     resolution=(x, y),
                     description="spacing=0.25",
                     metadata=None,
-                    extratags=[(PIXEL_SCALE, "d", 3, (0.5, 0.25, 0.0))],
+                    extratags=[
+                        (PIXEL_SCALE, "d", 3, (0.5, 0.25, 0.0)),
+                        (PRIVATE_TEXT, "s", 0, "kV=15"),
+                        *spec.get("tags", []),
+                    ],
                 )
     elif path.suffix == ".png":
         writer = png.Writer(
@@ -48,6 +53,7 @@ def write(path: Path, spec: dict[str, Any]) -> None:
             x_pixels_per_unit=round(x / 0.0254),
             y_pixels_per_unit=round(y / 0.0254),
             unit_is_meter=True,
+            gamma=spec.get("gamma"),
         )
         with path.open("wb") as file:
             writer.write(file, pages[0].reshape(spec["height"], -1).tolist())
@@ -76,7 +82,8 @@ def read(path: Path) -> list[dict[str, Any]]:
                 summary(
                     page.asarray(),
                     page.get_resolution(),
-                    tags=[page.photometric, page.extrasamples, page.description, page.tags.valueof(PIXEL_SCALE)],
+                    tags=[page.photometric, page.extrasamples, page.description]
+                    + [page.tags.valueof(tag) for tag in (PIXEL_SCALE, PRIVATE_TEXT)],
                 )
                 for page in tiff.pages
             ]

@@ -1,4 +1,5 @@
 import { execFileSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import sharp from 'sharp'
@@ -81,9 +82,15 @@ it('chooses a format that holds the picture, and refuses an output that does not
 
 it('warns of metadata that it does not copy', async () => {
   const blank = sharp({ create: { width: 8, height: 8, channels: 3, background: 'red' } })
-  const dir = await folder({ 'a.jpg': await blank.withXmp('<x:xmpmeta xmlns:x="adobe:ns:meta/"/>').jpeg().toBuffer() })
+  const jpeg = await blank.withXmp('<x:xmpmeta xmlns:x="adobe:ns:meta/"/>').jpeg().toBuffer()
+  const dir = await write({
+    'b.tif': { ...SMALL, model: 'rgb', tags: [[65_001, 'I', 1, 8]] },
+    'c.png': { ...SMALL, gamma: 1 }
+  })
+  writeFileSync(join(dir, 'a.jpg'), Buffer.concat([Buffer.from('ffd8fffe00046869', 'hex'), jpeg.subarray(2)]))
   const { warnings } = await engines.join('mosaic', await engines.cut('tiles', dir, { size: 16 }), copyAs('.png'))
-  expect(warnings).toContainEqual(expect.stringContaining('XMP'))
+  for (const lost of ['XMP', 'JPEG comment', '65000', '65001', 'gAMA'])
+    expect(warnings).toContainEqual(expect.stringContaining(lost))
 })
 
 it('unites tiles of different formats, and warns of a missing one and of a lossy output', async () => {

@@ -2,6 +2,9 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
+import { probeVideo } from '../../../src/engines/programs/media/ffmpeg.ts'
+import { indexedPackets } from '../../../src/engines/programs/media/mp4-index.ts'
+import { type PacketTiming, scan } from '../../../src/engines/programs/media/packets.ts'
 import { folder } from '../../support/folder.ts'
 import { FULL } from '../../support/full.ts'
 import { convertTo, copyAs, ffmpeg, SEED, useEngines } from './support.ts'
@@ -151,4 +154,25 @@ it.runIf(FULL)('cuts a video whose packets have no timestamps', async () => {
   expect(cut.chunks).toHaveLength(4)
   const { times } = played((await engines.join('video', cut, copyAs('.mp4'))).out, 'a.mp4')
   expect(times.map(time => Math.round(time * 25)).join()).toBe([...Array(100).keys()].join())
+})
+
+it.each<[string, readonly [string, string?], boolean]>([
+  ['a variable rate', [`${VFR} -map 1 -map 0 -movflags faststart`], true],
+  ['a late start', FILMS['late.mp4']!, true],
+  ['no edit list', ['-bf 0 -use_editlist 0'], true],
+  ['a trimmed start', FILMS['trimmed.mp4']!, false],
+  ['negative delays', ['-movflags negative_cts_offsets'], false],
+  ['fragments', ['-frag_duration 3000000'], false]
+])('reads an MP4 index with %s as ffmpeg does, or not at all', async (_, options, isRead) => {
+  const file = { name: 'a.mp4', path: join(await film('a.mp4', options), 'a.mp4') }
+  const packets: PacketTiming[] = []
+  if (isRead) await scan([file], 'V:0', ({ pts, dts, isKey, isHidden }) => packets.push({ pts, dts, isKey, isHidden }))
+  expect(indexedPackets(file.path, (await probeVideo(file)).video)).toEqual(isRead ? packets : undefined)
+})
+
+it('warns when the results lack the audio before the first frame', async () => {
+  const cut = await engines.cut('video-time', await film('late.mp4'), { every: 2 }, ['late.mp4'])
+  expect((await engines.join('video', cut, copyAs(), { sound: 'results' })).warnings).toEqual([])
+  const { warnings } = await engines.join('video', cut, TRANSCODE, { sound: 'results' })
+  expect(warnings).toEqual([expect.stringContaining('sound=source')])
 })
