@@ -13,7 +13,7 @@ const SCANNING: readonly string[] = ['rows', 'lines', 'bytes']
 /** A smaller input is copied in the time that a scan takes to start. */
 const MIN_SCANNED_BYTES = 16 * 1024 ** 2
 
-/** Finds the chunk boundaries of a large input. Undefined where the input has to be streamed through its partitioner. */
+/** Finds the chunk boundaries of a large input. Undefined where it has to be streamed through its partitioner. */
 export async function scanInput(
   io: CoordinatorIo,
   { user, spec }: Pick<JobRecord, 'user' | 'spec'>,

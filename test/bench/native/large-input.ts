@@ -63,7 +63,10 @@ interface Job {
 }
 
 /** When the only job of a coordinator was submitted and scanned, and when its first chunk ran. Waits for a few more. */
-async function firstRun(api: Api, seconds: () => number): Promise<{ submittedS: number; scannedS: number; runsS: number }> {
+async function firstRun(
+  api: Api,
+  seconds: () => number
+): Promise<{ submittedS: number; scannedS: number; runsS: number }> {
   let submittedS: number | undefined
   let scannedS: number | undefined
   let runsS: number | undefined
@@ -74,7 +77,8 @@ async function firstRun(api: Api, seconds: () => number): Promise<{ submittedS: 
       submittedS ??= seconds()
       if (run.state !== 'PARTITIONING') scannedS ??= seconds()
       if (run.chunks.active > 0 || run.chunks.done > 0) runsS ??= seconds()
-      if (scannedS !== undefined && runsS !== undefined && run.chunks.done >= CHUNKS) return { submittedS, scannedS, runsS }
+      if (scannedS !== undefined && runsS !== undefined && run.chunks.done >= CHUNKS)
+        return { submittedS, scannedS, runsS }
       if (ended(run)) throw new Error(`the job ended ${run.state}`)
     }
     await delay(50)
