@@ -33,7 +33,11 @@ export async function validateParams(owner: ParamsOwner, params: Schema, user = 
   throw new NightshiftError(
     'NS_E_PARAMS_INVALID',
     `the parameters of ${owner.name} are not valid: ${answer.paramsProblem}`,
-    { remedy: `correct them with --param or in the template; the schema of ${owner.name} says what is allowed` }
+    {
+      remedy:
+        'correct them with --param or in the template; ' +
+        'for an app or engine of your own, you can also change its schema.json and push it again with --force'
+    }
   )
 }
 

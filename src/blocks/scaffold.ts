@@ -1,10 +1,11 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ownImage } from '../images/recipes/recipe.ts'
-import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS } from '../model/block.ts'
+import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS, type Template } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { checkOwner, makeFolders } from '../util/files/other-users.ts'
+import { checkOwner, fileText, makeFolders } from '../util/files/other-users.ts'
 import { addFile } from '../util/files/replace-file.ts'
+import type { ExampleChunk } from './block-folder.ts'
 
 interface ScaffoldOptions {
   readonly name: string
@@ -35,6 +36,26 @@ export async function scaffoldBlock(
   const files = filesOf(kind, { ...options, platform })
   for (const [path, text] of Object.entries(files)) await addFile(join(dir, path), text)
   return Object.keys(files)
+}
+
+/** A template that runs `app` on the lines of a text. Without an app it is blank. */
+export function scaffoldTemplate(id: string, app?: string): Template {
+  const params = { partitioner: {}, app: {}, assembler: {} }
+  const config = { taskTimeout: 300 }
+  const blank = { id, description: '', app: '', partitioner: 'passthrough', assembler: 'passthrough', params, config }
+  if (app === undefined) return blank
+  return {
+    ...blank,
+    app,
+    partitioner: 'lines',
+    assembler: 'concat',
+    params: { ...params, partitioner: { count: 1000 } }
+  }
+}
+
+/** Whether an example is still the generated one, which need not suit the script that the user wrote since. */
+export async function isScaffoldExample({ path, size, params }: ExampleChunk): Promise<boolean> {
+  return Object.keys(params).length === 0 && size === EXAMPLE.length && (await fileText(path)) === EXAMPLE
 }
 
 function checkOptions(name: string, platform: Platform): void {
@@ -87,11 +108,12 @@ function filesOf(kind: BlockKind, { name, platform, requirements }: ScaffoldOpti
       device_requirements: { min_cpu: 1, min_memory: 0.5 },
       ...(kind === 'app' ? { determinism: 'bitwise' } : {})
     }),
+    // Open and without defaults, so that a rewritten script gets exactly the parameters of its job.
     'schema.json': json({
       $schema: 'http://json-schema.org/draft-07/schema#',
       type: 'object',
       properties: parameter,
-      additionalProperties: false
+      additionalProperties: true
     }),
     'app/main.py': script,
     'README.md': readme(name)
@@ -127,9 +149,7 @@ const EXAMPLE = 'the night shift begins when the day shift ends\nthe machines st
 
 const APP: Skeleton = {
   description: 'Counts lines and words of a piece of text',
-  parameter: {
-    min_length: { type: 'integer', minimum: 1, default: 1, description: 'Ignore words with fewer letters' }
-  },
+  parameter: { min_length: { type: 'integer', minimum: 1, description: 'Ignore words with fewer letters; default 1' } },
   script: `"""Counts the lines and words of one chunk of text."""
 import collections
 import json
@@ -139,29 +159,32 @@ import re
 chunk_path = os.path.join(os.environ["TASK_DIR"], "data.bin")
 task_results_dir = os.environ["TASK_RESULTS_DIR"]
 app_params = json.loads(os.environ["APP_PARAMS"])
-min_length = app_params.get("min_length", 1)
 
-with open(chunk_path, encoding="utf-8", errors="replace") as chunk:
-    text = chunk.read()
+if __name__ == "__main__":
+    min_length = app_params.get("min_length", 1)
 
-words = [word for word in re.findall(r"\\w+", text.lower()) if len(word) >= min_length]
-result = {
-    "lines": len(text.splitlines()),
-    "words": len(words),
-    "counts": dict(sorted(collections.Counter(words).items())),
-}
+    with open(chunk_path, encoding="utf-8", errors="replace") as chunk:
+        text = chunk.read()
 
-with open(os.path.join(task_results_dir, "words.json"), "w", encoding="utf-8") as output:
-    json.dump(result, output, ensure_ascii=False)
+    words = [word for word in re.findall(r"\\w+", text.lower()) if len(word) >= min_length]
+    result = {
+        "lines": len(text.splitlines()),
+        "words": len(words),
+        "counts": dict(sorted(collections.Counter(words).items())),
+    }
 
-print(f"chunk {os.environ.get('CHUNK_NUMBER', '0')}: {result['lines']} lines, {result['words']} words")
+    with open(os.path.join(task_results_dir, "words.json"), "w", encoding="utf-8") as output:
+        json.dump(result, output, ensure_ascii=False)
+
+    print(f"chunk {os.environ.get('CHUNK_NUMBER', '0')}: {result['lines']} lines, {result['words']} words")
 `,
   readme: name => `# ${name}
 
 Counts lines and words of a text, one chunk per task.
 
 - \`app/main.py\` reads \`$TASK_DIR/data.bin\` and writes files to \`$TASK_RESULTS_DIR\`.
-- Parameters arrive as JSON in \`$APP_PARAMS\`; \`schema.json\` says what is allowed.
+- Parameters arrive as JSON in \`$APP_PARAMS\`; \`schema.json\` validates those it lists.
+  Set its \`additionalProperties\` to \`false\` to reject all others.
 - Try one chunk here: \`nightshift app test ${name} --input some.txt\`, or without \`--input\` on \`example/data.bin\`
 - Run a whole job: \`nightshift job run --app ${name} --input some.txt --out results --local-cluster 2\`. How the input
   is cut and the results are joined stands in \`template.json\`; what you type wins over it.
@@ -175,7 +198,7 @@ Counts lines and words of a text, one chunk per task.
 
 const PARTITIONER: Skeleton = {
   description: 'Cuts text files into chunks of a number of lines',
-  parameter: { lines: { type: 'integer', minimum: 1, default: 100, description: 'Lines per chunk' } },
+  parameter: { lines: { type: 'integer', minimum: 1, description: 'Lines per chunk; default 100' } },
   script: `"""Cuts every input file into chunks of a number of lines."""
 import itertools
 import json
@@ -202,7 +225,8 @@ print(f"{chunk} chunks of at most {lines} lines")
 A partitioner: cuts text files into chunks of \`lines\` lines.
 
 - \`app/main.py\` reads \`$SOURCE_DIR\` and writes \`data_0.bin\`, \`data_1.bin\` … to \`$CHUNKS_DIR\`, without a gap.
-- Parameters arrive as JSON in \`$PARTITIONER_PARAMS\`; \`schema.json\` says what is allowed.
+- Parameters arrive as JSON in \`$PARTITIONER_PARAMS\`; \`schema.json\` validates those it lists.
+  Set its \`additionalProperties\` to \`false\` to reject all others.
 - Use it:
   \`nightshift job run --app APP --partitioner ${name} --param partitioner.lines=50 --input some.txt --out results\`
 - No chunk at all is an error: look at an empty input first.
@@ -212,7 +236,7 @@ A partitioner: cuts text files into chunks of \`lines\` lines.
 const ASSEMBLER: Skeleton = {
   description: 'Adds up the numbers and counts of all JSON results',
   parameter: {
-    top: { type: 'integer', minimum: 1, default: 20, description: 'How many of the most frequent entries to keep' }
+    top: { type: 'integer', minimum: 1, description: 'How many of the most frequent entries to keep; default 20' }
   },
   script: `"""Adds up the JSON results of all chunks: numbers by name, and the entries of "counts"."""
 import collections
@@ -221,13 +245,13 @@ import os
 
 params = json.loads(os.environ["ASSEMBLER_PARAMS"])
 top = params.get("top", 20)
-results_dir, output_dir = os.environ["TASK_RESULTS_DIR"], os.environ["OUTPUT_DIR"]
+task_results_dir, output_dir = os.environ["TASK_RESULTS_DIR"], os.environ["OUTPUT_DIR"]
 
 totals, counts, files = collections.Counter(), collections.Counter(), 0
-for name in sorted(os.listdir(results_dir)):
+for name in sorted(os.listdir(task_results_dir)):
     if not name.endswith(".json"):
         continue
-    with open(os.path.join(results_dir, name), encoding="utf-8") as source:
+    with open(os.path.join(task_results_dir, name), encoding="utf-8") as source:
         result = json.load(source)
     files += 1
     counts.update(result.get("counts", {}))
@@ -246,7 +270,8 @@ An assembler: adds up the JSON results of all chunks into \`total.json\`.
 - \`app/main.py\` reads the results of all tasks from \`$TASK_RESULTS_DIR\` and writes to \`$OUTPUT_DIR\`.
 - When two tasks wrote \`words.json\`, the files are there as \`words_0.json\`, \`words_1.json\` …;
   \`$RESULTS_INDEX\` is a JSON file that maps chunks to files and back.
-- Parameters arrive as JSON in \`$ASSEMBLER_PARAMS\`; \`schema.json\` says what is allowed.
+- Parameters arrive as JSON in \`$ASSEMBLER_PARAMS\`; \`schema.json\` validates those it lists.
+  Set its \`additionalProperties\` to \`false\` to reject all others.
 - Use it: \`nightshift job run --app APP --assembler ${name} --param assembler.top=5 --input some.txt --out results\`
 `
 }
