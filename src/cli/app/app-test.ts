@@ -1,15 +1,18 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { ApiClient } from '../../api/client/api-client.ts'
 import { findCoordinator } from '../../api/client/connect.ts'
 import { type BlockFolder, type ExampleChunk, readExampleChunk, sandboxFile } from '../../blocks/block-folder.ts'
+import { isScaffoldExample } from '../../blocks/scaffold.ts'
 import { chunkFiles } from '../../blocks/task-files.ts'
 import { readBlockWithPackages } from '../../execution/python/python-packages.ts'
 import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
 import type { BlockKind, SourceFile } from '../../model/block.ts'
-import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { InputFile } from '../../model/task.ts'
 import { counted } from '../../model/words.ts'
+import { importedImages, importedImagesIfAvailable } from '../../sdk/imported-images.ts'
 import { openSource } from '../../sources/input-files.ts'
 import { fileBytes } from '../../util/files/other-users.ts'
 import { requireTrustInBlock, requireTrustInPackages } from '../consent.ts'
@@ -17,6 +20,7 @@ import { downloadInput } from '../job/job-get.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { jsonOrText, pairOf } from '../options.ts'
 import { escapeControls, EXIT, type Format, formatBytes, print, printJson, say } from '../output.ts'
+import { TERMINAL } from '../terminal.ts'
 import { notDeterministic, runRepeatedly } from './app-determinism.ts'
 import { openBlockSandbox, type SandboxRun } from './block-sandbox.ts'
 
@@ -64,7 +68,8 @@ async function testOn(
     allowWasm: command.allowWasm === true || allowWasm === true,
     timeoutS: command.timeout ?? (timeoutMs ?? TIMEOUT_MS) / 1000,
     memoryMiB: command.memory ?? appMemoryMiB(folder.block),
-    allowProcessIsolation: command.allowProcessIsolation === true
+    allowProcessIsolation: command.allowProcessIsolation === true,
+    images: importedImagesIfAvailable(command.data, TERMINAL)
   })
   try {
     const { first, failure, problems } = await runRepeatedly(
@@ -181,13 +186,13 @@ async function openJobChunk(kind: BlockKind, name: string, { data, input }: Test
   }
 }
 
-/** An app gets one chunk, data.bin; an engine gets the files as they are. */
+/** An app gets one chunk, data.bin; an engine gets the files as they are. No input is one empty file, as in a job. */
 async function inputFiles(kind: BlockKind, files: readonly SourceFile[]): Promise<readonly InputFile[]> {
   if (kind === 'app' && files.length > 1)
     throw new NightshiftError('NS_E_USAGE', `an app is given one chunk, not ${files.length} files`, {
       remedy: 'name one file with --input'
     })
-  if (kind === 'app' && files.length === 0) return [{ path: 'data.bin', size: 0, content: new Uint8Array() }]
+  if (kind !== 'assembler' && files.length === 0) return [{ path: 'data.bin', size: 0, content: new Uint8Array() }]
   return await Promise.all(
     files.map(async file => {
       const parts: Uint8Array[] = []
@@ -203,10 +208,12 @@ const SELF_TEST_TIMEOUT_S = 60
 
 /**
  * Runs an app's example several times before the app is pushed, and holds it to the determinism it declares. An app
- * without example, or one that this machine cannot run, passes with a note.
+ * without example, or one that this machine cannot run, passes with a note. So does one that fails on the generated
+ * example.
+ * @param client the coordinator that gets the app, for its imported images
  * @throws NS_E_NOT_DETERMINISTIC, or NS_E_APP_FAILED when the example fails
  */
-export async function testExample(folder: BlockFolder): Promise<void> {
+export async function testExample(folder: BlockFolder, client?: ApiClient): Promise<void> {
   const { manifest } = folder.block
   const name = `${manifest.name}@${manifest.version}`
   const example = await readExampleChunk(folder.dir)
@@ -224,7 +231,8 @@ export async function testExample(folder: BlockFolder): Promise<void> {
     allowWasm: false,
     timeoutS: SELF_TEST_TIMEOUT_S,
     memoryMiB,
-    allowProcessIsolation: false
+    allowProcessIsolation: false,
+    images: client && importedImages(client)
   }).catch((error: unknown) => {
     notTested(errorMessage(error))
     return undefined
@@ -239,6 +247,12 @@ export async function testExample(folder: BlockFolder): Promise<void> {
         remedy: `nightshift app test ${folder.dir} shows what it prints; --no-self-test pushes it all the same`
       })
     else if (problems.length > 0) throw notDeterministic(manifest, problems, SELF_TEST_RUNS)
+  } catch (error) {
+    const { code, message } = asNightshiftError(error)
+    if (!['NS_E_APP_FAILED', 'NS_E_PARAMS_INVALID'].includes(code) || !(await isScaffoldExample(example))) throw error
+    say(`warning: ${message}`)
+    say('  pushing it untested, because that is still the example from "app new"')
+    say('  to test it, put your own chunk in example/data.bin and its parameters in example/params.json')
   } finally {
     await sandbox.close()
   }

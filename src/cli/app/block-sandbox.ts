@@ -35,6 +35,7 @@ import { requireConsent } from '../consent.ts'
 import { saveBelow } from '../job/result-folder.ts'
 import { makeImage } from '../image.ts'
 import { recipeOf } from '../../sdk/images.ts'
+import type { ImageArchiveSource } from '../../sdk/imported-images.ts'
 import { say } from '../output.ts'
 import { GpuPool } from '../../execution/gpus/pool.ts'
 import { probeGpus } from '../../hardware/gpus/probe.ts'
@@ -66,7 +67,7 @@ export interface BlockSandbox {
   readonly close: () => Promise<void>
 }
 
-interface SandboxOptions {
+interface SandboxOptions extends Pick<RunnerOptions, 'images'> {
   readonly allowWasm: boolean
   readonly timeoutS: number
   readonly memoryMiB: number
@@ -84,7 +85,7 @@ const FOLDERS: Readonly<Record<BlockKind, { input: Task['input']['directory']; o
 /** @throws NS_E_PLATFORM and others where this machine cannot run the block */
 export async function openBlockSandbox(
   folder: BlockFolder,
-  { allowWasm, timeoutS, memoryMiB, allowProcessIsolation }: SandboxOptions
+  { allowWasm, timeoutS, memoryMiB, allowProcessIsolation, images }: SandboxOptions
 ): Promise<BlockSandbox> {
   const { block } = folder
   const kind = block.manifest.type
@@ -96,7 +97,8 @@ export async function openBlockSandbox(
     platform,
     limits: { wallMs: timeoutS * 1000, memoryMiB, outputBytes: 2048 * MIB, outputFiles: 100_000, logBytes: MIB },
     allowProcessIsolation,
-    dir: folder.dir
+    dir: folder.dir,
+    images
   })
   const run = async (given: SandboxRun, signal?: AbortSignal): Promise<SandboxResult> => {
     const params = await validateParams({ name: block.manifest.name, paramsSchema: block.paramsSchema }, given.params)
@@ -123,6 +125,7 @@ interface RunnerOptions {
   readonly allowProcessIsolation: boolean
   /** the folder of the block, which may have the recipe of its image */
   readonly dir?: string
+  readonly images?: ImageArchiveSource | undefined
 }
 
 interface BlockRun
@@ -145,10 +148,11 @@ interface BlockRunner {
 export async function openBlockRunner(
   block: Block,
   bundle: readonly InputFile[],
-  { platform, limits, allowProcessIsolation, dir }: RunnerOptions
+  options: RunnerOptions
 ): Promise<BlockRunner> {
+  const { platform, limits } = options
   const kind = block.manifest.type
-  const { executor, container, imagePart, close } = await openExecutor(block, platform, allowProcessIsolation, dir)
+  const { executor, container, imagePart, close } = await openExecutor(block, options)
   const pool = new WarmPool({ slots: 1, memoryMiB: () => Infinity })
   const run: BlockRunner['run'] = async (given, signal = new AbortController().signal) =>
     await pool.run(
@@ -188,13 +192,9 @@ interface OpenExecutor {
   readonly close: () => Promise<void>
 }
 
-async function openExecutor(
-  block: Block,
-  platform: Platform,
-  allowProcessIsolation: boolean,
-  dir: string | undefined
-): Promise<OpenExecutor> {
-  if (platform === 'docker') return await openContainerExecutor(block, dir)
+async function openExecutor(block: Block, options: RunnerOptions): Promise<OpenExecutor> {
+  const { platform, allowProcessIsolation } = options
+  if (platform === 'docker') return await openContainerExecutor(block, options)
   await requireConsent(block.manifest.name, allowProcessIsolation)
   const gpus = new GpuPool(block.manifest.device_requirements.gpu === undefined ? [] : await probeGpus())
   const executor = await openEmbeddedExecutor(platform, {
@@ -206,8 +206,8 @@ async function openExecutor(
   return { executor, close: async () => await executor.close() }
 }
 
-/** The block's image is made here, or comes from this machine's container engine or from its registry. */
-async function openContainerExecutor(block: Block, blockDir: string | undefined): Promise<OpenExecutor> {
+/** The image comes from the first that has it: the block's recipe, `images`, the container engine, its registry. */
+async function openContainerExecutor(block: Block, { dir: blockDir, images }: RunnerOptions): Promise<OpenExecutor> {
   const {
     name,
     platform_config: { container }
@@ -257,15 +257,15 @@ async function openContainerExecutor(block: Block, blockDir: string | undefined)
       local: async reference => await executor.localImage(reference)
     })
     const recipe = blockDir === undefined ? undefined : await recipeOf(blockDir, container)
-    if (recipe !== undefined) {
-      const { signal } = new AbortController()
-      await library.import((await makeImage(container, recipe, signal)).archive(container, signal), container, signal)
-    }
-    const image = await withByteProgress(
-      `getting the image ${container}`,
-      undefined,
-      async counter =>
-        await library.ensure(container, { signal: new AbortController().signal, onProgress: counter.set })
+    const { signal } = new AbortController()
+    const archive =
+      recipe === undefined
+        ? await images?.(block.manifest)
+        : (await makeImage(container, recipe, signal)).archive(container, signal)
+    const image = await withByteProgress(`getting the image ${container}`, undefined, async counter =>
+      archive === undefined
+        ? await library.ensure(container, { signal, onProgress: counter.set })
+        : await library.import(counter.count(archive), container, signal)
     )
     const task = surroundingsOf(block, { [block.hash]: image }).container
     return { executor, container: task, imagePart: part => Promise.resolve(library.part(part)), close }
