@@ -57,6 +57,7 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   template: ['jobs that are prepared under a name', async () => await import('./template.ts')],
   datasource: ['places where your data is', async () => await import('./datasource.ts')],
   webhook: ['addresses that are told of your jobs', async () => await import('./access/webhook.ts')],
+  auth: ['show who you are logged in as, or log in', async () => await import('./access/login.ts')],
   login: ['use the coordinator of another machine', async () => await import('./access/login.ts')],
   logout: ['forget the coordinator of the other machine, and your key', async () => await import('./access/login.ts')],
   version: ['the version', async () => await import('./version.ts')]

@@ -6,6 +6,7 @@ import { LIST_BYTES } from '../api/client/answer-room.ts'
 import type { ApiClient } from '../api/client/api-client.ts'
 import { findCoordinator } from '../api/client/connect.ts'
 import { checkNoLinkToTemplate } from '../api/client/sent-files.ts'
+import { scaffoldTemplate } from '../blocks/scaffold.ts'
 import { readTemplate } from '../blocks/template.ts'
 import { TemplateSchema } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -21,7 +22,7 @@ export function define(template: Command, run: Run): void {
   const command = (spec: string, description: string): Command =>
     withCoordinator(addCommand(template, spec, description))
   addCommand(template, 'new <id>', 'write a template to fill in')
-    .requiredOption('--app <tag>', 'the app that it runs')
+    .option('--app <tag>', 'the app that it runs; default: left blank')
     .option('--out <file>', 'default ID.json')
     .action(run(create))
   command('push <file>', 'store a template, in place of an earlier one with its id')
@@ -37,21 +38,15 @@ interface FileCommand extends CommandOptions {
   readonly out?: string
 }
 
-async function create(id: string, { app, output, out }: FileCommand & { readonly app: string }): Promise<void> {
-  const file = await writeNew(out ?? `${id}.json`, {
-    id,
-    description: '',
-    app,
-    partitioner: 'lines',
-    assembler: 'concat',
-    params: { partitioner: { count: 1000 }, app: {}, assembler: {} },
-    config: { taskTimeout: 300 }
-  })
+async function create(id: string, { app, output, out }: FileCommand & { readonly app?: string }): Promise<void> {
+  const file = await writeNew(out ?? `${id}.json`, scaffoldTemplate(id, app))
   await trustFolder(resolve(file))
   printResult(
     output,
     { id, file },
-    `${file} is a template: it cuts the input by lines and joins the results; change it as you need`,
+    app === undefined
+      ? `${file} is a blank template: fill in "app", and the engines that you need`
+      : `${file} is a template: it cuts the input by lines and joins the results; change it as you need`,
     `  nightshift template push ${file}`
   )
 }

@@ -1,30 +1,60 @@
 import { mkdir } from 'node:fs/promises'
 import type { Command } from 'commander'
-import { connect } from '../../api/client/connect.ts'
+import type { ApiClient } from '../../api/client/api-client.ts'
+import { connect, findCoordinator } from '../../api/client/connect.ts'
 import { endpointFile, readLogin } from '../../api/endpoint.ts'
-import { NightshiftError } from '../../model/errors.ts'
+import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { configFolder } from '../../util/paths.ts'
 import { replaceFile } from '../../util/files/replace-file.ts'
 import { removeFile } from '../../util/files/remove-tree.ts'
 import { givenText, readSecret } from '../user-input.ts'
 import { type Run, withOutput } from '../options.ts'
-import { type CommandOptions, printResult } from '../output.ts'
+import { type CommandOptions, printResult, say } from '../output.ts'
+import { promptLine } from '../prompt.ts'
 
 /** The port of a coordinator's API when an address names none. */
 const USUAL_PORT = 4800
 
 export function define(command: Command, run: Run): void {
+  const isAuth = command.name() === 'auth'
   if (command.name() === 'logout') withOutput(command).action(run(logout))
   else
-    withOutput(command.argument('<address>', 'such as nights.example.org or https://192.0.2.7:4800'))
+    withOutput(
+      command.argument(isAuth ? '[address]' : '<address>', 'such as nights.example.org or https://192.0.2.7:4800')
+    )
       .option('--ca <file>', 'certificate of the coordinator, where no known authority has signed it')
       .option('--key-file <file>', 'read the API key from this file; default: it is asked for, or read from stdin')
-      .action(run(login))
+      .action(run(isAuth ? auth : login))
 }
 
 interface LoginCommand extends CommandOptions {
   readonly ca?: string
   readonly keyFile?: string
+}
+
+/** `nightshift auth`: shows the current login. Without a working one, or with an address, it is `login`. */
+async function auth(address: string | undefined, command: LoginCommand): Promise<void> {
+  if (address !== undefined) return await login(address, command)
+  if (command.keyFile !== undefined || command.ca !== undefined)
+    throw new NightshiftError('NS_E_USAGE', '--key-file and --ca need an address', {
+      remedy: 'run "nightshift auth ADDRESS" with these options'
+    })
+  try {
+    const client = await findCoordinator()
+    const user = await currentUser(client)
+    printResult(command.output, { url: client.url, user }, `logged in to ${client.url} as ${user}`)
+  } catch (error) {
+    const { code, message } = asNightshiftError(error)
+    if (!process.stdin.isTTY || !['NS_E_NO_COORDINATOR', 'NS_E_UNAUTHORIZED'].includes(code)) throw error
+    say(message)
+    const answer = await promptLine('Address of the coordinator to log in to (empty to cancel):')
+    if (answer === undefined || answer === '') throw error
+    await login(answer, command)
+  }
+}
+
+async function currentUser(client: ApiClient): Promise<string> {
+  return (await client.get<{ readonly user: { readonly id: string } }>('/v1/auth/user')).user.id
 }
 
 /** `nightshift login`: from now on commands go to a coordinator on another machine. */
@@ -38,14 +68,14 @@ async function login(address: string, { output, ca: caFile, keyFile }: LoginComm
     })
   const client = await connect({ url: asked, key: token, ca })
   const { url } = client
-  const { user } = await client.get<{ readonly user: { readonly id: string } }>('/v1/auth/user')
+  const user = await currentUser(client)
   const folder = configFolder()
   await mkdir(folder, { recursive: true, mode: 0o700 })
   await replaceFile(endpointFile(folder), JSON.stringify({ url, token, ca }))
   printResult(
     output,
-    { url, user: user.id },
-    `logged in to ${url} as ${user.id}`,
+    { url, user },
+    `logged in to ${url} as ${user}`,
     '  commands go there while no coordinator runs on this machine; "nightshift logout" ends that'
   )
 }

@@ -32,10 +32,16 @@ import {
   showsName
 } from '../consent.ts'
 import { trustFolder } from '../../sdk/trusted-folders.ts'
+import { pullBlock } from '../../sdk/pull-block.ts'
+import { untilInterrupted } from '../leaving.ts'
+import { promptChoice } from '../prompt.ts'
+import { TERMINAL } from '../terminal.ts'
 import type { TestCommand } from './app-test.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */
 type Noun = 'app' | 'engine'
+
+const ENGINE_TYPES = ['partitioner', 'assembler'] as const
 
 /** Defines the commands of `app` or `engine`; most are the same. */
 export function define(group: Command, run: Run): void {
@@ -62,7 +68,7 @@ export function define(group: Command, run: Run): void {
         ])
       )
       .action(run(async (part: EnginePart, command: CommandOptions) => install(part, command)))
-    create.addOption(new Option('--type <type>', 'which kind').choices(['partitioner', 'assembler']))
+    create.addOption(new Option('--type <type>', 'which kind; default: ask').choices(ENGINE_TYPES))
   }
   addCommand(group, 'validate <dir>', 'check a folder without running it').action(
     run(async (dir: string, command: CommandOptions) => validate(noun, dir, command))
@@ -101,6 +107,12 @@ export function define(group: Command, run: Run): void {
   if (isApp) pushed.option('--no-self-test', 'do not run its example three times to see whether the results agree')
   command('list', `all ${noun}s that jobs can name`).action(run(async (given: CommandOptions) => list(noun, given)))
   command('get <tag>', 'one of them').action(run(async (tag: string, given: CommandOptions) => get(noun, tag, given)))
+  command('status <tag>', 'whether it is active').action(
+    run(async (tag: string, given: CommandOptions) => showStatus(noun, tag, given))
+  )
+  command('pull <tag>', 'download it into a new directory')
+    .option('--out <dir>', 'default: its name')
+    .action(run(async (tag: string, given: PullCommand) => pull(noun, tag, given)))
   for (const [verb, description, change, outcome] of CHANGES)
     command(`${verb} <tag>`, description).action(
       run(async (name: string, { data, output }: CommandOptions) => {
@@ -135,7 +147,7 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
     await createLike(command.like, dir, command)
     return
   }
-  const kind = noun === 'app' ? 'app' : command.type
+  const kind = noun === 'app' ? 'app' : (command.type ?? (await promptChoice('Type of engine?', ENGINE_TYPES)))
   if (kind === undefined)
     throw new NightshiftError('NS_E_USAGE', 'the kind of engine is missing', {
       remedy: 'add --type partitioner or --type assembler'
@@ -220,7 +232,7 @@ async function push(noun: Noun, dir: string, command: PushCommand): Promise<void
   sayElsewhere(client)
   await requireTrustToSend(client, [read])
   const folder = await blockToSend(client, read, command)
-  if (noun === 'app' && command.selfTest !== false) await (await import('./app-test.ts')).testExample(folder)
+  if (noun === 'app' && command.selfTest !== false) await (await import('./app-test.ts')).testExample(folder, client)
   else if (noun === 'app')
     say('pushed without a test: jobs will show whether its results are as deterministic as it says')
   const mode = command.force === true ? 'replace' : true
@@ -248,7 +260,7 @@ async function withPushedEngines(
   if (folder.template === undefined) return folder
   const template = { ...folder.template }
   await requireTrustInTemplate(join(folder.dir, 'template.json'), { ...template, app: undefined })
-  for (const kind of ['partitioner', 'assembler'] as const)
+  for (const kind of ENGINE_TYPES)
     if (template[kind].startsWith('./')) {
       const engine = await blockToSend(client, await readBlock(join(folder.dir, template[kind]), kind), command)
       await requireTrustInBlock(engine)
@@ -325,6 +337,23 @@ async function get(noun: Noun, tag: string, command: CommandOptions): Promise<vo
     `${found.tag} (${manifest.type}, ${stateOf(found)}): ${manifest.description}`,
     `  runs ${manifest.entrypoint} on ${manifest.platform}; ${counted(files.length, 'file')}; sha256:${hash}`
   )
+}
+
+async function showStatus(noun: Noun, tag: string, { data, output }: CommandOptions): Promise<void> {
+  const client = await findCoordinator(data)
+  const { status } = await client.get<{ readonly status: string }>(`/v1/dev/${noun}s/${encodeURIComponent(tag)}/status`)
+  printResult(output, { tag, status }, `${tag} is ${status}`)
+}
+
+interface PullCommand extends CommandOptions {
+  readonly out?: string
+}
+
+async function pull(noun: Noun, tag: string, { data, output, out }: PullCommand): Promise<void> {
+  const signal = untilInterrupted()
+  const client = (await findCoordinator(data)).within(signal)
+  const pulled = await pullBlock(client, tag, { noun, out, frontend: TERMINAL, signal })
+  printResult(output, pulled, `pulled ${pulled.tag} into ${pulled.dir}`)
 }
 
 async function remove(noun: Noun, name: string, command: CommandOptions): Promise<void> {
