@@ -162,6 +162,23 @@ describe('the published API', () => {
     expect((await fetch(archive.replace(id, 'j-aaaaaaaaaaaaaaaa'))).status).toBe(401)
   })
 
+  it('nets the transactions of each job to its cost', async () => {
+    const { api } = network
+    const { job } = await api.call('POST', '/v1/computing/jobs', { app: 'upper', run: true })
+    const id = String(job.id)
+    await client.finished(id)
+    const cost = Number((await api.call('GET', `/v1/computing/jobs/${id}`)).job.paymentAmount)
+    const { totalBalance: balance } = await api.call('GET', '/v1/wallet/balance')
+    expect(cost).toBeGreaterThan(0)
+    expect(await api.call('POST', '/v1/wallet/transactions/filter', { jobId: id, net: true })).toMatchObject({
+      data: [{ transactionType: 'payment', amount: expect.closeTo(cost, 8), balance }]
+    })
+    const { data } = await api.call('GET', '/v1/wallet/transactions?net=true&orderBy=createdAt')
+    expect(data[0]).toMatchObject({ transactionType: 'topup', balance: expect.closeTo(1000, 7) })
+    expect(await api.call('GET', '/v1/wallet/transactions/csv')).toContain(',refund,')
+    expect(await api.call('GET', '/v1/wallet/transactions/csv?net=true')).not.toContain(',refund,')
+  })
+
   it('runs a job from a file to a result in a few lines of a program', async () => {
     const nightshift = await connect({ url: network.coordinator.apiUrl, key: client.token })
     const folder = join(network.dir, 'upper')

@@ -11,6 +11,7 @@ import type { RemoteFile } from '../../sources/remote-stores.ts'
 import type { User } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, type Routes } from './common-schemas.ts'
+import { publishedJob } from './job-shapes.ts'
 import { fileLinks } from './links.ts'
 import { cutOff, keepBodies, readerGone } from '../server.ts'
 import { listText } from '../list-text.ts'
@@ -33,6 +34,8 @@ const Result = Type.Object({
   sha256: Type.String()
 })
 const Results = Type.Object({
+  state: Type.String({ description: 'JOB_STATE_COMPLETE or JOB_STATE_FAILED' }),
+  errorMessage: Type.String({ description: 'why the job failed; empty otherwise' }),
   results: Type.Array(Result),
   archive: Type.String({ description: 'downloads all of them as one zip archive, without a token, for 48 hours' })
 })
@@ -52,7 +55,7 @@ export function dataRoutes(server: Routes, service: Service): void {
     jobList.refuseCommandJob(order.id)
     if (job !== undefined && jobEnded(job.state)) return order.id
     // published clients ask again as long as the message says this
-    throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} has not yet been completed`, {
+    throw new NightshiftError('NS_E_JOB_STATE', `${order.id}: job has not yet been completed`, {
       remedy: 'ask again when it has ended'
     })
   }
@@ -69,13 +72,14 @@ export function dataRoutes(server: Routes, service: Service): void {
     },
     async (request, reply) => {
       const id = endedJob(request.user, request.params.id)
+      const { state, errorMessage } = publishedJob(jobList.get(request.user, id))
       const shown = (file: FileRef): string => {
         const link = request.query.links === false ? undefined : links.download(request, id, file)
         return JSON.stringify({ name: file.path, link, url: link, size: String(file.size), sha256: file.sha256 })
       }
       const text = lists.of(request.user.id, async function* () {
         const archive = links.archive(request, id)
-        yield* listText({ archive }, 'results', await coordinator.jobs.shownOutputs(id), shown)
+        yield* listText({ state, errorMessage, archive }, 'results', await coordinator.jobs.shownOutputs(id), shown)
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }

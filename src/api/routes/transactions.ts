@@ -1,6 +1,6 @@
 import { type Static, Type } from '@sinclair/typebox'
 import type { LedgerAccess } from '../../coordinator/access/ledger.ts'
-import { userAccount } from '../../ledger/accounts.ts'
+import { escrowAccount, userAccount } from '../../ledger/accounts.ts'
 import type { Orderings } from '../../service/sorting.ts'
 
 /** Newest entries of the ledger that are looked at. */
@@ -14,7 +14,7 @@ export const Transaction = Type.Object(
     accountFrom: Type.String(),
     accountTo: Type.String(),
     amount: Type.Number({ description: 'ByteChips' }),
-    transactionType: Type.String({ description: 'payment, refund, topup or coupon' }),
+    transactionType: Type.String({ description: 'payment, refund, topup or coupon; with "net" also reservation' }),
     relatedEntity: Type.Object(Entity),
     relatedEntityData: Type.Object({
       ...Entity,
@@ -44,9 +44,48 @@ export const TRANSACTION_ORDERINGS: Orderings<TransactionView> = {
   transactionType: row => row.transactionType
 }
 
-/** What moved money in or out of a user's purse, newest first. Money that was only set aside is none of it. */
-export async function transactionsOf(ledger: LedgerAccess, userId: string): Promise<readonly TransactionView[]> {
+/**
+ * A user's transactions, newest first. A job pays its whole budget into escrow, and what it did not spend is refunded.
+ * @param net merges the rows of each job into one
+ */
+export async function transactionsOf(
+  ledger: LedgerAccess,
+  userId: string,
+  net = false
+): Promise<readonly TransactionView[]> {
   const own = userAccount(userId)
+  const rows = await transfersOf(ledger, own)
+  return net ? netByJob(ledger, own, rows) : rows
+}
+
+/** A job's row takes the place of its newest transfer. It is a `reservation` while the escrow account holds money. */
+function netByJob(ledger: LedgerAccess, own: string, rows: readonly TransactionView[]): readonly TransactionView[] {
+  const groups = new Map<string, { readonly newest: TransactionView; readonly change: number }>()
+  for (const row of rows) {
+    const key = row.relatedEntity.id || row.id
+    const { newest = row, change = 0 } = groups.get(key) ?? {}
+    groups.set(key, { newest, change: rounded(change + (row.accountTo === own ? row.amount : -row.amount)) })
+  }
+  let balance = rows[0]?.balance ?? 0
+  return [...groups.values()].map(({ newest, change }) => {
+    const row = { ...newest, balance, amount: Math.abs(change) }
+    balance = rounded(balance - change)
+    // A refund stays one if its payment is older than the entries that were read.
+    if (row.relatedEntity.id === '' || change > 0) return row
+    const escrow = escrowAccount(row.relatedEntity.id)
+    return {
+      ...row,
+      accountFrom: own,
+      accountTo: escrow,
+      transactionType: Number(ledger.account(escrow).balance) > 0 ? 'reservation' : 'payment',
+      relatedEntityData: { ...row.relatedEntityData, description: '' },
+      notes: '',
+      description: ''
+    }
+  })
+}
+
+async function transfersOf(ledger: LedgerAccess, own: string): Promise<readonly TransactionView[]> {
   let balance = Number(ledger.account(own).balance)
   const found: TransactionView[] = []
   for (const { seq, at, transfers } of await ledger.transactions(MAX_ENTRIES, own)) {

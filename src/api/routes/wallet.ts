@@ -15,8 +15,13 @@ const Balance = Type.Object({
 })
 export type BalanceView = Static<typeof Balance>
 const TransactionPage = Type.Object({ pagination: Pagination, data: Type.Array(Transaction) })
+const NetQuery = Type.Object({
+  net: Type.Optional(Type.Boolean({ description: 'one row per job with its cost, instead of its budget and refund' }))
+})
+const TransactionQuery = Type.Object({ ...PageQuery.properties, ...NetQuery.properties })
 const Filter = Type.Object({
   ...PageBody.properties,
+  ...NetQuery.properties,
   transactionType: Type.Optional(Type.String({ maxLength: 32, examples: ['payment'] })),
   jobId: Type.Optional(Type.String({ maxLength: 64 })),
   from: Type.Optional(Type.String({ format: 'date-time' })),
@@ -29,17 +34,23 @@ export function walletRoutes(server: Routes, service: Service): void {
   balanceRoute(server, service)
   server.get(
     '/transactions',
-    { schema: { summary: 'Your transactions, newest first', querystring: PageQuery, response: TransactionPage } },
+    {
+      schema: { summary: 'Your transactions, newest first', querystring: TransactionQuery, response: TransactionPage }
+    },
     async ({ user, query }) => {
-      const { items, pagination } = paged(await transactionsOf(ledger, user.id), query, TRANSACTION_ORDERINGS)
+      const { items, pagination } = paged(
+        await transactionsOf(ledger, user.id, query.net),
+        query,
+        TRANSACTION_ORDERINGS
+      )
       return { pagination, data: [...items] }
     }
   )
   server.post(
     '/transactions/filter',
     { schema: { summary: 'Some of your transactions', body: Filter, response: TransactionPage } },
-    async ({ user, body: { pagination: page = {}, orderBy, transactionType, jobId, from, to } }) => {
-      const found = (await transactionsOf(ledger, user.id)).filter(
+    async ({ user, body: { pagination: page = {}, orderBy, transactionType, jobId, from, to, net } }) => {
+      const found = (await transactionsOf(ledger, user.id, net)).filter(
         row =>
           (transactionType === undefined || row.transactionType === transactionType) &&
           (jobId === undefined || row.relatedEntity.id === jobId) &&
@@ -52,14 +63,14 @@ export function walletRoutes(server: Routes, service: Service): void {
   )
   server.get(
     '/transactions/csv',
-    { schema: { summary: 'Your transactions as CSV', response: streams('text/csv') } },
-    async ({ user }, reply) =>
+    { schema: { summary: 'Your transactions as CSV', querystring: NetQuery, response: streams('text/csv') } },
+    async ({ user, query }, reply) =>
       await reply
         .headers({
           'content-type': 'text/csv; charset=utf-8',
           'content-disposition': 'attachment; filename="transactions.csv"'
         })
-        .send(csvOf(await transactionsOf(ledger, user.id)))
+        .send(csvOf(await transactionsOf(ledger, user.id, query.net)))
   )
   rateRoutes(server, service)
   couponRoutes(server, service)
