@@ -10,7 +10,7 @@ import type { LocalNetwork } from '../../support/network.ts'
 import { SOCKET } from './engine.ts'
 
 /** Made by scripts/python-image.mjs from Debian packages. */
-const PYTHON_ARCHIVE = fileURLToPath(
+export const PYTHON_ARCHIVE = fileURLToPath(
   new URL('../../../node_modules/.cache/nightshift/python-image.tar', import.meta.url)
 )
 export const NO_PYTHON = existsSync(PYTHON_ARCHIVE)
