@@ -7,7 +7,7 @@ import type { Nightshift } from '../../src/api/client/nightshift.ts'
 import { readBlock } from '../../src/blocks/block-folder.ts'
 import { UNATTENDED } from '../../src/sdk/frontend.ts'
 import { pullBlock } from '../../src/sdk/pull-block.ts'
-import { trustIn } from '../../src/sdk/trusted-folders.ts'
+import { TRUSTED, trustIn } from '../../src/sdk/trusted-folders.ts'
 import { folder } from '../support/folder.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { pushPython } from '../support/push.ts'
@@ -32,6 +32,7 @@ it('writes a valid block that is not trusted yet', async () => {
   expect(tag).toBe('test-assembler@1.0')
   for (const [path, text] of Object.entries(FILES)) expect(await readFile(join(dir, 'app', path), 'utf8')).toBe(text)
   expect((await readBlock(dir, 'assembler')).block.paramsSchema).toEqual({ type: 'object' })
+  vi.stubEnv(TRUSTED, '')
   expect((await trustIn(dir)).isTrusted).toBe(false)
 })
 
