@@ -24,6 +24,7 @@ import { dataRoutes } from './routes/data.ts'
 import { imageRoutes } from './routes/images.ts'
 import { jobDetailRoutes } from './routes/job-details.ts'
 import { jobRoutes } from './routes/jobs.ts'
+import { profileRoutes } from './routes/profiles.ts'
 import { ledgerRoutes } from './routes/ledger.ts'
 import { fileLinks, type Signed } from './routes/links.ts'
 import { liveRoutes } from './routes/live.ts'
@@ -73,7 +74,7 @@ const COMPUTING: readonly Group[] = [
 ]
 /** The published bases. `customer` is the older name of `computing`. */
 const ROUTES: Readonly<Record<string, readonly Group[]>> = {
-  computing: [...COMPUTING, ['jobs', commandRoutes]],
+  computing: [...COMPUTING, ['jobs', commandRoutes, profileRoutes]],
   customer: COMPUTING,
   auth: [['account', accountRoutes]],
   dev: [['blocks', blockRoutes, imageRoutes]],

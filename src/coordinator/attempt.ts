@@ -69,6 +69,10 @@ interface Lease {
   /** from lease to commit, before κ, milliseconds (market/estimate.ts); reference runs have none */
   readonly expectedMs?: number
   expiresAt: number
+  /** how long it waited for a slot; set when it gives the slot up */
+  queuedMs?: number
+  /** when its run ended, if no commitment tells that */
+  endedAt?: number
   /** as the worker reports it */
   usage?: Usage
   /** reference runs have none */

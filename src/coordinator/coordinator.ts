@@ -11,6 +11,7 @@ import { chaseReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from './pa
 import { settleDue, settleWorker } from './payment/settlement.ts'
 import { adoptReceipts, checkpointWhenDue, compareReceipts, onRejected, requestCheckpoint } from './payment/takeover.ts'
 import { removeJob, tidyWhenDue } from './removal.ts'
+import { recordLoad } from './reports/machine-load.ts'
 import { continueJob } from './restore.ts'
 import { findAttempt } from './scheduling/attempts.ts'
 import { onBid, onNoBid, runAuction } from './scheduling/auction.ts'
@@ -208,6 +209,7 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
     onDecline(turn, peer, message.decline.attempt, reasonFromWire(message.decline.reason))
   else if (message.heartbeat !== undefined) {
     onHeartbeat(turn, peer, message.heartbeat)
+    recordLoad(worker, message.heartbeat, turn.now)
     chaseReceipts(turn, worker)
   } else if (message.resume !== undefined) {
     delete worker.rejection

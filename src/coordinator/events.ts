@@ -7,7 +7,7 @@ import type { Assembly, JobError } from '../model/job.ts'
 import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
-import type { AttemptId, FailureClass } from '../model/task.ts'
+import type { AttemptId, FailureClass, Usage } from '../model/task.ts'
 import type { Message } from '../protocol/control.ts'
 import type { MendedApp } from './job-app.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
@@ -134,9 +134,10 @@ export interface ResultToCheck {
 }
 
 export type ReferenceOutcome =
-  | { readonly ok: true; readonly value: string; readonly files: readonly FileRef[] }
+  | { readonly ok: true; readonly value: string; readonly files: readonly FileRef[]; readonly usage?: Usage }
   | {
       readonly ok: false
+      readonly usage?: Usage
       readonly failureClass: FailureClass
       readonly reason: Reason
       readonly exitCode: number

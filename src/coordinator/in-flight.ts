@@ -20,6 +20,16 @@ export class InFlight {
     return this.#held.size
   }
 
+  /** leases that have a slot */
+  get running(): number {
+    return this.#running
+  }
+
+  /** When a lease got its slot; undefined while it is queued. */
+  begunAt(key: string): number | undefined {
+    return this.#held.get(key)?.begunAt
+  }
+
   [Symbol.iterator](): IterableIterator<string> {
     return this.#held.keys()
   }

@@ -8,6 +8,7 @@ import type { JobQueue } from '../market/job-queue.ts'
 import type { FileRef } from '../model/files.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { Gpu, OfferView } from '../model/machine.ts'
+import type { LoadSample } from '../model/machine-load.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { Signer } from '../model/services.ts'
 import type { TokenBucket } from '../util/token-bucket.ts'
@@ -33,6 +34,7 @@ export interface WorkerView {
   /** the worker rejected this coordinator, for this reason */
   rejection?: Reason
   readonly inFlight: InFlight
+  loadSamples?: LoadSample[]
   /** smoothed overhead of a lease beyond the work itself */
   overheadMs: number
   /** smoothed way of a lease there and of its commit back; 0: not known */

@@ -2,8 +2,10 @@ import { readFileSync } from 'node:fs'
 import { lstat, opendir } from 'node:fs/promises'
 import os from 'node:os'
 import { join } from 'node:path'
+import type { MachineLoad } from '../model/machine-load.ts'
 
 const TICK_MS = 10
+const MIB = 1024 ** 2
 
 /** Most processes that are counted as ours; a sandbox has a handful. */
 const MOST_PROCESSES = 4096
@@ -16,35 +18,47 @@ export class CpuLoad {
   readonly #extraMs: () => number
   #before: { readonly busy: number; readonly total: number; readonly own: number } | undefined
   #other = 0
+  #busy = 0
 
   /** @param extraMs returns the processor time of our containers so far, milliseconds */
   constructor(extraMs: () => number) {
     this.#extraMs = extraMs
   }
 
-  /** Percent of all cores that other programs used since the last call; 0 at the first. */
-  otherLoad(): number {
+  /** CPU use since the last call, 0 at the first. `otherLoad`: percent of all cores that other programs used. */
+  sample(): { readonly otherLoad: number; readonly ownCores: number; readonly load: MachineLoad } {
     const own = ownMs() + this.#extraMs()
-    const { busy, total } = systemMs()
+    const { busy, total, cores } = systemMs()
     const before = this.#before
     this.#before = { busy, total, own }
     if (before !== undefined && total > before.total) {
       const other = (busy - before.busy - Math.max(0, own - before.own)) / (total - before.total)
       this.#other = Math.min(100, Math.max(0, other * 100))
+      this.#busy = Math.min(100, Math.max(0, ((busy - before.busy) / (total - before.total)) * 100))
     }
-    return this.#other
+    return {
+      otherLoad: this.#other,
+      ownCores: Math.round((this.#busy - this.#other) * cores) / 100,
+      load: {
+        cpuPercent: Math.round(this.#busy),
+        otherCpuPercent: Math.round(this.#other),
+        memoryUsedMiB: Math.max(0, Math.round((os.totalmem() - os.freemem()) / MIB)),
+        memoryTotalMiB: Math.round(os.totalmem() / MIB)
+      }
+    }
   }
 }
 
-function systemMs(): { readonly busy: number; readonly total: number } {
+function systemMs(): { readonly busy: number; readonly total: number; readonly cores: number } {
+  const cpus = os.cpus()
   let busy = 0
   let total = 0
-  for (const { times } of os.cpus()) {
+  for (const { times } of cpus) {
     const working = times.user + times.nice + times.sys + times.irq
     busy += working
     total += working + times.idle
   }
-  return { busy, total }
+  return { busy, total, cores: cpus.length }
 }
 
 let orphansMs = 0

@@ -136,6 +136,8 @@ export interface CommandResult {
   readonly startedAt: number
   /** without pauses */
   readonly wallMs: number
+  /** absent from older workers */
+  readonly resources?: CommandResources
   readonly stdout: ContentRef
   readonly stderr: ContentRef
   /** empty in place, and with a `failure` */
@@ -144,6 +146,15 @@ export interface CommandResult {
   readonly notes?: readonly string[]
   /** the first paths that it left in its private temporary directory */
   readonly discarded?: readonly string[]
+}
+
+/** What a command used, and the limits that applied to it. */
+export interface CommandResources {
+  readonly cpuMs: number
+  /** sampled; 0 if the command ended before the first sample */
+  readonly peakMemoryBytes: number
+  readonly memoryLimitMiB?: number
+  readonly timeoutMs?: number
 }
 
 export interface MachineSummary {

@@ -161,6 +161,8 @@ export interface StepView {
 
 /** A job as the API and the CLI show it. */
 export interface JobView {
+  /** a job of `map` on the owner's machines: its chunks are commands, and it stores no results */
+  readonly isCommandJob?: true
   readonly id: string
   /** who submitted it */
   readonly user: string

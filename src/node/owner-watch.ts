@@ -211,7 +211,7 @@ export class OwnerWatch {
     if (look % LOOKS.disk === 0 || Math.abs(free - this.#freeBytes) > step) this.#measure(free, look)
     this.#seen = {
       ...(inputIdleMs === undefined ? {} : { inputIdleMs }),
-      otherLoad: this.#cpu.otherLoad(),
+      ...this.#cpu.sample(),
       onBattery: look % LOOKS.battery === 0 ? await isOnBattery() : onBattery,
       trafficBytes: this.#traffic.within(this.#days, now),
       // read last: a measuring may have ended meanwhile

@@ -220,7 +220,9 @@ export function sendHeartbeats(turn: WorkerTurn): void {
     if (live.length === 0 && view.nextHeartbeatMs + IDLE_MS > turn.now) continue
     view.nextHeartbeatMs = turn.now + HEARTBEAT_MS
     repeatCommits(turn, peer)
-    do turn.send(peer, { heartbeat: { live: live.splice(0, MOST_NAMED), sentAtMs: turn.now } })
+    const { load } = turn.state.owner.seen
+    const report = load !== undefined && turn.state.config.own?.has(peer) === true ? { load } : {}
+    do turn.send(peer, { heartbeat: { live: live.splice(0, MOST_NAMED), sentAtMs: turn.now, ...report } })
     while (live.length > 0)
   }
 }

@@ -1,4 +1,5 @@
 import type { FastifyInstance } from 'fastify'
+import { ownMemoryBytes } from '../../hardware/own-memory.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { OwnerSettingsSchema } from '../../model/owner-rules.ts'
 import { readOwnerRules, writeOwnerSettings, writtenSettings } from '../../node/owner-watch.ts'
@@ -13,6 +14,7 @@ export function ownerRoutes(server: FastifyInstance, node: WorkerNode): void {
     })
   }
   server.get('/v1/owner/days', async () => ({ days: node.daysOfWork() }))
+  server.get('/v1/owner/memory', async () => ({ usedBytes: await ownMemoryBytes() }))
   server.get('/v1/owner/settings', async () => ({
     settings: await writtenSettings(file()),
     rules: await readOwnerRules(file())

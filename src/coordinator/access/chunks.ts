@@ -5,9 +5,13 @@ import type { FileRef } from '../../model/files.ts'
 import type { JobError } from '../../model/job.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { CHUNK_STEPS } from '../../model/states.ts'
+import type { Limits } from '../../model/task.ts'
+import { attemptsIn } from '../attempt.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { chunkEnvironment } from '../io/reference-run.ts'
 import { isContentOf, noteShown } from '../io/content/user-content.ts'
+import { chunkRuns, chunkStep } from '../reports/profile/chunk-runs.ts'
+import { JobProfile } from '../reports/profile/job-profile.ts'
 import { appLimits, specOfApp } from '../scheduling/task.ts'
 import type { Chunk, Job, JobRecord } from '../job-state.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
@@ -125,7 +129,7 @@ export class ChunkWatch {
     if (!isNew && state === 'RUNNING' && this.#state === 'RUNNING' && ++this.#looks % FULL_LOOK !== 0) {
       const maybe = new Set([...this.#open, ...open])
       for (let index = this.#freshFrom; index < freshFrom; index++) maybe.add(index)
-      for (const index of maybe) note(index, stepOf(chunks[index]))
+      for (const index of maybe) note(index, stepOf(this.#io, record, chunks[index]))
     } else {
       const steps = await allSteps(this.#io, this.#job)
       isNew = this.steps.length !== steps.length
@@ -141,21 +145,29 @@ export class ChunkWatch {
 
 async function allSteps(io: CoordinatorIo, { record, chunks }: Job): Promise<Uint8Array> {
   const steps = new Uint8Array(record.chunkCount)
-  if (chunks.length > 0) for (const chunk of chunks) steps[chunk.index] = stepOf(chunk)
+  if (chunks.length > 0) for (const chunk of chunks) steps[chunk.index] = stepOf(io, record, chunk)
   else if (record.state === 'COMPLETED' && record.failed === 0) steps.fill(CHUNK_STEPS.indexOf('done'))
   else {
     await io.flushed()
-    for await (const chunk of CHUNKS.values(io.store, record.id)) steps[chunk.index] = stepOf(chunk)
+    for await (const chunk of CHUNKS.values(io.store, record.id)) steps[chunk.index] = stepOf(io, record, chunk)
   }
   return steps
 }
 
-const stepOf = (chunk: Chunk | undefined): number =>
-  CHUNK_STEPS.indexOf(chunk === undefined ? 'waiting' : stepNameOf(chunk))
+const stepOf = ({ state }: CoordinatorIo, { id }: JobRecord, chunk: Chunk | undefined): number =>
+  CHUNK_STEPS.indexOf(chunk === undefined ? 'waiting' : chunkStep(state, id, chunk))
 
-function stepNameOf({ state, attempts }: Chunk): (typeof CHUNK_STEPS)[number] {
-  if (state === 'FAILED') return 'failed'
-  if (state === 'VERIFIED' || state === 'DECIDED') return 'done'
-  if (attempts.some(attempt => attempt.state === 'LEASED' || attempt.state === 'RUNNING')) return 'running'
-  return state === 'ACTIVE' ? 'checking' : 'waiting'
+export async function chunkProfile(io: CoordinatorIo, job: Job): Promise<JobProfile> {
+  const { id, spec } = job.record
+  const profile = new JobProfile()
+  const limitsByApp: Limits[] = []
+  await io.flushed()
+  for await (const stored of CHUNKS.values(io.store, id)) {
+    // the job goes on during the scan, and a lease that has ended since would look queued
+    const isLeased = attemptsIn(stored, 'LEASED', 'RUNNING').length > 0
+    const chunk = (isLeased ? await CHUNKS.get(io.store, [id, stored.index]) : undefined) ?? stored
+    const limits = (limitsByApp[chunk.app ?? 0] ??= appLimits(specOfApp(spec, chunk.app ?? 0)))
+    profile.add(chunk.index, chunkStep(io.state, id, chunk), chunkRuns(io.state, id, chunk, limits, io.clock.now()))
+  }
+  return profile
 }

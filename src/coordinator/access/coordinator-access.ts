@@ -8,6 +8,7 @@ import type { BlockRegistry } from '../io/block-registry.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { behindReason } from '../payment/takeover.ts'
 import { type CoordinatorFigures, figuresOf } from '../reports/figures.ts'
+import { type MachineActivity, machineActivity } from '../reports/machine-load.ts'
 import { awayMachines, type MachineRecord, type MachineView, viewMachine, viewMachines } from '../reports/views.ts'
 import type { Incident } from '../state.ts'
 import { ContentAccess } from './content.ts'
@@ -102,7 +103,14 @@ export class CoordinatorAccess {
    * @param end its name, its peer id, or any unique end of that
    */
   worker(end: string): MachineRecord | undefined {
-    return viewMachine(this.#io.state, this.#find(end), this.#io.clock.now())
+    const record = viewMachine(this.#io.state, this.#find(end), this.#io.clock.now())
+    return record && { ...record, machine: this.#withCommands(record.machine) }
+  }
+
+  /** @param end as for `worker` */
+  activity(end: string): MachineActivity & { readonly peer: string } {
+    const peer = this.#find(end)
+    return { peer, ...machineActivity(this.#io.state.workers.get(peer), this.#io.clock.now()) }
   }
 
   /**

@@ -28,11 +28,12 @@ import { keptUntil } from '../removal.ts'
 import { JobCostCounter, type JobCosts } from '../reports/costs.ts'
 import { explainJob, type Explanation } from '../reports/explain.ts'
 import { type JobPlan, planOf } from '../reports/plan.ts'
+import type { JobProfile } from '../reports/profile/job-profile.ts'
 import { viewJob } from '../reports/views.ts'
 import { FULL } from '../scheduling/eligibility.ts'
 import { type Chunk, chunksAt, type Job, type JobRecord } from '../job-state.ts'
 import { CHUNKS } from '../tables.ts'
-import { type AttemptView, attemptViews, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
+import { type AttemptView, attemptViews, chunkProfile, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
 import { acceptedResults, idsOfChangedJobs, JobNews, linesOfJob, viewsOfJob } from './job-feeds.ts'
 
 /** Longest time to wait for a receipt that is being made, milliseconds. */
@@ -184,6 +185,10 @@ export class JobAccess {
   /** What the app was given as one chunk, and what came of it. */
   async chunk(id: string, index: number): Promise<ChunkView> {
     return await viewChunk(this.#io, this.#find(id).record, index)
+  }
+
+  async profile(id: string): Promise<JobProfile> {
+    return await chunkProfile(this.#io, this.#find(id))
   }
 
   /** How far each chunk is, for somebody who looks again and again. */

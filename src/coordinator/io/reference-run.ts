@@ -37,9 +37,10 @@ export async function runReference(
     })
     const problem = outcome.ok ? fileListProblem(files, appLimits(job.record.spec)) : undefined
     if (problem !== undefined) return failed('app', { code: 'OUTPUT_INVALID', text: `its result ${problem}` })
-    if (outcome.ok) return { ok: true, value: resultHash({ exitCode: 0, files }), files }
+    if (outcome.ok) return { ok: true, value: resultHash({ exitCode: 0, files }), files, usage: outcome.usage }
     return {
       ok: false,
+      usage: outcome.usage,
       failureClass: outcome.failureClass,
       reason: { code: outcome.code, text: outcome.message },
       exitCode: outcome.exitCode ?? 0,

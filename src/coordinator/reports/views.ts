@@ -11,6 +11,7 @@ import { isTrusted } from '../scheduling/trust.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorState, Incident } from '../state.ts'
 import { achievedConfidence, verificationWarnings } from '../verification/summary.ts'
+import { leaseCounts } from './machine-load.ts'
 import { timeLeft } from './time-left.ts'
 
 function engineName(choice: EngineChoice): string {
@@ -113,6 +114,8 @@ export interface MachineView {
   readonly suspended?: Reason
   readonly slots: number
   readonly running: number
+  /** chunks that it has been given, and that wait for a slot */
+  readonly queued: number
   readonly earned: string
   readonly accepted: number
   readonly strikes: number
@@ -164,7 +167,7 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
       operator: worker?.offer?.operator ?? '',
       ...(worker?.offer?.suspended === undefined ? {} : { suspended: worker.offer.suspended }),
       slots: worker?.offer?.slotsTotal ?? 0,
-      running: worker?.inFlight.size ?? 0,
+      ...leaseCounts(worker),
       earned: formatByc(postedTo(state, peer)),
       accepted: reputation.passes,
       strikes: Math.max(reputation.strikes.length, reputation.struckBy?.times ?? 0),

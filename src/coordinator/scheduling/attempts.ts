@@ -52,6 +52,7 @@ export function endAttempt(
   const { job, chunk, attempt } = found
   const id = idOf(found)
   const wasLive = attemptIsLive(attempt.state)
+  if (attempt.commitment === undefined) attempt.endedAt ??= turn.now
   become<EndedAttempt>(attempt, id, { state: to, reason: why, ...(retryAtMs === undefined ? {} : { retryAtMs }) })
   if (attempt.result?.files !== undefined) {
     // strangers can make each list one of tens of megabytes
@@ -117,6 +118,8 @@ export function freePlace(turn: Turn, found: Found): void {
   const worker = turn.state.workers.get(found.attempt.worker)
   if (found.attempt.worker === turn.state.self) turn.state.referenceRuns.delete(key)
   else if (worker !== undefined) {
+    const begunAt = worker.inFlight.begunAt(key)
+    if (begunAt !== undefined) found.attempt.queuedMs = begunAt - found.attempt.leasedAt
     const overMs = worker.inFlight.delete(key, slotsOf(worker), turn.now)
     if (overMs > 0) turn.state.jobQueue.noteOverrun(found.job.record.user, overMs)
   }

@@ -156,6 +156,8 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
   const found = findAttempt(turn.state, self, id)
   if (found === undefined) return
   const { job, chunk, attempt } = found
+  attempt.endedAt = turn.now
+  if (outcome.usage !== undefined) attempt.usage = outcome.usage
   if (!outcome.ok) {
     const isTooLarge = lackedMemory(turn, job, outcome.reason)
     if (referenceResult(turn.state, chunk) !== undefined) giveUpRepeat(turn, found, outcome.reason)

@@ -77,6 +77,8 @@ sub remove {
   }
 }
 
+sub children_cpu_ms { my @seconds = times; int(($seconds[2] + $seconds[3]) * 1000 + 0.5) }
+
 sub run {
   my ($cwd, $stdin, $variables, @argv) = @_;
   my @env = splice @argv, 0, $variables;
@@ -84,6 +86,7 @@ sub run {
   set_env(@env);
   open(my $in, '<', $stdin) or die "cannot open $stdin: $!\n";
   pipe(my $out, my $child_out) && pipe(my $err, my $child_err) or die "pipe: $!\n";
+  my $cpu_before = children_cpu_ms();
   $child = fork // die "fork: $!\n";
   if (!$child) {
     setpgrp;
@@ -119,7 +122,7 @@ sub run {
     reply('b', '') if $count == 0 && !$lingers++;
   }
   $child = 0;
-  reply('r', $status);
+  reply('r', join ' ', $status, children_cpu_ms() - $cpu_before);
 }
 
 my %requests = (

@@ -35,7 +35,7 @@ type Request =
 type Question =
   | readonly ['ping']
   | readonly ['getxattr', path: string, name: string]
-  /** answered with the wait status */
+  /** answered with the wait status and the CPU milliseconds */
   | readonly ['run', cwd: string, stdin: string, assignments: number, ...assignmentsThenArgv: string[]]
 
 export interface RunListener {

@@ -1,4 +1,4 @@
-import type { CommandFailure } from '../../model/command.ts'
+import type { CommandFailure, CommandResources } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { LogStream, RunGate } from '../../model/task.ts'
 import type { Launcher } from './launcher.ts'
@@ -28,6 +28,7 @@ export interface Exit {
   readonly failure?: CommandFailure
   readonly startedAt: number
   readonly wallMs: number
+  readonly resources: CommandResources
   readonly notes: readonly string[]
 }
 
@@ -48,6 +49,7 @@ export async function supervise(
   signal.throwIfAborted()
   const startedAt = Date.now()
   const notes: string[] = []
+  let peakMiB = 0
   let failure: CommandFailure | undefined
   let [countedMs, countedAt, isRunning, hasEnded, killAtMs, polls] = [0, performance.now(), true, false, Infinity, 0]
   const elapsedMs = (): number => countedMs + (isRunning ? performance.now() - countedAt : 0)
@@ -63,6 +65,7 @@ export async function supervise(
     const usedMiB = await measureMemoryMiB(pids, memory.reservedMiB)
     if (hasEnded || failure !== undefined) return
     memory.usedMiB = usedMiB
+    peakMiB = Math.max(peakMiB, usedMiB)
     if (!pool.mustEnd(memory)) return
     // at once, or the others would be ended for the same shortage
     pool.claims.delete(memory)
@@ -99,12 +102,18 @@ export async function supervise(
   signal.addEventListener('abort', kill)
   pool.claims.add(memory)
   try {
-    const status = Number(await answer)
+    const [status = 0, cpuMs = 0] = (await answer).split(' ').map(Number)
     signal.throwIfAborted()
     const endedBy = status & 0x7f
     const exit = endedBy === 0 ? { exitCode: status >> 8 } : { exitCode: 128 + endedBy, signal: endedBy }
     const failed = failure === undefined ? {} : { failure, exitCode: exit.exitCode || 1 }
-    return { ...exit, ...failed, startedAt, wallMs: elapsedMs(), notes }
+    const resources = {
+      cpuMs,
+      peakMemoryBytes: Math.round(peakMiB * 1024 ** 2),
+      ...(memory.isLimit ? { memoryLimitMiB: memory.reservedMiB } : {}),
+      ...(timeoutMs === Infinity ? {} : { timeoutMs })
+    }
+    return { ...exit, ...failed, startedAt, wallMs: elapsedMs(), resources, notes }
   } finally {
     hasEnded = true
     clearInterval(poll)

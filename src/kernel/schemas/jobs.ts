@@ -156,6 +156,8 @@ const attempt = object({
   ahead: number,
   expectedMs: optional(number),
   expiresAt: number,
+  queuedMs: optional(number),
+  endedAt: optional(number),
   usage: optional(usage),
   commitment: optional(
     object({

@@ -6,11 +6,13 @@ import { linesOfJob, viewsOfJob } from '../../coordinator/access/job-feeds.ts'
 import type { JobAccess, RunningTask } from '../../coordinator/access/jobs.ts'
 import type { CoordinatorIo } from '../../coordinator/io/coordinator-io.ts'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
+import type { MachineTask } from '../../coordinator/reports/machine-load.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { removeFile } from '../../util/files/remove-tree.ts'
 import { COMMAND_JOBS } from '../tables.ts'
-import { type CommandJobRecord, JobRecorder } from './job-recorder.ts'
+import { commandProfile } from './command-profile.ts'
+import { type CommandJobRecord, JobRecorder, type RecordedAttempt } from './job-recorder.ts'
 
 const SAVE_INTERVAL_MS = 5000
 const INTERRUPTED = {
@@ -79,6 +81,18 @@ export class CommandHistory {
       work.accepted += record.succeededOn?.[peer] ?? 0
     }
     return work
+  }
+
+  runningOn(peer: string): readonly MachineTask[] {
+    return [...this.#jobs].flatMap(([jobId, job]) =>
+      job.running
+        .filter(({ worker }) => worker === peer)
+        .map(task => ({ jobId, chunk: task.chunk, runningMs: Date.now() - job.startOf(task) }))
+    )
+  }
+
+  async profile(id: string): ReturnType<JobAccess['profile']> {
+    return await commandProfile(this.#attempts(id))
   }
 
   changes(id: string, signal: AbortSignal): AsyncIterable<JobView> {
@@ -182,21 +196,23 @@ export class CommandHistory {
       .catch((err: unknown) => this.#io.log.error({ err, job: record.id }, 'a command job could not be recorded'))
   }
 
-  async *#attempts(id: string): AsyncGenerator<AttemptView> {
+  async *#attempts(id: string): AsyncGenerator<RecordedAttempt> {
     const job = this.#find(id)
     if (job.attempts.length > 0) this.#save(job)
     await this.#writing
     const file = await open(this.#file(id)).catch(() => undefined)
     try {
-      for await (const line of file?.readLines() ?? []) yield JSON.parse(line) as AttemptView
+      for await (const line of file?.readLines() ?? []) yield JSON.parse(line) as RecordedAttempt
     } catch (error) {
       // a crash can cut off the last line
       if (!(error instanceof SyntaxError)) throw error
     } finally {
       await file?.close()
     }
-    for (const { chunk, attempt, worker } of job.running)
-      yield { chunk, epoch: attempt, worker, state: 'RUNNING', chunkState: 'ACTIVE', price: '0' }
+    for (const task of job.running) {
+      const { chunk, attempt: epoch, worker } = task
+      yield { chunk, epoch, worker, state: 'RUNNING', chunkState: 'ACTIVE', price: '0', startedAt: job.startOf(task) }
+    }
   }
 
   #file(id: string): string {

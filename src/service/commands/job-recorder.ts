@@ -3,7 +3,7 @@ import type { RunningTask } from '../../coordinator/access/jobs.ts'
 import type { JobMachine } from '../../coordinator/commands/placement.ts'
 import { describeFailure, inlineText } from '../../coordinator/commands/results.ts'
 import type { JobLogs } from '../../coordinator/io/job-logs.ts'
-import { commandAppName, type CommandEvent, type CommandResult } from '../../model/command.ts'
+import { commandAppName, type CommandEvent, type CommandResources, type CommandResult } from '../../model/command.ts'
 import type { JobError, JobView } from '../../model/job.ts'
 import { reason } from '../../model/reasons.ts'
 import { chunkTaskId } from '../../model/task.ts'
@@ -27,16 +27,26 @@ export interface CommandJobRecord {
   error?: JobError
 }
 
+/** Earlier releases recorded neither start nor limits. */
+export interface RecordedAttempt extends AttemptView {
+  readonly startedAt?: number
+  readonly limits?: Pick<CommandResources, 'memoryLimitMiB' | 'timeoutMs'>
+}
+
+const keyOf = ({ chunk, attempt, worker }: RunningTask): string => `${chunk}/${attempt}/${worker}`
+
 /** Keeps what `job list`, `job tasks` and `job logs` show of one command job. */
 export class JobRecorder {
   readonly record: CommandJobRecord
   /** not yet written */
-  readonly attempts: AttemptView[] = []
+  readonly attempts: RecordedAttempt[] = []
   running: readonly RunningTask[] = []
   readonly #logs: JobLogs
   readonly #onChange: () => void
   #waiting: string | undefined
   #firstFailure = ''
+  /** when each running attempt was first seen with a slot */
+  #startTimes = new Map<string, number>()
 
   constructor(record: CommandJobRecord, logs: JobLogs, onChange: () => void) {
     this.record = record
@@ -46,7 +56,11 @@ export class JobRecorder {
 
   attempt(worker: string, result: CommandResult): void {
     const id = { chunk: result.seq, epoch: result.attempts }
-    const usage = { wallMs: Math.round(result.wallMs), cpuMs: 0, peakMemoryBytes: 0 }
+    const { cpuMs, peakMemoryBytes, ...limits } = result.resources ?? { cpuMs: 0, peakMemoryBytes: 0 }
+    const usage = { wallMs: Math.round(result.wallMs), cpuMs, peakMemoryBytes }
+    const latestStart = Date.now() - usage.wallMs
+    // the worker's clock may be off
+    const startedAt = result.startedAt < this.record.createdAt ? latestStart : Math.min(result.startedAt, latestStart)
     const outcome =
       result.exitCode === 0
         ? ({ state: 'SETTLED', chunkState: 'DECIDED' } as const)
@@ -58,7 +72,7 @@ export class JobRecorder {
     this.record.attempts++
     const succeededOn = (this.record.succeededOn ??= {})
     if (result.exitCode === 0) succeededOn[worker] = (succeededOn[worker] ?? 0) + 1
-    this.attempts.push({ ...id, worker, price: '0', usage, ...outcome })
+    this.attempts.push({ ...id, worker, price: '0', usage, startedAt, limits, ...outcome })
     for (const stream of ['stdout', 'stderr'] as const) {
       const { size } = result[stream]
       if (size > 0)
@@ -90,7 +104,12 @@ export class JobRecorder {
           state: 'RUNNING'
         }))
     )
+    this.#startTimes = new Map(this.running.map(task => [keyOf(task), this.startOf(task)]))
     this.#onChange()
+  }
+
+  startOf(task: RunningTask): number {
+    return this.#startTimes.get(keyOf(task)) ?? Date.now()
   }
 
   end({ state, machines, error }: Omit<Extract<CommandEvent, { type: 'end' }>, 'type'>): void {
@@ -120,6 +139,7 @@ export class JobRecorder {
       ...shared,
       ...(this.#waiting === undefined ? {} : { state: 'STALLED', reason: reason('NO_WORKERS', this.#waiting) }),
       ...(rate > 0 ? { etaMs: Math.ceil(((total - succeeded - failed) * 1000) / rate) } : {}),
+      isCommandJob: true,
       user: OWNER,
       app: commandAppName(shared.name),
       partitioner: 'passthrough',

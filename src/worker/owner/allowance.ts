@@ -1,3 +1,4 @@
+import type { MachineLoad } from '../../model/machine-load.ts'
 import { nameRefusal, type OwnerRules, patternMatches } from '../../model/owner-rules.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { LEAST_MEMORY_MIB } from '../../model/task.ts'
@@ -203,6 +204,9 @@ export interface Conditions {
   readonly inputIdleMs?: number
   /** load of all programs except apps over the last seconds, percent of all cores */
   readonly otherLoad: number
+  readonly load?: MachineLoad
+  /** cores that the worker and its tasks kept busy over the last second */
+  readonly ownCores?: number
   readonly onBattery: boolean
   /** bytes in and out during the days of the quota */
   readonly trafficBytes: number
