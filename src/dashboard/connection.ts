@@ -144,7 +144,11 @@ export async function sendFile(file: File, onSent: (bytes: number) => void, sign
 
 /** Saves an answer of the node as a file. */
 export async function saveAnswer(path: string, name: string): Promise<void> {
-  const url = URL.createObjectURL(await (await send('GET', path)).blob())
+  saveBlob(await (await send('GET', path)).blob(), name)
+}
+
+export function saveBlob(blob: Blob, name: string): void {
+  const url = URL.createObjectURL(blob)
   Object.assign(document.createElement('a'), { href: url, download: name }).click()
   URL.revokeObjectURL(url)
 }

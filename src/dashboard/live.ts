@@ -27,6 +27,7 @@ let seen: Seen = { line: 'connecting', jobs: new Map(), machines: undefined, rat
 let chunks: ChunkSteps = { job: '', steps: new Uint8Array(), version: 0 }
 const listeners = new Set<() => void>()
 let isTelling = false
+let nameCounts = new Map<string, number>()
 
 /** Tells at most once a frame, however much comes in. */
 function tell(): void {
@@ -45,6 +46,9 @@ function subscribe(listener: () => void): () => void {
 
 export const useSeen = (): Seen => useSyncExternalStore(subscribe, () => seen)
 export const useChunkSteps = (): ChunkSteps => useSyncExternalStore(subscribe, () => chunks)
+
+/** Whether several machines have this name. */
+export const isSharedName = (name: string): boolean => (nameCounts.get(name) ?? 0) > 1
 
 /** The newest state of a job: what was asked for, with what came since. */
 export function useLiveJob(asked: ListedJob | undefined): ListedJob | undefined {
@@ -141,6 +145,8 @@ function refreshJobs(): void {
 function takeMachines({ changed, gone }: { changed: readonly MachineView[]; gone: readonly string[] }): void {
   const machines = new Map([...(seen.machines ?? []), ...changed.map(machine => [machine.peer, machine] as const)])
   for (const peer of gone) machines.delete(peer)
+  nameCounts = new Map()
+  for (const { name } of machines.values()) nameCounts.set(name, (nameCounts.get(name) ?? 0) + 1)
   seen = { ...seen, machines }
 }
 

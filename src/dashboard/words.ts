@@ -26,19 +26,18 @@ export function chips(value: number | string): string {
 
 export const byc = (value: number | string): string => `${chips(value)} BYC`
 
+/** All sizes are in binary units, as the limits in settings and manifests are. */
 export function bytes(value: number): string {
-  const units = ['B', 'kB', 'MB', 'GB', 'TB']
-  const power = value < 1 ? 0 : Math.min(units.length - 1, Math.floor(Math.log10(value) / 3))
-  return `${short(value / 1000 ** power)} ${units[power] ?? ''}`
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
+  const power = value < 1 ? 0 : Math.min(units.length - 1, Math.floor(Math.log2(value) / 10))
+  return `${short(value / 1024 ** power)} ${units[power] ?? ''}`
 }
 
-/** Memory, which is counted in powers of two. */
-export const memory = (mebibytes: number): string =>
-  mebibytes < 1024 ? `${count(mebibytes)} MB` : `${short(Math.round(mebibytes / 102.4) / 10)} GB`
+export const memory = (mebibytes: number): string => bytes(mebibytes * 1024 ** 2)
 
 /** A length of time with its two largest units. */
 export function duration(ms: number): string {
-  if (ms < 950) return `${short(Math.max(1, Math.round(ms)))} ms`
+  if (ms < 950) return `${short(Math.max(ms > 0 ? 1 : 0, Math.round(ms)))} ms`
   if (ms < 10_000) return `${short(ms / 1000)} s`
   const seconds = Math.round(ms / 1000)
   const units = [

@@ -151,6 +151,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
     await page.getByText('1 machine can run it').waitFor()
     await enter(page, 'Start')
     await page.getByText(/1 of \d+ chunks failed/).waitFor()
+    await page.locator('table[aria-label="Chunks"][aria-rowcount="2"]').waitFor()
     await enter(page, '1')
     await page.getByRole('dialog').getByLabel('Log').getByText('broken').waitFor()
     await page.keyboard.press('Escape')
@@ -204,6 +205,8 @@ describe.skipIf(!hasBrowser)('the page', () => {
   it('lets the owner of a machine pause it, choose its hours, and see what it does', async () => {
     const page = await open(lent)
     await page.getByText('It is ready, and waits for work.').first().waitFor()
+    await page.getByText(/^[\d.]+ of [\d.]+ cores? allowed$/).waitFor()
+    await page.getByRole('meter', { name: 'Memory' }).and(page.locator('[aria-valuetext*="iB of "]')).waitFor()
     await enter(page, 'Pause')
     await page.getByRole('menuitem', { name: 'Until tomorrow' }).waitFor()
     await tabTo(page, 'Until tomorrow', 'ArrowDown')

@@ -13,9 +13,8 @@ import { State } from '../parts/job-state.tsx'
 import { type Column, Rows } from '../parts/rows.tsx'
 import { Facts, Figure, NotThere, PageHead, Panel } from '../parts/shell.tsx'
 import { Answer, Empty, sentence, Waiting } from '../parts/states.tsx'
-import { byc, bytes, count, countOf, memory, moment, PLATFORM_WORDS, since, type Tone } from '../words.ts'
-
-const MIB = 1024 ** 2
+import { byc, count, countOf, memory, moment, PLATFORM_WORDS, since, type Tone } from '../words.ts'
+import { LoadPanels } from './machine-load.tsx'
 
 function stateOf(machine: MachineView): readonly [word: string, tone: Tone] {
   if (machine.banned) return ['Barred', 'bad']
@@ -48,6 +47,12 @@ const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
       // a stranger can call themselves "yours"
       return operator === '' ? 'somebody’s' : `somebody’s: ${operator}`
     },
+    isExtra: true
+  },
+  {
+    title: 'Running',
+    show: ({ running, slots }) => (slots === 0 ? '' : `${running} of ${slots}`),
+    isNumber: true,
     isExtra: true
   },
   { title: 'Cores', show: ({ cores }) => (cores === 0 ? '' : count(cores)), isNumber: true, isExtra: true },
@@ -213,20 +218,22 @@ export function MachinePage({ peer }: { peer: string }) {
               )}
               <Panel>
                 <div className="figures">
-                  <Figure name="Running" of={count(Math.max(machine.slots, machine.running))}>
+                  <Figure name="Running" of={count(machine.slots)}>
                     {count(machine.running)}
                   </Figure>
+                  <Figure name="Queued">{count(machine.queued)}</Figure>
                   <Figure name="Right results">{count(machine.accepted)}</Figure>
                   <Figure name="Wrong results">{count(machine.strikes)}</Figure>
                   <Figure name={machine.own ? 'Worked for you' : 'Earned'}>{byc(machine.earned)}</Figure>
                 </div>
               </Panel>
+              {machine.connected && <LoadPanels machine={machine} />}
               <Panel title="What it has">
                 <Facts
                   facts={{
-                    Processor: `${machine.cpuModel || 'not known'}, ${countOf(machine.cores, 'core')}`,
+                    CPU: `${machine.cpuModel || 'not known'}, ${countOf(machine.cores, 'core')}`,
                     Memory: memory(machine.memoryMiB),
-                    Disk: bytes(machine.diskMiB * MIB),
+                    Disk: memory(machine.diskMiB),
                     ...(machine.gpus.length === 0 ? {} : { Graphics: machine.gpus.join(', ') }),
                     Runs:
                       machine.platforms.map(platform => PLATFORM_WORDS[platform] ?? platform).join(', ') ||

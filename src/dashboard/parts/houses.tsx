@@ -1,7 +1,8 @@
 import { Text } from '@mantine/core'
 import { Link } from 'wouter'
 import { shortPeer } from '../../model/words.ts'
-import { useSeen } from '../live.ts'
+import { useAnswer } from '../data.ts'
+import { isSharedName, useSeen } from '../live.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
 import type { Column } from './rows.tsx'
 import { sentence } from './states.tsx'
@@ -16,7 +17,7 @@ export function Houses({ machines }: { machines: readonly MachineView[] }) {
     <div className="houses">
       {inOrder(machines).map(machine => (
         <Link key={machine.peer} href={`/machines/${machine.peer}`} className="house" data-away={!machine.connected}>
-          <Text size="sm" fw={600} truncate>
+          <Text size="sm" fw={600} style={{ overflowWrap: 'anywhere' }}>
             {nameOf(machine)}
           </Text>
           <span className="windows" aria-hidden>
@@ -37,16 +38,27 @@ export function Houses({ machines }: { machines: readonly MachineView[] }) {
 export const inOrder = (machines: readonly MachineView[]): readonly MachineView[] =>
   [...machines].sort((a, b) => Number(b.connected) - Number(a.connected) || nameOf(a).localeCompare(nameOf(b)))
 
-export const nameOf = ({ name, peer }: MachineView): string => (name === '' ? `Machine ${shortPeer(peer)}` : name)
+/** Adds the short id where the name alone is ambiguous. */
+export function nameOf({ name, peer }: MachineView): string {
+  if (name === '') return `Machine ${shortPeer(peer)}`
+  return isSharedName(name) ? `${name} (${shortPeer(peer)})` : name
+}
 
 /** The name of a machine, which leads to its page. */
-function MachineLink({ peer }: { peer: string }) {
+export function MachineLink({ peer }: { peer: string }) {
   const machine = useSeen().machines?.get(peer)
+  if (machine === undefined) return <UnlistedMachine peer={peer} />
   return (
-    <Link href={`/machines/${peer}`} className="row-name">
-      {machine === undefined ? `Machine ${shortPeer(peer)}` : nameOf(machine)}
+    <Link href={`/machines/${peer}`} className="row-name" title={nameOf(machine)}>
+      {nameOf(machine)}
     </Link>
   )
+}
+
+/** The coordinator runs chunks too, but has no machine page. */
+function UnlistedMachine({ peer }: { peer: string }) {
+  const self = useAnswer<{ peerId: string }>('/v1/computing/status').data?.peerId
+  return <span>{peer === self ? 'Coordinator' : `Machine ${shortPeer(peer)}`}</span>
 }
 
 /** For tables of what machines did or will do. */
@@ -65,7 +77,7 @@ export function conditionOf(machine: MachineView): string {
   if (machine.suspended !== undefined) return sentence(machine.suspended.text).slice(0, -1)
   if (machine.running > 0)
     return machine.dismissed
-      ? `Finishes ${countOf(machine.running, 'chunk')}`
-      : `Runs ${machine.running} of ${Math.max(machine.slots, machine.running)}`
+      ? `Finishes ${countOf(machine.running + machine.queued, 'chunk')}`
+      : `Runs ${machine.running} of ${machine.slots}${machine.queued > 0 ? `, ${machine.queued} queued` : ''}`
   return machine.slots === 0 ? 'Getting ready' : 'Idle'
 }

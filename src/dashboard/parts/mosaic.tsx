@@ -157,7 +157,7 @@ const pixelOf = (colour: string): number => {
   return ((255 << 24) | (blue << 16) | (green << 8) | red) >>> 0
 }
 
-export function totalsOf(steps: Uint8Array): readonly number[] {
+function totalsOf(steps: Uint8Array): readonly number[] {
   const totals = CHUNK_STEPS.map(() => 0)
   for (const step of steps) totals[step] = (totals[step] ?? 0) + 1
   return totals

@@ -9,13 +9,15 @@ interface RateChartProps {
   /** seconds since the epoch, and the value then */
   readonly data: readonly [times: readonly number[], values: readonly number[]]
   readonly height?: number
+  /** the top of the scale, unless a value exceeds it */
+  readonly max?: number
 }
 
 /** The shortest time that is shown. */
 const LEAST_SECONDS = 120
 
 /** A line over time. */
-export function RateChart({ label, data, height = 130 }: RateChartProps) {
+export function RateChart({ label, data, height = 130, max }: RateChartProps) {
   const { ref, width } = useElementSize()
   const box = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot>(null)
@@ -37,7 +39,7 @@ export function RateChart({ label, data, height = 130 }: RateChartProps) {
         padding: [8, 0, 0, 0],
         scales: {
           x: { range: (_, first, last) => [Math.min(first, last - LEAST_SECONDS), last] },
-          y: { range: (_, __, most) => [0, Math.max(1, most * 1.15)] }
+          y: { range: (_, __, most) => [0, Math.max(1, most, max ?? most * 1.15)] }
         },
         series: [{}, { stroke: colour('--busy'), fill: colour('--busy-ground'), width: 2, points: { show: false } }],
         axes: [
@@ -56,7 +58,7 @@ export function RateChart({ label, data, height = 130 }: RateChartProps) {
     )
     plot.current = made
     return () => made.destroy()
-  }, [width, height])
+  }, [width, height, max])
   useEffect(() => plot.current?.setData(data as unknown as uPlot.AlignedData), [data])
   return (
     <div ref={ref} role="img" aria-label={`${label}: now ${short(data[1].at(-1) ?? 0)}`} style={{ height }}>

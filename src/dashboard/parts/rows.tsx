@@ -1,5 +1,6 @@
 import { useVirtualizer } from '@tanstack/react-virtual'
-import { type ReactNode, useRef } from 'react'
+import { ArrowDown, ArrowUp, ChevronsUpDown } from 'lucide-react'
+import { type ReactNode, useEffect, useRef } from 'react'
 import { navigate } from 'wouter/use-browser-location'
 
 export interface Column<T> {
@@ -10,6 +11,13 @@ export interface Column<T> {
   /** left out on a phone */
   readonly isExtra?: boolean
   readonly width?: string | number
+  /** makes its header a sort button */
+  readonly sortKey?: string
+}
+
+export interface SortOrder {
+  readonly key: string
+  readonly descending: boolean
 }
 
 interface RowsProps<T> {
@@ -22,6 +30,10 @@ interface RowsProps<T> {
   readonly onOpen?: (row: T) => void
   /** scrolls in a box of this height, pixels; long tables always do */
   readonly height?: number
+  /** the caller sorts and pages the rows; a change of either scrolls to the top */
+  readonly order?: SortOrder
+  readonly offset?: number
+  readonly onSort?: (order: SortOrder) => void
 }
 
 /** Rows that are drawn at once; of longer tables only what is in sight is drawn. */
@@ -29,8 +41,11 @@ const FEW = 200
 const ROW_PX = 45
 
 /** A table of any length. */
-export function Rows<T>({ label, rows, columns, idOf, href, onOpen, height }: RowsProps<T>) {
+export function Rows<T>({ label, rows, columns, idOf, href, onOpen, height, order, offset, onSort }: RowsProps<T>) {
   const box = useRef<HTMLDivElement>(null)
+  useEffect(() => {
+    box.current?.scrollTo({ top: 0 })
+  }, [order, offset])
   const isLong = rows.length > FEW
   const virtual = useVirtualizer({
     count: rows.length,
@@ -52,9 +67,7 @@ export function Rows<T>({ label, rows, columns, idOf, href, onOpen, height }: Ro
       <thead>
         <tr>
           {columns.map(column => (
-            <th key={column.title} scope="col" className={classOf(column)} style={{ width: column.width }}>
-              {column.title}
-            </th>
+            <Header key={column.title} column={column} order={order} onSort={onSort} />
           ))}
         </tr>
       </thead>
@@ -94,6 +107,37 @@ export function Rows<T>({ label, rows, columns, idOf, href, onOpen, height }: Ro
     </div>
   ) : (
     table
+  )
+}
+
+interface HeaderProps<T> {
+  readonly column: Column<T>
+  readonly order: SortOrder | undefined
+  readonly onSort: RowsProps<T>['onSort']
+}
+
+function Header<T>({ column, order, onSort }: HeaderProps<T>) {
+  const { title, sortKey: key, isNumber = false, width } = column
+  const current = order?.key === key ? order : undefined
+  const Icon = current === undefined ? ChevronsUpDown : current.descending ? ArrowDown : ArrowUp
+  // numbers start with the largest
+  const descending = current === undefined ? isNumber : !current.descending
+  return (
+    <th
+      scope="col"
+      className={classOf(column)}
+      style={{ width }}
+      aria-sort={current && (current.descending ? 'descending' : 'ascending')}
+    >
+      {key === undefined ? (
+        title
+      ) : (
+        <button type="button" className="plain" onClick={() => onSort?.({ key, descending })}>
+          {title}
+          <Icon size={12} aria-hidden />
+        </button>
+      )}
+    </th>
   )
 }
 

@@ -1,5 +1,4 @@
-import { Anchor, Drawer, Group, SegmentedControl, Stack, Text, Title } from '@mantine/core'
-import { useMemo, useState } from 'react'
+import { Drawer, Group, Stack, Text, Title } from '@mantine/core'
 import type { ChunkView } from '../../../coordinator/access/chunks.ts'
 import { attemptStateText } from '../../../model/words.ts'
 import { CHUNK_STEPS } from '../../../model/states.ts'
@@ -8,16 +7,16 @@ import { useChunkSteps } from '../../live.ts'
 import { Command } from '../../parts/command.tsx'
 import { MACHINE_COLUMN } from '../../parts/houses.tsx'
 import { State } from '../../parts/job-state.tsx'
-import { totalsOf } from '../../parts/mosaic.tsx'
 import { Rows } from '../../parts/rows.tsx'
-import { Answer, Empty, Quiet, sentence, Waiting } from '../../parts/states.tsx'
-import { byc, bytes, count, duration, hasEnded, shortId, type Tone } from '../../words.ts'
+import { Answer, Quiet, sentence } from '../../parts/states.tsx'
+import { byc, bytes, count, duration, shortId, type Tone } from '../../words.ts'
 import { commandOfJob } from '../new-job/command-app.ts'
 import { LogOf } from './log.tsx'
+import { taskNoun } from './profile.ts'
 import { Section } from '../../parts/shell.tsx'
 
 type Step = (typeof CHUNK_STEPS)[number]
-const STEPS: Readonly<Record<Step, readonly [word: string, tone: Tone]>> = {
+export const STEP_LABELS: Readonly<Record<Step, readonly [word: string, tone: Tone]>> = {
   waiting: ['Waiting', 'quiet'],
   running: ['Running', 'waiting'],
   checking: ['Being checked', 'busy'],
@@ -25,67 +24,9 @@ const STEPS: Readonly<Record<Step, readonly [word: string, tone: Tone]>> = {
   failed: ['Failed', 'bad']
 }
 
-function ChunkState({ steps, chunk }: { steps: Uint8Array; chunk: number }) {
-  const [word, tone] = STEPS[CHUNK_STEPS[steps[chunk] ?? 0] ?? 'waiting']
+export function StepBadge({ step }: { step: Step }) {
+  const [word, tone] = STEP_LABELS[step]
   return <State tone={tone}>{word}</State>
-}
-
-/** All chunks as a table: the mosaic for the keyboard, and for those who look for one. */
-export function ChunkList({ job, onOpen }: { job: ListedJob; onOpen: (chunk: number) => void }) {
-  const { steps, version, job: followed } = useChunkSteps()
-  const [chosen, choose] = useState<string>()
-  const totals = totalsOf(steps)
-  // what failed is what people look for then
-  const wanted = chosen ?? (hasEnded(job) && (totals[CHUNK_STEPS.indexOf('failed')] ?? 0) > 0 ? 'failed' : 'all')
-  const shown = useMemo(() => {
-    const at = CHUNK_STEPS.findIndex(step => step === wanted)
-    return Array.from(steps.keys()).filter(chunk => at < 0 || steps[chunk] === at)
-    // the steps change in place
-  }, [steps, version, wanted])
-  if (followed !== job.id || steps.length === 0)
-    return (job.run?.chunks.total ?? 0) > 0 ? (
-      <Waiting />
-    ) : (
-      <Empty title="No chunks yet">They appear here once the input is cut.</Empty>
-    )
-  return (
-    <>
-      <SegmentedControl
-        size="xs"
-        mb="md"
-        aria-label="State of the chunks"
-        value={wanted}
-        onChange={choose}
-        data={[
-          { value: 'all', label: `All ${count(steps.length)}` },
-          ...CHUNK_STEPS.flatMap((step, i) =>
-            (totals[i] ?? 0) > 0 || step === wanted
-              ? [{ value: step, label: `${STEPS[step][0]} ${count(totals[i] ?? 0)}` }]
-              : []
-          )
-        ]}
-      />
-      <Rows
-        label="Chunks"
-        rows={shown}
-        idOf={chunk => chunk}
-        onOpen={onOpen}
-        height={380}
-        columns={[
-          {
-            title: 'Chunk',
-            width: 140,
-            show: chunk => (
-              <Anchor component="button" type="button" size="sm" onClick={() => onOpen(chunk)}>
-                {count(chunk)}
-              </Anchor>
-            )
-          },
-          { title: 'State', show: chunk => <ChunkState steps={steps} chunk={chunk} /> }
-        ]}
-      />
-    </>
-  )
 }
 
 interface ChunkDrawerProps {
@@ -101,10 +42,11 @@ export function ChunkDrawer({ job, chunk, onClose }: ChunkDrawerProps) {
       opened={chunk !== undefined}
       onClose={onClose}
       position="right"
-      size="lg"
-      title={chunk === undefined ? '' : `Chunk ${count(chunk)}`}
+      size="xl"
+      title={chunk === undefined ? '' : `${taskNoun(job)} ${count(chunk)}`}
     >
-      {chunk !== undefined && <ChunkPage job={job} chunk={chunk} />}
+      {chunk !== undefined &&
+        (job.run?.isCommandJob === true ? <LogOf job={job} chunk={chunk} /> : <ChunkPage job={job} chunk={chunk} />)}
     </Drawer>
   )
 }
@@ -117,7 +59,7 @@ function ChunkPage({ job, chunk }: { job: ListedJob; chunk: number }) {
       {view => (
         <Stack gap="lg">
           <Group>
-            <ChunkState steps={steps} chunk={chunk} />
+            <StepBadge step={CHUNK_STEPS[steps[chunk] ?? 0] ?? 'waiting'} />
             <Quiet>
               {view.app}, input of {bytes(view.input.size)}
             </Quiet>
@@ -168,7 +110,7 @@ function Attempts({ attempts }: Pick<ChunkView, 'attempts'>) {
       columns={[
         MACHINE_COLUMN,
         {
-          title: 'Came to',
+          title: 'Outcome',
           show: ({ state, reason }) => (
             <>
               {attemptStateText(state)}
@@ -180,7 +122,19 @@ function Attempts({ attempts }: Pick<ChunkView, 'attempts'>) {
             </>
           )
         },
-        { title: 'Took', isNumber: true, show: ({ usage }) => (usage === undefined ? '' : duration(usage.wallMs)) },
+        { title: 'Duration', isNumber: true, show: ({ usage }) => (usage === undefined ? '' : duration(usage.wallMs)) },
+        {
+          title: 'CPU time',
+          isNumber: true,
+          isExtra: true,
+          show: ({ usage }) => (usage?.cpuMs ? duration(usage.cpuMs) : '–')
+        },
+        {
+          title: 'Peak memory',
+          isNumber: true,
+          isExtra: true,
+          show: ({ usage }) => (usage?.peakMemoryBytes ? bytes(usage.peakMemoryBytes) : '–')
+        },
         { title: 'Cost', isNumber: true, show: ({ price }) => byc(price) }
       ]}
     />

@@ -12,30 +12,41 @@ import { Figure, NotThere, PageHead, Panel } from '../../parts/shell.tsx'
 import { FailureNotice, Notice, sentence, Waiting } from '../../parts/states.tsx'
 import { byc, count, duration, hasEnded, isRunning, short, shortId, since, stateOf } from '../../words.ts'
 import { commandOfJob } from '../new-job/command-app.ts'
-import { ChunkDrawer, ChunkList } from './chunks.tsx'
+import { ChunkDrawer } from './chunks.tsx'
 import { JobDetails } from './details.tsx'
 import { JobLog } from './log.tsx'
+import { taskNoun } from './profile.ts'
 import { RetryButton } from './retry.tsx'
 import { ResultsPanel } from './results.tsx'
 import { Stages } from './stages.tsx'
+import { JobTasks } from './task-list.tsx'
+import { Timeline } from './timeline.tsx'
 
 export function JobPage({ id }: { id: string }) {
   const asked = useAnswer<{ job: ListedJob }>(`/v1/computing/jobs/${encodeURIComponent(id)}`)
   const job = useLiveJob(asked.data?.job)
   if (isUnknown(asked.error)) return <NotThere what="job" href="/jobs" place="All jobs" />
   if (job === undefined) return asked.error === null ? <Waiting /> : <FailureNotice error={asked.error} />
-  return <JobView job={job} />
+  return <JobView key={job.id} job={job} />
+}
+
+/** The chunk that `?chunk=N` opens. */
+function linkedChunk(): number | undefined {
+  const text = new URLSearchParams(location.search).get('chunk') ?? ''
+  return /^\d{1,9}$/.test(text) ? Number(text) : undefined
 }
 
 function JobView({ job }: { job: ListedJob }) {
   const chunks = useChunkSteps()
-  const [chunk, setChunk] = useState<number>()
+  const [chunk, setChunk] = useState(linkedChunk)
   const { run } = job
   const id = shortId(job.id)
   const isDone = stateOf(job) === 'COMPLETED'
   const [tab, setTab] = useState<string | null>(null)
-  const shown = tab ?? (isDone ? 'results' : 'chunks')
-  const mosaic = run !== null && run.chunks.total > 0 && (
+  const hasChunks = run !== null && run.isCommandJob !== true
+  const noun = taskNoun(job)
+  const shown = tab ?? (run === null ? 'details' : isDone && hasChunks ? 'results' : 'chunks')
+  const mosaic = hasChunks && run.chunks.total > 0 && (
     <Panel key="mosaic" title="Chunks">
       {chunks.job === job.id && chunks.steps.length > 0 ? <Mosaic chunks={chunks} onOpen={setChunk} /> : <Waiting />}
     </Panel>
@@ -44,8 +55,9 @@ function JobView({ job }: { job: ListedJob }) {
     <Panel key="tabs">
       <Tabs value={shown} onChange={setTab} keepMounted={false}>
         <Tabs.List mb="md">
-          {run !== null && <Tabs.Tab value="results">Results</Tabs.Tab>}
-          {run !== null && <Tabs.Tab value="chunks">Chunks</Tabs.Tab>}
+          {hasChunks && <Tabs.Tab value="results">Results</Tabs.Tab>}
+          {run !== null && <Tabs.Tab value="chunks">{noun}s</Tabs.Tab>}
+          {run !== null && <Tabs.Tab value="timeline">Timeline</Tabs.Tab>}
           {run !== null && <Tabs.Tab value="log">Log</Tabs.Tab>}
           <Tabs.Tab value="details">Details</Tabs.Tab>
         </Tabs.List>
@@ -53,7 +65,10 @@ function JobView({ job }: { job: ListedJob }) {
           <ResultsPanel job={job} />
         </Tabs.Panel>
         <Tabs.Panel value="chunks">
-          <ChunkList job={job} onOpen={setChunk} />
+          <JobTasks job={job} onOpen={setChunk} />
+        </Tabs.Panel>
+        <Tabs.Panel value="timeline">
+          <Timeline job={job} onOpen={setChunk} />
         </Tabs.Panel>
         <Tabs.Panel value="log">
           <JobLog job={job} />
@@ -90,9 +105,9 @@ function JobView({ job }: { job: ListedJob }) {
         <Why job={job} />
         {run !== null && (
           <Panel>
-            <Stages job={job} />
-            <div className="figures" style={{ marginTop: 22 }}>
-              <Figure name="Chunks done" of={count(run.chunks.total)}>
+            {hasChunks && <Stages job={job} />}
+            <div className="figures" style={{ marginTop: hasChunks ? 22 : 0 }}>
+              <Figure name={`${noun}s done`} of={count(run.chunks.total)}>
                 {count(run.chunks.done)}
               </Figure>
               {hasEnded(job) ? (
@@ -100,7 +115,7 @@ function JobView({ job }: { job: ListedJob }) {
               ) : (
                 <Figure name="Time left">{run.etaMs === undefined ? 'not known yet' : duration(run.etaMs)}</Figure>
               )}
-              {!hasEnded(job) && <Figure name="Chunks a second">{short(run.rate)}</Figure>}
+              {!hasEnded(job) && <Figure name={`${noun}s a second`}>{short(run.rate)}</Figure>}
               <Figure name="Cost">{byc(run.cost)}</Figure>
               {Number(run.ownWork) > 0 && <Figure name="Own machines">{byc(run.ownWork)}</Figure>}
             </div>
@@ -132,7 +147,7 @@ function Why({ job }: { job: ListedJob }) {
       )}
       {error !== undefined && state !== 'CANCELLED' && (
         <Notice tone="bad" title={sentence(error.message)}>
-          {chunks.failed > 0
+          {chunks.failed > 0 && run.isCommandJob !== true
             ? 'Open a failed chunk below to see what it printed. ' +
               'Then mend the app or the command, and retry: what succeeded is kept.'
             : error.remedy !== undefined && sentence(error.remedy)}
@@ -166,7 +181,7 @@ function Actions({ job }: { job: ListedJob }) {
           Stop
         </Button>
       )}
-      {stateOf(job) === 'FAILED' && <RetryButton job={job} />}
+      {stateOf(job) === 'FAILED' && job.run?.isCommandJob !== true && <RetryButton job={job} />}
       {!isRunning(job) && (
         <Menu position="bottom-end">
           <Menu.Target>

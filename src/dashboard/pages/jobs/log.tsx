@@ -1,12 +1,16 @@
-import { TextInput } from '@mantine/core'
+import { Button, Group, TextInput } from '@mantine/core'
+import { Download } from 'lucide-react'
 import { useEffect, useRef, useState } from 'react'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
-import { lines } from '../../connection.ts'
+import { lines, saveBlob } from '../../connection.ts'
 import type { ListedJob } from '../../data.ts'
+import { showError } from '../../parts/act.ts'
 import { FailureNotice, Quiet } from '../../parts/states.tsx'
-import { count, hasEnded } from '../../words.ts'
+import { count, hasEnded, shortId } from '../../words.ts'
+import { logText } from './log-text.ts'
+import { taskNoun } from './profile.ts'
 
-/** Newest lines that are shown; the command has all. */
+/** Newest lines that are shown; the download has all. */
 const MOST_LINES = 2000
 
 export function JobLog({ job }: { job: ListedJob }) {
@@ -38,15 +42,21 @@ export function LogOf({ job, chunk, hasSearch = false }: { job: ListedJob; chunk
   if (error !== undefined) return <FailureNotice error={error} />
   return (
     <>
-      {hasSearch && (
-        <TextInput
-          mb="sm"
-          size="sm"
-          placeholder="Find in the log"
-          aria-label="Find in the log"
-          value={wanted}
-          onChange={event => setWanted(event.currentTarget.value)}
-        />
+      <Group mb="sm" justify="flex-end">
+        {hasSearch && (
+          <TextInput
+            flex={1}
+            size="sm"
+            placeholder="Find in the log"
+            aria-label="Find in the log"
+            value={wanted}
+            onChange={event => setWanted(event.currentTarget.value)}
+          />
+        )}
+        {log.length > 0 && <DownloadButton job={job} chunk={chunk} />}
+      </Group>
+      {log.length === MOST_LINES && (
+        <Quiet mb="xs">Only the last {count(MOST_LINES)} entries are shown and searched. The download has all.</Quiet>
       )}
       {shown.length === 0 ? (
         <Quiet>
@@ -64,6 +74,27 @@ export function LogOf({ job, chunk, hasSearch = false }: { job: ListedJob; chunk
         </pre>
       )}
     </>
+  )
+}
+
+function DownloadButton({ job, chunk }: { job: ListedJob; chunk: number | undefined }) {
+  const [isLoading, setLoading] = useState(false)
+  const download = async (): Promise<void> => {
+    setLoading(true)
+    try {
+      const pieces = lines<LogLine>(logPath(job.id, chunk, false), new AbortController().signal)
+      const parts: string[] = []
+      for await (const text of logText(pieces, taskNoun(job).toLowerCase())) parts.push(text)
+      saveBlob(new Blob(parts), `${shortId(job.id)}${chunk === undefined ? '' : `-${chunk}`}.log`)
+    } catch (error) {
+      showError(error)
+    }
+    setLoading(false)
+  }
+  return (
+    <Button variant="default" leftSection={<Download size={14} />} loading={isLoading} onClick={() => void download()}>
+      Download log
+    </Button>
   )
 }
 

@@ -42,7 +42,7 @@ export function WalletPage() {
           variant="default"
           className="short-on-phones"
           leftSection={<Download size={16} />}
-          onClick={() => void saveAnswer('/v1/wallet/transactions/csv', 'transactions.csv')}
+          onClick={() => void saveAnswer('/v1/wallet/transactions/csv?net=true', 'transactions.csv')}
         >
           Save as CSV
         </Button>

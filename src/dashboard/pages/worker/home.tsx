@@ -8,8 +8,8 @@ import { Bars, lastDays } from '../../parts/bars.tsx'
 import { State } from '../../parts/job-state.tsx'
 import { Rows } from '../../parts/rows.tsx'
 import { Figure, PageHead, Panel } from '../../parts/shell.tsx'
-import { Answer, Empty, Quiet, sentence } from '../../parts/states.tsx'
-import { byc, count, countOf, duration, memory, moment, short, shortId, type Tone } from '../../words.ts'
+import { Answer, Empty, Notice, Quiet, sentence } from '../../parts/states.tsx'
+import { byc, bytes, count, duration, memory, moment, short, shortId, type Tone } from '../../words.ts'
 
 const DAYS = 14
 
@@ -23,7 +23,7 @@ const STATES: Readonly<Record<WorkerStatus['state'], readonly [word: string, ton
 }
 
 export function WorkerHomePage({ status }: { status: WorkerStatus }) {
-  const { state, reason, until, running, today, allowance } = status
+  const { state, reason, until, running, today, allowance, containersRefused } = status
   const [word, tone, what] = STATES[state]
   const { data: days } = useAnswer<{ days: readonly DayOfWork[] }>('/v1/owner/days', 10_000)
   return (
@@ -48,6 +48,11 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
         <PauseButton isStopped={state === 'draining' || BY_OWNER.has(reason?.code ?? '')} />
       </PageHead>
       <Stack gap="lg">
+        {containersRefused !== undefined && (
+          <Notice tone="quiet" title="This worker runs no containers of other people">
+            {sentence(containersRefused.text)} To allow them, {containersRefused.remedy}.
+          </Notice>
+        )}
         <Panel>
           <div className="figures">
             <Figure name="Earned today">{byc(today.earned)}</Figure>
@@ -55,6 +60,7 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
             <Figure name="Running" of={count(allowance.tasks)}>
               {count(running.length)}
             </Figure>
+            <Figure name="Queued">{count(status.queued)}</Figure>
             <Figure name="On its way to you">{byc(status.pending)}</Figure>
           </div>
         </Panel>
@@ -77,6 +83,10 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
         </Panel>
         <Panel title="What it takes of your machine">
           <Use status={status} />
+          <Quiet mt="md">
+            The machine has {cores(status.capacity.cores)} and {memory(status.capacity.memoryMiB)} of memory.
+            {status.platforms.includes('docker') && ' The memory of Docker and Podman containers is not counted here.'}
+          </Quiet>
         </Panel>
         <Panel title="Earned by day, in BYC">
           {days === undefined || days.days.every(({ earned }) => Number(earned) === 0) ? (
@@ -141,6 +151,8 @@ function PauseButton({ isStopped }: { isStopped: boolean }) {
   )
 }
 
+const cores = (value: number): string => `${short(value)} ${value === 1 ? 'core' : 'cores'}`
+
 interface Measure {
   readonly name: string
   readonly used: number
@@ -148,23 +160,23 @@ interface Measure {
   readonly text: string
 }
 
-/** How much is lent, of how much. */
-function Use({ status: { allowance, capacity, seen, rules } }: { status: WorkerStatus }) {
+/** What the worker and its tasks use, against what the owner allows. */
+function Use({ status: { allowance, seen, rules } }: { status: WorkerStatus }) {
   const gib = 1024 ** 3
-  const size = (amount: number): string => memory(amount / 1024 ** 2)
+  const usedBytes = useAnswer<{ usedBytes?: number }>('/v1/owner/memory', 3000).data?.usedBytes
   const limit = rules?.traffic?.gib
   const measures: readonly Measure[] = [
     {
-      name: 'Processor',
-      used: allowance.cores,
-      most: capacity.cores,
-      text: `up to ${countOf(allowance.cores, 'core')} of ${capacity.cores}`
+      name: 'CPU',
+      used: seen.ownCores ?? 0,
+      most: allowance.cores,
+      text: `${seen.ownCores === undefined ? '' : `${short(seen.ownCores)} of `}${cores(allowance.cores)} allowed`
     },
     {
       name: 'Memory',
-      used: allowance.memoryMiB,
-      most: capacity.memoryMiB,
-      text: `up to ${memory(allowance.memoryMiB)} of ${memory(capacity.memoryMiB)}`
+      used: usedBytes ?? 0,
+      most: allowance.memoryMiB * 1024 ** 2,
+      text: `${usedBytes === undefined ? '' : `${bytes(usedBytes)} of `}${memory(allowance.memoryMiB)} allowed`
     },
     ...(rules === undefined
       ? []
@@ -173,14 +185,14 @@ function Use({ status: { allowance, capacity, seen, rules } }: { status: WorkerS
             name: 'Disk',
             used: seen.diskBytes,
             most: rules.diskGib * gib,
-            text: `${size(seen.diskBytes)} of ${size(rules.diskGib * gib)} allowed`
+            text: `${bytes(seen.diskBytes)} of ${bytes(rules.diskGib * gib)} allowed`
           }
         ]),
     {
       name: 'Traffic',
       used: seen.trafficBytes,
       most: limit === undefined ? 0 : limit * gib,
-      text: `${size(seen.trafficBytes)}${limit === undefined ? ', no limit' : ` of ${size(limit * gib)} allowed`}`
+      text: `${bytes(seen.trafficBytes)}${limit === undefined ? ', no limit' : ` of ${bytes(limit * gib)} allowed`}`
     }
   ]
   return (
@@ -199,7 +211,7 @@ function Use({ status: { allowance, capacity, seen, rules } }: { status: WorkerS
             aria-label={name}
             aria-valuemin={0}
             aria-valuemax={100}
-            aria-valuenow={most === 0 ? 0 : Math.round((used / most) * 100)}
+            aria-valuenow={most === 0 ? 0 : Math.min(100, Math.round((used / most) * 100))}
             aria-valuetext={text}
           >
             <span style={{ width: `${most === 0 ? 0 : Math.min(100, (used / most) * 100)}%` }} />

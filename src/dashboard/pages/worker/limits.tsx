@@ -83,7 +83,7 @@ function Limits({ rules, save }: LimitsProps) {
           <Stack>
             <NumberInput
               label="Most disk space"
-              suffix=" GB"
+              suffix=" GiB"
               min={0.1}
               value={now.diskGib}
               onChange={value => {
@@ -93,7 +93,7 @@ function Limits({ rules, save }: LimitsProps) {
             <NumberInput
               label="Most traffic a month"
               description="Empty means no limit"
-              suffix=" GB"
+              suffix=" GiB"
               min={1}
               value={now.traffic?.gib ?? ''}
               onChange={value =>
