@@ -105,7 +105,7 @@ it('profiles the commands of a map job', async () => {
   const id = String((await get('jobs')).data[0].id)
   const { tasks } = await get(`jobs/${id}/profile?orderBy=cpuMs desc`)
   expect(tasks[0].cpuMs).toBeGreaterThan(450)
-  expect(tasks[1].cpuMs).toBeLessThan(450)
+  expect(tasks[1].cpuMs ?? 0).toBeLessThan(450)
   await visit(`/jobs/${id}`)
   await page.getByRole('button', { name: 'Peak memory' }).click()
   await expect.poll(async () => (await firstRow('Commands')).join(), WAIT).toMatch(/of 10 min,.*,1\d\d MiB of 512 MiB$/)

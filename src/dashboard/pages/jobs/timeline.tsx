@@ -81,6 +81,7 @@ export function Timeline({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
                 ))}
               <Axis {...window} origin={job.run?.createdAt ?? window.from} />
             </ul>
+            <Quiet size="xs">Gaps are time outside the task: transfers, sandbox start-up, other jobs or idling.</Quiet>
             {omittedMachines > 0 && <Quiet>Not shown: {countOf(omittedMachines, 'machine')} with less work.</Quiet>}
           </div>
         )
