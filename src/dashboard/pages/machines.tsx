@@ -228,7 +228,7 @@ export function MachinePage({ peer }: { peer: string }) {
                 </div>
               </Panel>
               {machine.connected && <LoadPanels machine={machine} />}
-              <Panel title="What it has">
+              <Panel title="What it offers">
                 <Facts
                   facts={{
                     CPU: `${machine.cpuModel || 'not known'}, ${countOf(machine.cores, 'core')}`,
