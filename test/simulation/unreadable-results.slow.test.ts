@@ -113,5 +113,6 @@ it('a host with many keys has few chunks run at the coordinator by wrong results
   const record = net.coordinator.jobs.get(ID)?.record
   expect(record?.state).toBe('COMPLETED')
   expect(net.wrong(ID)).toEqual([])
-  expect(record?.referenceRuns).toBeLessThan(6)
+  // each disputed chunk runs twice
+  expect(record?.referenceRuns).toBeLessThanOrEqual(2 * 5)
 })
